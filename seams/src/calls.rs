@@ -11,7 +11,9 @@ pub const fn carried<F: Future>(answer: F) -> F {
 pub async fn carried<F: Future>(answer: F) -> F::Output {
     use crate::simulation::{Lost, RpcFaults, with};
 
-    let Some(RpcFaults { before, after, lost }) = with(|simulation| simulation.fate()) else { return answer.await };
+    let Some(RpcFaults { before, after, lost }) = with(|simulation| simulation.next_rpc_faults()) else {
+        return answer.await;
+    };
     tokio::time::sleep(before).await;
     if lost == Lost::Call {
         return std::future::pending().await;

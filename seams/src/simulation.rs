@@ -129,7 +129,7 @@ pub trait Simulation {
     /// Connects this machine to an address.
     fn connect(&self, address: &str) -> Connecting;
     /// The faults for the next incoming RPC.
-    fn fate(&self) -> RpcFaults;
+    fn next_rpc_faults(&self) -> RpcFaults;
     /// The injected bug, if any.
     fn bug(&self) -> Option<Bug>;
     /// The agent of `cluster` has acknowledged this assignment to a hub.

@@ -173,7 +173,7 @@ impl Clients {
                 let of: Vec<String> = history.iter().map(ToString::to_string).collect();
                 panic!(
                     "{name} is not linearizable: {} of {} operations can be ordered, but not {}\n{}",
-                    wrong.fitting,
+                    wrong.valid_prefix,
                     of.len(),
                     wrong.stuck,
                     of.join("\n")

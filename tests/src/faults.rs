@@ -1,6 +1,6 @@
 //! The fault-injection harness: runs clients before, during and after a fault, then checks their history.
 //!
-//! Every hub fault test uses [`under`]. The fault must return evidence that it took effect, or the test fails.
+//! Every hub fault test uses [`under_fault`]. The fault must return evidence that it took effect, or the test fails.
 //! Statistics go to stderr as one JSON line, and to the file named by `FLUVIAL_FIGURES`, which the `faults` program
 //! tabulates.
 
@@ -33,14 +33,18 @@ pub fn more(federation: &Federation, clients: &Clients, what: &str) {
 /// Runs clients before, during and after `fault`, checks their history, and waits for the hubs to converge. `fault`
 /// returns evidence that it took effect; `seed` is its random seed, if any.
 #[track_caller]
-pub fn under(federation: &mut Federation, seed: Option<u64>, fault: impl FnOnce(&mut Federation, &Clients) -> String) {
+pub fn under_fault(
+    federation: &mut Federation,
+    seed: Option<u64>,
+    fault: impl FnOnce(&mut Federation, &Clients) -> String,
+) {
     let hubs = federation.running();
-    under_at(federation, &hubs, seed, fault);
+    under_fault_at(federation, &hubs, seed, fault);
 }
 
-/// Like `under`, with clients only on these hubs, since a removed hub stops serving watches.
+/// Like `under_fault`, with clients only on these hubs, since a removed hub stops serving watches.
 #[track_caller]
-pub fn under_at(
+pub fn under_fault_at(
     federation: &mut Federation,
     hubs: &[usize],
     seed: Option<u64>,

@@ -65,7 +65,7 @@ pub struct Federation {
     /// Added to the environment of every member and node.
     pub agent_environment: Vec<(String, String)>,
     /// Extra arguments for `hub init` and `hub join`.
-    made_with: Vec<String>,
+    init_arguments: Vec<String>,
     /// Extra arguments for `member run`.
     pub member_arguments: Vec<String>,
     /// Extra arguments for `node run`.
@@ -291,9 +291,9 @@ impl Federation {
 
     /// Like `start`, with extra arguments for `hub init` and `hub join`.
     #[track_caller]
-    pub fn start_made_with(hubs: usize, members: &[&str], made_with: &[&str]) -> Self {
+    pub fn start_with_init_arguments(hubs: usize, members: &[&str], init_arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("failed to create a temporary directory");
-        Self::start_on((folder, Vec::new(), None), hubs, members, &[], made_with)
+        Self::start_on((folder, Vec::new(), None), hubs, members, &[], init_arguments)
     }
 
     /// Starts hubs, each with its own network namespace and disk.
@@ -307,14 +307,14 @@ impl Federation {
 
     /// Starts hubs, each in its own network namespace.
     #[track_caller]
-    pub fn start_apart(hubs: usize) -> Self {
+    pub fn start_in_namespaces(hubs: usize) -> Self {
         let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         Self::start_on((folder, Vec::new(), Some(Network::new(hubs))), hubs, &[], &[], &[])
     }
 
-    /// Like `start_apart`, with `machines` namespaces in total and extra arguments for `hub run`.
+    /// Like `start_in_namespaces`, with `machines` namespaces in total and extra arguments for `hub run`.
     #[track_caller]
-    pub fn start_apart_with(hubs: usize, machines: usize, hub_arguments: &[&str]) -> Self {
+    pub fn start_in_namespaces_with(hubs: usize, machines: usize, hub_arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         Self::start_on((folder, Vec::new(), Some(Network::new(machines))), hubs, &[], hub_arguments, &[])
     }
@@ -325,9 +325,9 @@ impl Federation {
         hubs: usize,
         members: &[&str],
         hub_arguments: &[&str],
-        made_with: &[&str],
+        init_arguments: &[&str],
     ) -> Self {
-        let mut federation = Self::new((folder, disks, network), hub_arguments, made_with);
+        let mut federation = Self::new((folder, disks, network), hub_arguments, init_arguments);
         for number in 1..=hubs {
             federation.make_hub(number);
         }
@@ -345,7 +345,7 @@ impl Federation {
     fn new(
         (folder, disks, network): (TempDir, Vec<Disk>, Option<Network>),
         hub_arguments: &[&str],
-        made_with: &[&str],
+        init_arguments: &[&str],
     ) -> Self {
         let owned = |all: &[&str]| all.iter().map(|&argument| argument.to_owned()).collect();
         Self {
@@ -357,7 +357,7 @@ impl Federation {
             members: BTreeMap::new(),
             nodes: BTreeMap::new(),
             hub_arguments: owned(hub_arguments),
-            made_with: owned(made_with),
+            init_arguments: owned(init_arguments),
             member_arguments: Vec::new(),
             node_arguments: Vec::new(),
             hub_environment: BTreeMap::new(),
@@ -402,14 +402,14 @@ impl Federation {
         if number == 1 {
             let mut init = Command::new(fluvial_bin());
             init.args(["hub", "init", "--listen", &listen, "--data-dir", data_dir, "--kubeconfig"]);
-            init.arg(&self.api.kubeconfig).args(&self.made_with);
+            init.arg(&self.api.kubeconfig).args(&self.init_arguments);
             stdout_of(init.output().expect("failed to start fluvial")).expect("failed to initialize the hub");
         } else {
             let token = self.token(&["--hub"]);
             let url = &self.urls[0];
             let mut join = self.api.command();
             join.args(["hub", "join", "--hub", url, "--token", &token, "--listen", &listen, "--data-dir", data_dir]);
-            stdout_of(join.args(&self.made_with).output().expect("failed to start fluvial"))
+            stdout_of(join.args(&self.init_arguments).output().expect("failed to start fluvial"))
                 .expect("the hub failed to join");
         }
         self.urls.push(format!("https://{listen}"));

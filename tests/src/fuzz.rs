@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::random::{Random, number, seed};
 
 /// Default run time per target; `FLUVIAL_FUZZ_SECONDS` overrides it.
-const BRIEFLY: Duration = Duration::from_secs(2);
+const DEFAULT_DURATION: Duration = Duration::from_secs(2);
 /// No parser may take longer for one input, on a busy machine and without optimisation.
 const SLOW: Duration = Duration::from_secs(5);
 /// Inputs are truncated to this length.
@@ -50,7 +50,7 @@ const PIECES: &[&[u8]] = &[
 /// If `parse` panics or is too slow. The message includes the input.
 pub fn run(target: &str, corpus: &[&[u8]], parse: impl Fn(&[u8])) {
     let seed = seed();
-    let lasts = number("FLUVIAL_FUZZ_SECONDS").map_or(BRIEFLY, Duration::from_secs);
+    let lasts = number("FLUVIAL_FUZZ_SECONDS").map_or(DEFAULT_DURATION, Duration::from_secs);
     let ends = Instant::now() + lasts;
     let mut made = 0_u64;
     while made < corpus.len() as u64 || Instant::now() < ends {

@@ -38,7 +38,7 @@ use tonic::Streaming;
 const SILENCE: Duration = Duration::from_secs(15);
 const OPENING: Duration = Duration::from_secs(10);
 /// A session that lasts this long resets the backoff.
-const GOOD_SESSION: Duration = Duration::from_secs(15);
+const STABLE_SESSION: Duration = Duration::from_secs(15);
 /// Outbound queue length.
 const OUTBOUND: usize = 64;
 /// Reports are spread over this window, so that members do not all send at once.
@@ -46,7 +46,7 @@ const FILLS_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum session length of a flapping member.
 const FLAPS_WITHIN: Duration = Duration::from_secs(20);
 /// Timeout after which an unacknowledged report is resent.
-const REPORT_AGAIN: Duration = Duration::from_secs(30);
+const REPORT_RESEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Issues certificates with a hub's CA.
 #[derive(Debug)]
@@ -159,7 +159,7 @@ pub struct Member {
 /// A session that a hub has welcomed.
 pub struct Opened {
     pub out: mpsc::Sender<v1::AgentMessage>,
-    pub heard: Streaming<v1::HubMessage>,
+    pub inbound: Streaming<v1::HubMessage>,
     pub welcome: v1::Welcome,
 }
 
@@ -206,7 +206,7 @@ impl Member {
                 Ok(End::Move(wait)) => wait,
                 Ok(End::Flap) => backoff::after(0, rand::random()),
                 Err(_) => {
-                    failures = if started.elapsed() >= GOOD_SESSION { 0 } else { failures.saturating_add(1) };
+                    failures = if started.elapsed() >= STABLE_SESSION { 0 } else { failures.saturating_add(1) };
                     backoff::after(failures, rand::random())
                 }
             };
@@ -236,26 +236,26 @@ impl Member {
         out.try_send(envelope(FromAgent::Hello(hello)))?;
         let mut client = AgentServiceClient::new(channel);
         let open = Box::pin(client.session(ReceiverStream::new(queue)));
-        let mut heard = tokio::time::timeout(OPENING, open).await??.into_inner();
-        let first = tokio::time::timeout(SILENCE, heard.message()).await??;
+        let mut inbound = tokio::time::timeout(OPENING, open).await??.into_inner();
+        let first = tokio::time::timeout(SILENCE, inbound.message()).await??;
         let Some(FromHub::Welcome(welcome)) = first.and_then(|first| first.message) else {
             bail!("the hub's first message was not a welcome")
         };
-        Ok(Opened { out, heard, welcome })
+        Ok(Opened { out, inbound, welcome })
     }
 
     async fn session(&self, address: &str, known: &mut Known) -> Result<End> {
-        let Opened { out, heard, welcome } = self.open(address, known.epoch, known.cursor).await?;
+        let Opened { out, inbound, welcome } = self.open(address, known.epoch, known.cursor).await?;
         known.epoch = welcome.epoch;
         self.crowd.welcomes.fetch_add(1, Ordering::Relaxed);
         self.crowd.connected.fetch_add(1, Ordering::Relaxed);
         let _present = Present(&self.crowd);
-        self.talk(heard, out, known).await
+        self.run_session(inbound, out, known).await
     }
 
-    async fn talk(
+    async fn run_session(
         &self,
-        mut heard: Streaming<v1::HubMessage>,
+        mut inbound: Streaming<v1::HubMessage>,
         out: mpsc::Sender<v1::AgentMessage>,
         known: &mut Known,
     ) -> Result<End> {
@@ -270,7 +270,7 @@ impl Member {
         loop {
             let due = known.reports.values().map(|(.., at)| *at).min();
             tokio::select! {
-                message = heard.message() => {
+                message = inbound.message() => {
                     silence.as_mut().reset(Instant::now() + SILENCE);
                     let message = message?.context("the hub closed the session")?;
                     if let Some(FromHub::MoveAfterMs(wait)) = message.message {
@@ -293,7 +293,7 @@ impl Member {
                     let now = Instant::now();
                     for (id, (generation, report, again)) in &mut known.reports {
                         if *again <= now {
-                            *again = now + REPORT_AGAIN;
+                            *again = now + REPORT_RESEND_TIMEOUT;
                             let (id, generation, report) = (id.clone(), *generation, report.clone().into());
                             send(&out, FromAgent::Report(v1::WorkReport { id, generation, sequence: 0, report })).await?;
                         }

@@ -99,7 +99,7 @@ impl Minio {
     }
 
     /// Resumes the server.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         self.signal("-CONT");
     }
 

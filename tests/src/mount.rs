@@ -44,11 +44,11 @@ impl Mounted {
     pub fn end(self, api: &Api) {
         api.fluvial(&["unmount", self.directory.to_str().expect("a UTF-8 path")])
             .expect("failed to unmount the dataset");
-        assert!(!self.is_there());
+        assert!(!self.is_mounted());
     }
 
     /// Whether the directory is a mount now.
-    pub fn is_there(&self) -> bool {
+    pub fn is_mounted(&self) -> bool {
         let table = fs::read_to_string("/proc/self/mountinfo").expect("failed to read mountinfo");
         table.lines().any(|line| line.split(' ').nth(4) == self.directory.to_str())
     }
@@ -57,7 +57,7 @@ impl Mounted {
 impl Drop for Mounted {
     fn drop(&mut self) {
         // Only needed after a test failure. Force the unmount, or blocked readers would hang the test.
-        if self.is_there() {
+        if self.is_mounted() {
             let _ = Command::new("umount").args(["-f", "-l"]).arg(&self.directory).status();
         }
     }

@@ -64,7 +64,7 @@ pub struct Limits {
 
 /// An entry's observable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Shown {
+pub enum EntryState {
     File { contents: Vec<u8>, mode: u32 },
     Directory,
     Link(String),
@@ -99,14 +99,14 @@ impl Reference {
     }
 
     /// All entries.
-    pub fn shown(&self) -> BTreeMap<Path, Shown> {
+    pub fn shown(&self) -> BTreeMap<Path, EntryState> {
         let shown = |entry: &Entry| match entry {
             Entry::File(file) => {
                 let File { contents, mode } = self.files[*file].clone();
-                Shown::File { contents, mode }
+                EntryState::File { contents, mode }
             }
-            Entry::Directory => Shown::Directory,
-            Entry::Link(target) => Shown::Link(target.clone()),
+            Entry::Directory => EntryState::Directory,
+            Entry::Link(target) => EntryState::Link(target.clone()),
         };
         self.entries.iter().map(|(path, entry)| (path.clone(), shown(entry))).collect()
     }

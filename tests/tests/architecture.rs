@@ -10,66 +10,74 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that a crate may depend on, and why. Dev-dependencies are exempt.
-struct Arrows {
+struct AllowedDependencies {
     from: &'static str,
     to: &'static [&'static str],
     why: &'static str,
 }
 
-const ARROWS: &[Arrows] = &[
-    Arrows { from: "fluvial-model", to: &[], why: "the model is pure and depends on no other workspace crate" },
-    Arrows {
+const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
+    AllowedDependencies {
+        from: "fluvial-model",
+        to: &[],
+        why: "the model is pure and depends on no other workspace crate",
+    },
+    AllowedDependencies {
         from: "fluvial-seams",
         to: &[],
         why: "the runtime abstraction sits between the other crates and the operating system",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-certs",
         to: &["fluvial-seams"],
         why: "certificate handling is a low-level crate shared by hub and agent",
     },
-    Arrows { from: "fluvial-proto", to: &["fluvial-model"], why: "the wire protocol carries only model types" },
-    Arrows {
+    AllowedDependencies {
+        from: "fluvial-proto",
+        to: &["fluvial-model"],
+        why: "the wire protocol carries only model types",
+    },
+    AllowedDependencies {
         from: "base2histogram",
         to: &[],
         why: "it replaces a third-party crate, so it must not depend on Fluvial's crates",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-raft",
         to: &["fluvial-model", "fluvial-proto", "fluvial-seams"],
         why: "the store holds model types and must not depend on the hub",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-etcd",
         to: &["fluvial-model", "fluvial-proto", "fluvial-raft"],
         why: "the etcd store shares the Raft store's trait, catalog and contract tests, and must not depend on the hub",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-transfer",
         to: &["fluvial-model", "fluvial-proto"],
         why: "the transfer layer is below the engines that use it",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-backup",
         to: &["fluvial-model", "fluvial-transfer"],
         why: "backups only read and write storage backends, and sit below the agent",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-engine",
         to: &["fluvial-model", "fluvial-proto", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-mount",
         to: &["fluvial-model", "fluvial-proto", "fluvial-engine", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-operator",
         to: &["fluvial-model", "fluvial-proto"],
         why: "the operator talks to Kubernetes and must not depend on the engine crate",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-member-agent",
         to: &[
             "fluvial-model",
@@ -84,12 +92,12 @@ const ARROWS: &[Arrows] = &[
         ],
         why: "an agent reaches the hub over the wire only, never through raft or hub",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-hub",
         to: &["fluvial-model", "fluvial-proto", "fluvial-raft", "fluvial-etcd", "fluvial-certs", "fluvial-seams"],
         why: "a hub reaches its agents over the wire only, never through member-agent",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial",
         to: &[
             "fluvial-model",
@@ -106,12 +114,12 @@ const ARROWS: &[Arrows] = &[
         ],
         why: "the binary links all production crates and no test crates",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-simulation",
         to: &["fluvial-model", "fluvial-seams", "fluvial-raft", "fluvial-certs", "fluvial-hub", "fluvial-member-agent"],
         why: "the simulation covers hubs and agents, not user-facing components",
     },
-    Arrows {
+    AllowedDependencies {
         from: "fluvial-tests",
         to: &[
             "fluvial-simulation",
@@ -147,12 +155,14 @@ const MAX_LINES: usize = 700;
 
 // --- the checks ---------------------------------------------------------------------------------------------------
 
-/// A message for each dependency (from, to) in `drawn` that [`ARROWS`] does not allow.
+/// A message for each dependency (from, to) in `drawn` that [`ALLOWED_DEPENDENCIES`] does not allow.
 fn forbidden<'a>(drawn: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<String> {
     drawn
         .into_iter()
-        .filter_map(|(from, to)| match ARROWS.iter().find(|arrows| arrows.from == from) {
-            None => Some(format!("{from} → {to}: {from} has no row in ARROWS; decide what it may depend on")),
+        .filter_map(|(from, to)| match ALLOWED_DEPENDENCIES.iter().find(|arrows| arrows.from == from) {
+            None => {
+                Some(format!("{from} → {to}: {from} has no row in ALLOWED_DEPENDENCIES; decide what it may depend on"))
+            }
             Some(arrows) if arrows.to.contains(&to) => None,
             Some(arrows) => Some(format!("{from} → {to}: {}", arrows.why)),
         })
@@ -160,7 +170,7 @@ fn forbidden<'a>(drawn: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<Str
 }
 
 /// The convention violations in one source file, as messages that begin with `name`.
-fn untidy(name: &str, text: &str) -> Vec<String> {
+fn convention_violations(name: &str, text: &str) -> Vec<String> {
     let mut faults = Vec::new();
     let lines = text.lines().count();
     if lines > MAX_LINES {
@@ -227,8 +237,8 @@ fn crates_have_only_allowed_dependencies() {
     assert_eq!(forbidden(drawn), Vec::<String>::new());
 
     let without_row: Vec<_> =
-        members.iter().filter(|name| !ARROWS.iter().any(|arrows| arrows.from == **name)).collect();
-    assert_eq!(without_row, Vec::<&&str>::new(), "every workspace member needs a row in ARROWS");
+        members.iter().filter(|name| !ALLOWED_DEPENDENCIES.iter().any(|arrows| arrows.from == **name)).collect();
+    assert_eq!(without_row, Vec::<&&str>::new(), "every workspace member needs a row in ALLOWED_DEPENDENCIES");
 }
 
 #[test]
@@ -239,7 +249,7 @@ fn forbidden_dependency_is_reported_with_its_reason() {
         forbidden(drawn),
         [
             "fluvial-member-agent → fluvial-raft: an agent reaches the hub over the wire only, never through raft or hub",
-            "fluvial-new → fluvial: fluvial-new has no row in ARROWS; decide what it may depend on",
+            "fluvial-new → fluvial: fluvial-new has no row in ALLOWED_DEPENDENCIES; decide what it may depend on",
         ]
     );
 }
@@ -308,7 +318,7 @@ fn source_files_are_tidy() {
             let files = if place.is_file() { vec![place] } else { rust_files(&place) };
             for file in files.iter().filter(|file| !file.components().any(|part| part.as_os_str() == "generated")) {
                 let name = file.strip_prefix(repo_root()).unwrap().display().to_string();
-                faults.extend(untidy(&name, &std::fs::read_to_string(file).unwrap()));
+                faults.extend(convention_violations(&name, &std::fs::read_to_string(file).unwrap()));
                 seen += 1;
             }
         }
@@ -321,12 +331,12 @@ fn source_files_are_tidy() {
 fn every_convention_violation_is_reported_with_its_file() {
     let long = format!("fn main() {{}}\n{}", "\n".repeat(MAX_LINES));
     assert_eq!(
-        untidy("a.rs", &long),
+        convention_violations("a.rs", &long),
         ["a.rs: 701 lines, more than 700: split the file", "a.rs: missing a `//!` header that describes its purpose"]
     );
     let ignored = concat!("//! A header.\n#[", "ignore = \"slow\"]\nfn a() {}\n");
-    assert_eq!(untidy("b.rs", ignored), ["b.rs: an ignored test checks nothing: fix it or remove it"]);
-    assert_eq!(untidy("main.rs", "fn main() {}\n"), Vec::<String>::new());
+    assert_eq!(convention_violations("b.rs", ignored), ["b.rs: an ignored test checks nothing: fix it or remove it"]);
+    assert_eq!(convention_violations("main.rs", "fn main() {}\n"), Vec::<String>::new());
 }
 
 // --- import cycles ---

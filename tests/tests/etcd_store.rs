@@ -41,9 +41,9 @@ fn scanned(api: &Api, name: &str, folder: &Path) {
 fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     let mut etcd = Etcd::start(3, true);
     etcd.wait();
-    let made_with = arguments(&etcd);
-    let made_with: Vec<_> = made_with.iter().map(String::as_str).collect();
-    let mut federation = Federation::start_made_with(2, &["a"], &made_with);
+    let init_arguments = arguments(&etcd);
+    let init_arguments: Vec<_> = init_arguments.iter().map(String::as_str).collect();
+    let mut federation = Federation::start_with_init_arguments(2, &["a"], &init_arguments);
     let one = at(&federation, 1);
     let folder = federation.folder().to_owned();
     scanned(&one, "first", &folder);

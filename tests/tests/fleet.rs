@@ -90,7 +90,7 @@ fn paths(name: &str) -> Value {
 }
 
 /// Sends heartbeats forever.
-async fn beat(out: tokio::sync::mpsc::Sender<v1::AgentMessage>) {
+async fn send_heartbeats(out: tokio::sync::mpsc::Sender<v1::AgentMessage>) {
     let mut every = tokio::time::interval(Duration::from_secs(1));
     for sequence in 1.. {
         every.tick().await;
@@ -106,7 +106,7 @@ async fn read_until(opened: &mut Opened, last: &str) -> usize {
     let (mut assignments, mut found) = (0, false);
     let reading = async {
         loop {
-            match opened.heard.message().await.unwrap().unwrap().message.unwrap() {
+            match opened.inbound.message().await.unwrap().unwrap().message.unwrap() {
                 FromHub::Assign(assign) => {
                     assignments += 1;
                     found |= String::from_utf8_lossy(&assign.work).contains(last);
@@ -144,7 +144,7 @@ async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
         tokio::task::block_in_place(|| api.apply(&object.to_string())).unwrap();
         let member = Member::of(cluster, &issuing, &hubs, &crowd).unwrap();
         let session = member.open(&hubs[0], 0, 0).await.unwrap();
-        tokio::spawn(beat(session.out.clone()));
+        tokio::spawn(send_heartbeats(session.out.clone()));
         opened.push((member, session));
     }
     let [(slow_member, mut slow), (_, mut brisk)] = <[_; 2]>::try_from(opened).ok().unwrap();

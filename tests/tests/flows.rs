@@ -238,7 +238,7 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     federation.api.wait_until("datamigrate", "rests", "/status/phase", |phase| phase == "Executing");
     federation.api.fluvial(&["op", "pause", "rests"]).unwrap();
     federation.api.wait_until("datamigrate", "rests", "/status/phase", |phase| phase == "Paused");
-    minio.go_on();
+    minio.resume();
 
     let started = |federation: &Federation, of: &str| {
         let selector = format!("fluvial.io/run-of={of}");
@@ -301,7 +301,7 @@ fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {
     link(json!([{ "start": hour(2), "end": hour(3) }]));
     let rests = api.wait_until("datamigrate", "first", "/status/phase", |phase| phase == "Paused");
     assert!(rests["status"]["message"].as_str().unwrap().contains("link thin carries nothing until"), "{rests}");
-    minio.go_on();
+    minio.resume();
     api.wait_until("datamigrate", "third", "/status/message", |output| output.to_string().contains("link thin"));
     link(json!([{ "start": hour(-1), "end": hour(1) }]));
     for name in ["first", "second", "third"] {

@@ -173,7 +173,7 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
 
 /// Writes the output of `next` until it ends or the hub disconnects. Returns the bytes sent, the response, and whether
 /// the hub disconnected.
-async fn pour(
+async fn send_until_disconnected(
     target: &Target,
     tls: &ClientConfig,
     number: u8,
@@ -207,7 +207,7 @@ async fn pour(
 }
 
 /// A request that is reset immediately.
-fn given_up(stream: u32) -> Vec<u8> {
+fn reset_request(stream: u32) -> Vec<u8> {
     let open = frame(kind::HEADERS, flag::END_STREAM | flag::END_HEADERS, stream, &get_version());
     [open, frame(kind::RESET, 0, stream, &8_u32.to_be_bytes())].concat()
 }
@@ -221,24 +221,26 @@ async fn floods_of_frames_are_cut_off() {
         // Endless headers: the hub reads only 16 KiB.
         let started = frame(kind::HEADERS, flag::END_STREAM, 1, &get_version());
         let more = frame(kind::CONTINUATION, 0, 1, &padding(16_000));
-        let (sent, _, cut) = pour(&target, tls, 1, &started, |sent| (sent < 64 << 20).then(|| more.clone())).await;
+        let (sent, _, cut) =
+            send_until_disconnected(&target, tls, 1, &started, |sent| (sent < 64 << 20).then(|| more.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of headers were accepted");
         // Many empty frames.
         let empty = frame(kind::CONTINUATION, 0, 1, &[]).repeat(1000);
-        let (sent, _, cut) = pour(&target, tls, 2, &started, |sent| (sent < 64 << 20).then(|| empty.clone())).await;
+        let (sent, _, cut) =
+            send_until_disconnected(&target, tls, 2, &started, |sent| (sent < 64 << 20).then(|| empty.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of empty frames were accepted");
         // Rapid reset (CVE-2023-44487).
         let mut streams = (0..40_000_u32).map(|number| 1 + 2 * number);
         let resets = |_| {
-            let some: Vec<u8> = streams.by_ref().take(20).flat_map(given_up).collect();
+            let some: Vec<u8> = streams.by_ref().take(20).flat_map(reset_request).collect();
             (!some.is_empty()).then_some(some)
         };
-        let (sent, _, cut) = pour(&target, tls, 3, &[], resets).await;
+        let (sent, _, cut) = send_until_disconnected(&target, tls, 3, &[], resets).await;
         eprintln!("{who}: {sent} bytes of resets, disconnected: {cut}");
         // Frames that need a reply are unlimited as long as the client reads the replies.
         for flood in [frame(kind::PING, 0, 0, &[7; 8]), frame(kind::SETTINGS, 0, 0, &[])] {
             let many = flood.repeat(1000);
-            pour(&target, tls, 4, &[], |sent| (sent < 4 << 20).then(|| many.clone())).await;
+            send_until_disconnected(&target, tls, 4, &[], |sent| (sent < 4 << 20).then(|| many.clone())).await;
         }
         target.survives(&format!("frames of {who}"), neighbour).await;
     }

@@ -5,7 +5,7 @@ mod certificate_expiry;
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_tests::clock::Clock;
-use fluvial_tests::faults::{follows, more, under};
+use fluvial_tests::faults::{follows, more, under_fault};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
 
@@ -31,7 +31,7 @@ fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
 
 #[test]
 fn clock_jumps_lose_no_writes_and_mark_no_cluster_unreachable() {
-    let mut federation = Federation::start_apart(3);
+    let mut federation = Federation::start_in_namespaces(3);
     federation.add_member("m");
     let clocks: Vec<Clock> = (1..=3).map(|hub| Clock::new(federation.folder(), &format!("clock-{hub}"))).collect();
     for hub in 1..=3 {
@@ -45,7 +45,7 @@ fn clock_jumps_lose_no_writes_and_mark_no_cluster_unreachable() {
         let found = federation.on(1, &["get", "cluster", "m", "-o", "jsonpath={.status.state}"]);
         found.unwrap_or_else(|error| format!("not known: {error}"))
     };
-    under(&mut federation, None, |federation, clients| {
+    under_fault(&mut federation, None, |federation, clients| {
         let token = federation.token(&["--cluster", "late", "--ttl", "10m"]);
         let mut seen = Vec::new();
         let leader = federation.leader();

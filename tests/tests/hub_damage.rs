@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use fluvial_tests::faults::{answers, follows, more, under, under_at};
+use fluvial_tests::faults::{answers, follows, more, under_fault, under_fault_at};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::random::{Random, seed};
 use fluvial_tests::wait::wait_for;
@@ -67,9 +67,9 @@ fn a_damaged_hub_is_refused_and_replaced_by_a_new_one() {
     let seed = seed();
     println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests replaced");
     let mut random = Random::new(seed);
-    let mut federation = Federation::start_apart_with(3, 4, &[]);
+    let mut federation = Federation::start_in_namespaces_with(3, 4, &[]);
     let hub = usize::try_from(2 + random.below(2)).unwrap();
-    under_at(&mut federation, &[1, 5 - hub], Some(seed), |federation, clients| {
+    under_fault_at(&mut federation, &[1, 5 - hub], Some(seed), |federation, clients| {
         federation.kill_hub(hub);
         let (store, saved) = (federation.hub_dir(hub).join("store"), federation.folder().join("saved"));
         copy(&store, &saved);
@@ -98,8 +98,8 @@ fn a_damaged_hub_is_refused_and_replaced_by_a_new_one() {
 
 #[test]
 fn a_majority_that_is_damaged_stops_the_federation_and_serves_nothing() {
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, None, |federation, clients| {
         for hub in [2, 3] {
             federation.kill_hub(hub);
             let store = federation.hub_dir(hub).join("store");

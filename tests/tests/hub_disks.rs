@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use fluvial_tests::clients::Clients;
-use fluvial_tests::faults::{answers, follows, more, next_write, other_than, ready, under, wait_for_new_leader};
+use fluvial_tests::faults::{answers, follows, more, next_write, other_than, ready, under_fault, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
 
@@ -42,7 +42,7 @@ fn fill(federation: &mut Federation, clients: &Clients, hub: usize, by_itself: b
 #[test]
 fn leader_with_full_disk_steps_down_and_recovers() {
     let mut federation = Federation::start_on_disks(3);
-    under(&mut federation, None, |federation, clients| {
+    under_fault(&mut federation, None, |federation, clients| {
         let leader = federation.leader();
         let process = federation.hub_process(leader);
         federation.disks[leader - 1].fill();
@@ -63,7 +63,7 @@ fn leader_with_full_disk_steps_down_and_recovers() {
 #[test]
 fn follower_with_full_disk_stops_and_later_catches_up() {
     let mut federation = Federation::start_on_disks(3);
-    under(&mut federation, None, |federation, clients| {
+    under_fault(&mut federation, None, |federation, clients| {
         let follower = other_than(federation.leader());
         fill(federation, clients, follower, false);
         // The hub's own writes fill the disk, so it can fail at any point in a write.
@@ -75,7 +75,7 @@ fn follower_with_full_disk_stops_and_later_catches_up() {
 #[test]
 fn leader_with_hung_disk_steps_down_and_recovers() {
     let mut federation = Federation::start_on_disks(3);
-    under(&mut federation, None, |federation, clients| {
+    under_fault(&mut federation, None, |federation, clients| {
         let leader = federation.leader();
         let process = federation.hub_process(leader);
         federation.disks[leader - 1].freeze();
@@ -97,7 +97,7 @@ fn leader_with_hung_disk_steps_down_and_recovers() {
 #[test]
 fn follower_with_hung_disk_does_not_block_writes() {
     let mut federation = Federation::start_on_disks(3);
-    under(&mut federation, None, |federation, clients| {
+    under_fault(&mut federation, None, |federation, clients| {
         let follower = other_than(federation.leader());
         federation.disks[follower - 1].freeze();
         let (since, before) = (Instant::now(), clients.acknowledged());
@@ -113,7 +113,7 @@ fn follower_with_hung_disk_does_not_block_writes() {
 #[test]
 fn one_slow_disk_does_not_stall_writes() {
     let mut federation = Federation::start_on_disks(3);
-    under(&mut federation, None, |federation, clients| {
+    under_fault(&mut federation, None, |federation, clients| {
         // The leader's disk too: the two followers form a quorum without it.
         let mut slow = Vec::new();
         for hub in [other_than(federation.leader()), federation.leader()] {
@@ -135,7 +135,7 @@ fn one_slow_disk_does_not_stall_writes() {
 #[test]
 fn hub_with_failed_disk_exits_without_acknowledging() {
     let mut federation = Federation::start_on_disks(3);
-    under(&mut federation, None, |federation, clients| {
+    under_fault(&mut federation, None, |federation, clients| {
         let mut ended = Vec::new();
         for leads in [true, false] {
             let leader = federation.leader();

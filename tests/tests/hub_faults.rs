@@ -9,15 +9,15 @@
 
 use std::time::{Duration, Instant};
 
-use fluvial_tests::faults::{answers, follows, more, next_write, other_than, under, wait_for_new_leader};
+use fluvial_tests::faults::{answers, follows, more, next_write, other_than, under_fault, wait_for_new_leader};
 use fluvial_tests::federation::Federation;
 use fluvial_tests::random::{Random, number, seed};
 
 #[test]
 fn leaders_that_are_killed_lose_nothing() {
     let kills = number("FLUVIAL_KILLS").unwrap_or(4);
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, None, |federation, clients| {
         for _ in 0..kills {
             let leader = federation.leader();
             federation.kill_hub(leader);
@@ -32,8 +32,8 @@ fn leaders_that_are_killed_lose_nothing() {
 
 #[test]
 fn all_hubs_killed_at_once_lose_nothing() {
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, None, |federation, clients| {
         for _ in 0..3 {
             (1..=3).for_each(|hub| federation.kill_hub(hub));
             assert!(!answers(federation, 1), "all hubs are down");
@@ -46,8 +46,8 @@ fn all_hubs_killed_at_once_lose_nothing() {
 
 #[test]
 fn partitioned_leader_serves_neither_writes_nor_reads() {
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, None, |federation, clients| {
         let old = federation.leader();
         federation.network.as_ref().unwrap().isolate(old);
         let new = wait_for_new_leader(federation, other_than(old), old);
@@ -62,8 +62,8 @@ fn partitioned_leader_serves_neither_writes_nor_reads() {
 
 #[test]
 fn asymmetric_partition_loses_nothing() {
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, None, |federation, clients| {
         // The leader can receive but not send.
         let old = federation.leader();
         let network = federation.network.as_ref().unwrap();
@@ -91,8 +91,8 @@ fn a_network_that_flaps_and_loses_packets_loses_nothing() {
     let seed = seed();
     println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests flaps");
     let mut random = Random::new(seed);
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, Some(seed), |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, Some(seed), |federation, clients| {
         let network = federation.network.as_ref().unwrap();
         let mut quiet = 0;
         for _ in 0..12 {
@@ -118,8 +118,8 @@ fn a_network_that_flaps_and_loses_packets_loses_nothing() {
 
 #[test]
 fn paused_leader_resumes_as_follower_without_stale_reads() {
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, None, |federation, clients| {
         for _ in 0..2 {
             let old = federation.leader();
             federation.signal_hub(old, "-STOP");
@@ -135,8 +135,8 @@ fn paused_leader_resumes_as_follower_without_stale_reads() {
 
 #[test]
 fn follower_on_a_slow_link_does_not_block_writes() {
-    let mut federation = Federation::start_apart(3);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces(3);
+    under_fault(&mut federation, None, |federation, clients| {
         let leader = federation.leader();
         let slow = other_than(leader);
         federation.network.as_ref().unwrap().slow(slow, 64);
@@ -158,7 +158,7 @@ fn power_cut_everywhere_loses_nothing_that_was_acknowledged() {
     let mut random = Random::new(seed);
     let mut federation = Federation::start_on_disks(3);
     let cuts = number("FLUVIAL_KILLS").unwrap_or(4);
-    under(&mut federation, Some(seed), |federation, clients| {
+    under_fault(&mut federation, Some(seed), |federation, clients| {
         for _ in 0..cuts {
             std::thread::sleep(Duration::from_millis(random.below(600)));
             let hubs: Vec<usize> = match random.below(3) {

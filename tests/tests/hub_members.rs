@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fluvial_tests::clients::Clients;
-use fluvial_tests::faults::{follows, more, other_than, under, under_at, wait_for_new_leader};
+use fluvial_tests::faults::{follows, more, other_than, under_fault, under_fault_at, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::wait::wait_for;
@@ -42,8 +42,8 @@ fn receives(federation: &Federation, hub: usize) -> u64 {
 #[test]
 fn snapshot_transfer_survives_kills_of_either_end_under_load() {
     let arguments = ["--snapshot-after", "200", "--keep-log", "50"];
-    let mut federation = Federation::start_apart_with(3, 3, &arguments);
-    under(&mut federation, None, |federation, clients| {
+    let mut federation = Federation::start_in_namespaces_with(3, 3, &arguments);
+    under_fault(&mut federation, None, |federation, clients| {
         let leader = federation.leader();
         let away = other_than(leader);
         federation.kill_hub(away);
@@ -127,8 +127,8 @@ fn membership_changes_survive_kills_under_load() {
     println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests change");
     let mut random = Random::new(seed);
     let kills = number("FLUVIAL_KILLS").unwrap_or(2);
-    let mut federation = Federation::start_apart_with(3, usize::try_from(5 + kills).unwrap(), &[]);
-    under_at(&mut federation, &[1, 2], Some(seed), |federation, clients| {
+    let mut federation = Federation::start_in_namespaces_with(3, usize::try_from(5 + kills).unwrap(), &[]);
+    under_fault_at(&mut federation, &[1, 2], Some(seed), |federation, clients| {
         // A hub joins as a learner and becomes a voter.
         let fourth = federation.add_hub();
         federation.until_voters(1, 4);

@@ -240,7 +240,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     lost_reader.end();
     let output = restored.fluvial(&["hub", "snapshot", "settle"]).unwrap();
     assert!(output.contains("is over"), "{output}");
-    wait_for(DEADLINE, "the unknown mount to be removed", || if lost.is_there() { Err("it exists") } else { Ok(()) });
+    wait_for(DEADLINE, "the unknown mount to be removed", || if lost.is_mounted() { Err("it exists") } else { Ok(()) });
     reader.reads_on();
     cache_ready(&restored, "cached");
     let still = cached(&federation, "a");

@@ -8,7 +8,7 @@ const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
 
 /// Waits for `more` further acknowledged writes.
 #[track_caller]
-fn go_on(clients: &Clients, more: u64) {
+fn wait_for_writes(clients: &Clients, more: u64) {
     let aim = clients.acknowledged() + more;
     wait_for(DEADLINE, "writes to be acknowledged", || {
         let now = clients.acknowledged();
@@ -20,7 +20,7 @@ fn go_on(clients: &Clients, more: u64) {
 fn rolling_restart_under_load_loses_nothing() {
     let mut federation = Federation::start(3, &[]);
     let clients = Clients::start(&federation, &federation.running(), 6, 4);
-    go_on(&clients, 50);
+    wait_for_writes(&clients, 50);
     // Restart each hub once, preferring the current leader, so that at least one leader is restarted.
     let mut waiting = vec![1, 2, 3];
     while !waiting.is_empty() {
@@ -31,10 +31,10 @@ fn rolling_restart_under_load_loses_nothing() {
         assert_eq!(ended.code(), Some(0), "hub {hub}: {}", federation.last_log_lines(&format!("hub-{hub}")).join("\n"));
         let log = federation.log(&format!("hub-{hub}"));
         assert!(!log.contains("no other hub took over"), "{log}");
-        go_on(&clients, 50);
+        wait_for_writes(&clients, 50);
         federation.run_hub(hub);
         wait_for(DEADLINE, "the hub to come back", || federation.on(hub, &["get", "namespace", "default"]));
-        go_on(&clients, 50);
+        wait_for_writes(&clients, 50);
     }
     let outcome = clients.judge();
     assert!(outcome.writes + outcome.reads > 300, "{outcome:?}");

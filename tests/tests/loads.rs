@@ -143,7 +143,7 @@ fn fluid_dataload_is_accepted_and_unknown_fields_are_rejected() {
 }
 
 /// Bytes of partial downloads recorded in a member's cache index. Reads a copy, because the agent locks the database.
-fn noted(federation: &Federation, member: &str) -> u64 {
+fn checkpointed_bytes(federation: &Federation, member: &str) -> u64 {
     let count = "import sqlite3, sys; print(sum(bin(b).count('1') for row in sqlite3.connect(sys.argv[1]).execute(\
                  'SELECT parts FROM unfinished') for b in row[0]) << 20)";
     let (directory, copy) = (federation.member_dir(member), tempfile::tempdir().unwrap());
@@ -168,7 +168,7 @@ fn killed_agent_resumes_partial_downloads() {
     proxy.set(Some(Plan { fault: Fault::Slow, every: 1 }));
     federation.api.fluvial(&["load", "set", "--name", "warm"]).unwrap();
     let before = wait_for(DEADLINE, "a large part of the file to be recorded as fetched", || {
-        let bytes = noted(&federation, "m");
+        let bytes = checkpointed_bytes(&federation, "m");
         if bytes >= 24 << 20 { Ok(bytes) } else { Err(bytes) }
     });
     federation.kill_member("m");

@@ -31,7 +31,7 @@ fn reader(how: &str, mounted: &Path, originals: &Path) -> Child {
 
 /// Waits for a reader and asserts that it read every tensor correctly.
 #[track_caller]
-fn saw_all(how: &str, reader: Child) {
+fn assert_read_all(how: &str, reader: Child) {
     let output = reader.wait_with_output().unwrap();
     assert!(output.status.success(), "{how}: {}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -78,7 +78,7 @@ fn tensors_are_correct_during_and_after_cache_fill() {
     proxy.set(Some(Plan { fault: Fault::Slow, every: 2 }));
     let read = |how| (how, reader(how, &mount.directory, &originals));
     for (how, reader) in ["safe_open", "load_file"].map(read) {
-        saw_all(how, reader);
+        assert_read_all(how, reader);
     }
     assert!(proxy.hits() > 0);
     let total: u64 = sizes.iter().map(|(_, size)| size).sum();
@@ -90,7 +90,7 @@ fn tensors_are_correct_during_and_after_cache_fill() {
     // Fully cached, so reads work with the source down.
     proxy.set(Some(Plan { fault: Fault::Status(503), every: 1 }));
     for how in ["safe_open", "load_file"] {
-        saw_all(how, reader(how, &mount.directory, &originals));
+        assert_read_all(how, reader(how, &mount.directory, &originals));
     }
     assert_eq!(proxy.hits(), 0);
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();

@@ -147,7 +147,7 @@ fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
         assert_eq!(ended.signal(), Some(fatal as i32), "{call}");
     }
 
-    minio.go_on();
+    minio.resume();
     assert!(!federation.log("member-m").contains("ioctl"));
     federation.run_member("m");
     assert_eq!(fs::read(mounts[0].directory.join("unopened")).unwrap(), b"contents");
@@ -408,7 +408,7 @@ fn random_kills_never_give_a_reader_a_wrong_byte() {
             2 => {
                 minio.hang();
                 std::thread::sleep(Duration::from_millis(random.below(500)));
-                minio.go_on();
+                minio.resume();
             }
             _ => {
                 disk.cut_power();

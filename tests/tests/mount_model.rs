@@ -14,7 +14,7 @@ use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
 use fluvial_tests::promise::promised;
-use fluvial_tests::reference::{Limits, Op, Outcome, Path, Reference, SLOTS, Shown};
+use fluvial_tests::reference::{EntryState, Limits, Op, Outcome, Path, Reference, SLOTS};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
@@ -79,7 +79,7 @@ impl Real {
         Ok(Vec::new())
     }
 
-    fn shown(&self) -> BTreeMap<Path, Shown> {
+    fn shown(&self) -> BTreeMap<Path, EntryState> {
         let mut shown = BTreeMap::new();
         let mut open = vec![Path::new()];
         while let Some(directory) = open.pop() {
@@ -90,13 +90,13 @@ impl Real {
                 assert_eq!(kind, found.file_type(), "{path:?}: readdir and stat disagree on the file type");
                 let entry = if kind.is_dir() {
                     open.push(path.clone());
-                    Shown::Directory
+                    EntryState::Directory
                 } else if kind.is_symlink() {
-                    Shown::Link(fs::read_link(self.at(&path)).unwrap().to_str().unwrap().to_owned())
+                    EntryState::Link(fs::read_link(self.at(&path)).unwrap().to_str().unwrap().to_owned())
                 } else {
                     let contents = fs::read(self.at(&path)).unwrap();
                     assert_eq!(found.len(), contents.len() as u64, "{path:?}: stat reports a different size");
-                    Shown::File { contents, mode: found.permissions().mode() & 0o7777 }
+                    EntryState::File { contents, mode: found.permissions().mode() & 0o7777 }
                 };
                 shown.insert(path, entry);
             }
@@ -144,9 +144,9 @@ fn number(name: &str, otherwise: impl FnOnce() -> u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or_else(otherwise)
 }
 
-fn short(shown: &BTreeMap<Path, Shown>) -> Vec<String> {
-    let text = |(path, shown): (&Path, &Shown)| match shown {
-        Shown::File { contents, mode } => {
+fn short(shown: &BTreeMap<Path, EntryState>) -> Vec<String> {
+    let text = |(path, shown): (&Path, &EntryState)| match shown {
+        EntryState::File { contents, mode } => {
             let first: Vec<u8> = contents.iter().copied().take(4).collect();
             let sum: u64 = contents.iter().map(|byte| u64::from(*byte)).sum();
             format!("{} {mode:o} {} bytes {first:?} sum {sum}", path.join("/"), contents.len())

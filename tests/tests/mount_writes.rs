@@ -23,7 +23,7 @@ fn errno<T: std::fmt::Debug>(done: std::io::Result<T>) -> i32 {
 }
 
 /// Reads a file directly from the backing store.
-fn at_home(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -> Option<Vec<u8>> {
+fn read_from_backend(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -> Option<Vec<u8>> {
     match kind {
         HomeKind::Folder => fs::read(folder.join("home").join(path)).ok(),
         HomeKind::Bucket => {
@@ -44,7 +44,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let api = &up.api;
     writable_dataset(api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
     let mount = Mounted::by(api, "set", "a", up.folder().join("mount"));
-    let home = |path: &str| at_home(kind, up.folder(), minio.as_ref(), path);
+    let home = |path: &str| read_from_backend(kind, up.folder(), minio.as_ref(), path);
     let at = |path: &str| mount.directory.join(path);
     assert_eq!(fs::read(at("first")).unwrap(), b"first");
 
@@ -330,7 +330,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
 }
 
 fn home_size(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -> Option<usize> {
-    at_home(kind, folder, minio, path).map(|contents| contents.len())
+    read_from_backend(kind, folder, minio, path).map(|contents| contents.len())
 }
 
 #[test]

@@ -18,7 +18,7 @@ use fluvial_tests::wait::wait_for;
 
 /// Waits until the only DatasetMount's status satisfies `good`, and returns it.
 #[track_caller]
-fn stands(api: &Api, what: &str, good: impl Fn(&serde_json::Value) -> bool) -> serde_json::Value {
+fn wait_for_mount_status(api: &Api, what: &str, good: impl Fn(&serde_json::Value) -> bool) -> serde_json::Value {
     wait_for(DEADLINE, what, || {
         let all = api.kubectl(&["get", "datasetmounts", "-o", "json"])?;
         let all: serde_json::Value = serde_json::from_str(&all).map_err(|error| error.to_string())?;
@@ -69,7 +69,7 @@ impl Readers {
 
     /// Waits for `more` further correct reads.
     #[track_caller]
-    fn go_on(&self, more: u64) {
+    fn wait_for_reads(&self, more: u64) {
         let aim = self.rounds.load(Ordering::Relaxed) + more;
         wait_for(DEADLINE, "the readers to make progress", || {
             let now = self.rounds.load(Ordering::Relaxed);
@@ -108,7 +108,7 @@ fn mount_matches_its_source_and_unmount_cleans_up() {
     let refused = fs::write(mount.directory.join("new"), "x").unwrap_err();
     assert_eq!(refused.raw_os_error(), Some(30), "read-only: {refused}");
     assert!(fs::read(mount.directory.join("no such file")).is_err());
-    let mode = stands(api, "the mount mode", |status| status["phase"] == "Mounted");
+    let mode = wait_for_mount_status(api, "the mount mode", |status| status["phase"] == "Mounted");
     assert_eq!(mode["mode"], "passthrough", "{mode}");
     // Everything was read, so the cache reports every byte.
     let cache = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
@@ -118,7 +118,7 @@ fn mount_matches_its_source_and_unmount_cleans_up() {
 
     let open = File::open(mount.directory.join("deep/er/directory/a name with spaces, ü and \n")).unwrap();
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
-    assert!(!mount.is_there());
+    assert!(!mount.is_mounted());
     assert_eq!(fs::read_dir(&mount.directory).unwrap().count(), 0);
     let mut text = String::new();
     (&open).read_to_string(&mut text).unwrap();
@@ -156,7 +156,7 @@ fn lookalike_names_stay_distinct_and_unsupported_entries_are_reported() {
     // The mount is busy: a process has it as its working directory.
     let mut inside = Command::new("sleep").arg("60").current_dir(&mount.directory).spawn().unwrap();
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
-    assert!(!mount.is_there());
+    assert!(!mount.is_mounted());
     inside.kill().unwrap();
     inside.wait().unwrap();
 
@@ -236,7 +236,7 @@ fn a_mount_in_the_foreground_ends_with_its_command() {
     assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
 
     assert!(child.wait().unwrap().success());
-    assert!(!mount.is_there());
+    assert!(!mount.is_mounted());
 }
 
 #[test]
@@ -292,14 +292,14 @@ fn readers_do_not_notice_when_the_mount_process_is_killed() {
     let readers = Readers::start(&mount.directory.join("large"), &contents, 4);
     let mut last = 0;
     for round in 0..8 {
-        readers.go_on(if round < 4 { 5 } else { 300 });
-        let status = stands(api, "another process", |status| {
+        readers.wait_for_reads(if round < 4 { 5 } else { 300 });
+        let status = wait_for_mount_status(api, "another process", |status| {
             status["phase"] == "Mounted" && status["process"].as_u64().is_some_and(|pid| pid != last)
         });
         last = status["process"].as_u64().unwrap();
         kill(u32::try_from(last).unwrap());
     }
-    readers.go_on(300);
+    readers.wait_for_reads(300);
     readers.end();
     assert!(fs::read(mount.directory.join("large")).unwrap() == *contents);
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
@@ -316,21 +316,23 @@ fn readers_wait_for_an_agent_that_was_killed_and_its_successor_finds_the_mount()
     federation.api.s3_dataset("set", "data", &minio);
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     let readers = Readers::start(&mount.directory.join("large"), &contents, 3);
-    readers.go_on(3);
-    let process = stands(&federation.api, "its process", |status| status["process"].is_u64())["process"].clone();
+    readers.wait_for_reads(3);
+    let process =
+        wait_for_mount_status(&federation.api, "its process", |status| status["process"].is_u64())["process"].clone();
 
     for _ in 0..2 {
         federation.kill_member("m");
         federation.run_member("m");
-        readers.go_on(50);
+        readers.wait_for_reads(50);
     }
 
     assert_eq!(fs::read(mount.directory.join("other")).unwrap(), b"other");
     readers.end();
-    let now = stands(&federation.api, "its process", |status| status["phase"] == "Mounted")["process"].clone();
+    let now =
+        wait_for_mount_status(&federation.api, "its process", |status| status["phase"] == "Mounted")["process"].clone();
     assert_eq!(now, process, "the mount process should not be replaced");
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
-    assert!(!mount.is_there());
+    assert!(!mount.is_mounted());
 }
 
 #[test]
@@ -343,20 +345,22 @@ fn mount_process_that_reconnects_late_is_not_replaced() {
     federation.api.path_dataset("set", &source);
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     let readers = Readers::start(&mount.directory.join("file"), &contents, 3);
-    readers.go_on(10);
+    readers.wait_for_reads(10);
     let process = mount_processes(federation.folder());
     federation.kill_member("m");
     signal(process[0], Signal::SIGSTOP);
 
     federation.run_member("m");
-    let late = stands(&federation.api, "an error message", |status| {
+    let late = wait_for_mount_status(&federation.api, "an error message", |status| {
         status["message"].as_str().is_some_and(|why| !why.is_empty())
     });
     signal(process[0], Signal::SIGCONT);
 
     assert_eq!(late["message"], "Mount: its process is running, but has not reconnected to the agent");
-    stands(&federation.api, "it again", |status| status["phase"] == "Mounted" && status["process"] == process[0]);
-    readers.go_on(50);
+    wait_for_mount_status(&federation.api, "it again", |status| {
+        status["phase"] == "Mounted" && status["process"] == process[0]
+    });
+    readers.wait_for_reads(50);
     readers.end();
     assert_eq!(mount_processes(federation.folder()), process);
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
@@ -386,7 +390,7 @@ fn readers_wait_for_a_source_that_hangs() {
         });
         if waits { Ok(()) } else { Err("it does not wait") }
     });
-    minio.go_on();
+    minio.resume();
     assert!(reader.join().unwrap().unwrap() == *contents);
     up.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
@@ -422,7 +426,7 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
     open.read_to_string(&mut text).unwrap();
     assert_eq!(text, "old");
     assert_eq!(kept.len(), mount.directory.join("dir/kept").metadata().unwrap().len());
-    let now = stands(api, "the new root", |status| status["phase"] == "Mounted");
+    let now = wait_for_mount_status(api, "the new root", |status| status["phase"] == "Mounted");
     assert_eq!(now["root"], api.get("dataset", "set").unwrap()["status"]["root"]);
     drop(open);
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();

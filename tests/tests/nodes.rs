@@ -38,12 +38,12 @@ fn three(federation: &mut Federation) {
     for node in ["n1", "n2"] {
         federation.add_node("a", node);
     }
-    knows(federation, 3);
+    wait_for_nodes(federation, 3);
 }
 
 /// Waits until the cluster has `count` nodes.
 #[track_caller]
-fn knows(federation: &Federation, count: usize) {
+fn wait_for_nodes(federation: &Federation, count: usize) {
     federation.api.wait_until("cluster", "a", "/status/nodes", |nodes| nodes.as_array().map(Vec::len) == Some(count));
 }
 
@@ -137,15 +137,15 @@ fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
     });
 
     proxy.set(None);
-    knows(&federation, 2);
+    wait_for_nodes(&federation, 2);
     // The node rejoins and owns its share again.
     federation.run_node("n2");
-    knows(&federation, 3);
+    wait_for_nodes(&federation, 3);
     // Without the cluster's agent, a node keeps reading from its peers and the source.
     federation.kill_member("a");
     read(&gone.directory, &files, 0);
     federation.run_member("a");
-    knows(&federation, 3);
+    wait_for_nodes(&federation, 3);
     for mount in mounted.iter().chain([&gone]) {
         api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
     }
@@ -161,7 +161,7 @@ fn duplicate_or_removed_nodes_are_rejected() {
     };
     let api = federation.api.clone();
     federation.add_node("a", "n1");
-    knows(&federation, 2);
+    wait_for_nodes(&federation, 2);
 
     // Another machine of the same name.
     let other = federation.folder().join("other");
@@ -183,10 +183,10 @@ fn duplicate_or_removed_nodes_are_rejected() {
         let log = federation.log("node-n1");
         if log.contains("was revoked") { Ok(()) } else { Err(log) }
     });
-    knows(&federation, 1);
+    wait_for_nodes(&federation, 1);
     federation.kill_node("n1");
     federation.add_node("a", "n1");
-    knows(&federation, 2);
+    wait_for_nodes(&federation, 2);
 
     // A mount on an unknown node reports that.
     let missing = federation.folder().join("mount");

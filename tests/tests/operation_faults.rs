@@ -30,7 +30,7 @@ struct World {
     random: Random,
     source: PathBuf,
     /// Where each process writes a line when it begins.
-    begun: PathBuf,
+    start_log: PathBuf,
     killed: usize,
 }
 
@@ -40,10 +40,10 @@ impl World {
         federation.member_arguments = ["--process-user", "root"].map(str::to_owned).into();
         CLUSTERS.iter().for_each(|cluster| federation.add_member(cluster));
         let folder = federation.folder().to_owned();
-        let (source, begun) = (folder.join("source"), folder.join("begun"));
+        let (source, start_log) = (folder.join("source"), folder.join("begun"));
         tree::make(&source, 61, 60, 20_000);
         fs::write(source.join("large"), tree::bytes(62, 12 << 20)).unwrap();
-        fs::create_dir(&begun).unwrap();
+        fs::create_dir(&start_log).unwrap();
         let api = &federation.api;
         for cluster in CLUSTERS {
             api.path_storage(&format!("disk-{cluster}"), cluster, &folder.join(format!("disk-{cluster}")));
@@ -53,7 +53,7 @@ impl World {
         api.fluvial(&vault).unwrap();
         api.path_dataset("first", &source);
         api.fluvial(&["backup", "first", "--repository", "vault", "--wait", "--timeout", "60s"]).unwrap();
-        Self { federation, random: Random::new(seed), source, begun, killed: 0 }
+        Self { federation, random: Random::new(seed), source, start_log, killed: 0 }
     }
 
     fn pick(&mut self, count: usize) -> usize {
@@ -103,7 +103,7 @@ impl World {
             2 => ("DataBackup", json!({ "dataset": dataset["name"], "repository": "vault" })),
             3 => {
                 let line =
-                    format!("echo begun >> {}\nsleep 1\ncat large > /dev/null", self.begun.join(&name).display());
+                    format!("echo begun >> {}\nsleep 1\ncat large > /dev/null", self.start_log.join(&name).display());
                 let seen = json!({ "name": dataset["name"], "namespace": "default", "mountPath": "/mnt" });
                 let script = format!("cd /mnt\n{line}\n");
                 ("DataProcess", json!({ "dataset": seen, "processor": { "script": { "source": script } } }))
@@ -152,7 +152,7 @@ impl World {
         match kind {
             "DataRestore" => same(&self.federation.folder().join(name)),
             "DataProcess" => {
-                assert_eq!(fs::read_to_string(self.begun.join(name)).unwrap(), "begun\n", "{name} ran twice")
+                assert_eq!(fs::read_to_string(self.start_log.join(name)).unwrap(), "begun\n", "{name} ran twice")
             }
             "DataMigrate" => {
                 let homes = self.federation.api.get("dataset", dataset).unwrap()["status"]["homes"].clone();

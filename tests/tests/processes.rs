@@ -24,7 +24,7 @@ const NOBODY: u32 = 65534;
 const SUMS: &str = "find . -type f -exec sha256sum {} + | LC_ALL=C sort";
 
 /// Runs a shell script in `folder` and returns its output.
-fn say(folder: &Path, script: &str) -> String {
+fn shell_output(folder: &Path, script: &str) -> String {
     let output = Command::new("sh").args(["-c", script]).current_dir(folder).output().unwrap();
     assert!(output.status.success());
     String::from_utf8(output.stdout).unwrap()
@@ -79,7 +79,7 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     let planned = api.fluvial(&[&process[..], &["--dry-run"]].concat()).unwrap();
     assert!(planned.contains("it would run in near, which has all of it"), "{planned}");
     api.fluvial(&[&process[..], &["--name", "sums", "--wait", "--timeout", "60s"]].concat()).unwrap();
-    assert_eq!(api.fluvial(&["op", "logs", "sums"]).unwrap(), say(&source, SUMS));
+    assert_eq!(api.fluvial(&["op", "logs", "sums"]).unwrap(), shell_output(&source, SUMS));
     let done = api.get("dataprocess", "sums").unwrap();
     assert_eq!((&done["status"]["executor"], &done["status"]["reason"]), (&"near".into(), &"Processed".into()));
     assert_eq!(fs::read_dir(&seen).unwrap().count(), 0, "the mount must not be visible to other processes");
@@ -163,7 +163,7 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
     until_gone("sleep 4.53");
     federation.run_member("m");
     federation.api.wait_until("dataprocess", "on", "/status/phase", |phase| phase == "Complete");
-    let expected = format!("begun\n65534\n0\n{}", say(&source, SUMS));
+    let expected = format!("begun\n65534\n0\n{}", shell_output(&source, SUMS));
     assert_eq!(federation.api.fluvial(&["op", "logs", "on"]).unwrap(), expected);
 
     let disk = Disk::new(federation.folder().join("image"), federation.folder().join("disk"), 16);

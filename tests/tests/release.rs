@@ -16,7 +16,7 @@ fn stdout_of(command: &mut Command) -> String {
 }
 
 /// Asserts that the demo ran to completion.
-fn assert_whole(demo: &str) {
+fn assert_demo_completed(demo: &str) {
     assert!(demo.contains("all the same") && demo.contains("[9/9]") && demo.contains("done in"), "{demo}");
 }
 
@@ -73,7 +73,7 @@ fn released_binary_runs_the_demo_without_rust() {
     let mut demo = Command::new(environment.join("bin/fluvial"));
     // Like a minimal container, it has no CA certificates.
     demo.env_clear().env("SSL_CERT_FILE", "/dev/null");
-    assert_whole(&stdout_of(demo.arg("demo").env("HOME", folder.path()).env("TMPDIR", folder.path())));
+    assert_demo_completed(&stdout_of(demo.arg("demo").env("HOME", folder.path()).env("TMPDIR", folder.path())));
 
     // An image has no shell and no library but its own.
     let root = folder.path().join("root");
@@ -84,7 +84,7 @@ fn released_binary_runs_the_demo_without_rust() {
     let mut container = Command::new("unshare");
     container.args(["--mount", "--pid", "--fork", "--kill-child"]).arg(format!("--mount-proc={}/proc", root.display()));
     container.arg("chroot").arg(&root).args(["/fluvial", "demo"]);
-    assert_whole(&stdout_of(container.env_remove("HOME").env_remove("CARGO_HOME").env_remove("TMPDIR")));
+    assert_demo_completed(&stdout_of(container.env_remove("HOME").env_remove("CARGO_HOME").env_remove("TMPDIR")));
     let chart = stdout_of(Command::new(bed_bin("helm")).args(["lint"]).arg(find(&files, ".tgz")));
     assert!(chart.contains("0 chart(s) failed"), "{chart}");
 }

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::promises::Promises;
-use crate::stage::Stage;
+use crate::shared::SharedState;
 use crate::stored::number;
 
 /// The result of starting an agent.
@@ -45,9 +45,9 @@ impl Agent {
     }
 
     /// Starts the agent as instance `process` on the data in `dir`.
-    pub fn start(&mut self, dir: &Path, process: &str, runtime: &Handle, stage: &Arc<Stage>) {
+    pub fn start(&mut self, dir: &Path, process: &str, runtime: &Handle, shared: &Arc<SharedState>) {
         self.started = Started::default();
-        let (started, promises, stage) = (Arc::clone(&self.started), Arc::clone(&self.promises), Arc::clone(stage));
+        let (started, promises, shared) = (Arc::clone(&self.started), Arc::clone(&self.promises), Arc::clone(shared));
         let (dir, process) = (dir.to_owned(), process.to_owned());
         runtime.spawn(async move {
             let opened = open(&dir, process).map_err(|error| format!("{error:#}"));
@@ -57,10 +57,10 @@ impl Agent {
             tokio::spawn(uplink.run());
             tokio::spawn(forward(
                 state,
-                Arc::clone(&stage),
+                Arc::clone(&shared),
                 promises.lock().unwrap_or_else(PoisonError::into_inner).cluster.clone(),
             ));
-            Worker { ledger, stage, promises, profile }.run().await;
+            Worker { ledger, shared, promises, profile }.run().await;
         });
     }
 
@@ -121,11 +121,11 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
 }
 
 /// Records changes of the uplink's state.
-async fn forward(mut state: watch::Receiver<UplinkState>, stage: Arc<Stage>, cluster: String) {
+async fn forward(mut state: watch::Receiver<UplinkState>, shared: Arc<SharedState>, cluster: String) {
     while state.changed().await.is_ok() {
         let now = state.borrow_and_update().clone();
-        stage.trace.record(format_args!("the agent of {cluster}: {now:?}"));
-        stage.figures.count(match now {
+        shared.trace.record(format_args!("the agent of {cluster}: {now:?}"));
+        shared.figures.count(match now {
             UplinkState::Connected { .. } => "sessions",
             UplinkState::Conflict { .. } => "sessions refused for another agent",
             UplinkState::Revoked { .. } => "sessions refused for a certificate",
@@ -136,7 +136,7 @@ async fn forward(mut state: watch::Receiver<UplinkState>, stage: Arc<Stage>, clu
 
 struct Worker {
     ledger: Ledger,
-    stage: Arc<Stage>,
+    shared: Arc<SharedState>,
     promises: Arc<Mutex<Promises>>,
     profile: watch::Sender<AgentReport>,
 }
@@ -146,9 +146,9 @@ impl Worker {
         loop {
             // After a disk error, the next round retries.
             if let Err(error) = self.once().await {
-                self.stage.trace.record(format_args!("a ledger refuses: {:#}", anyhow::Error::from(error)));
+                self.shared.trace.record(format_args!("a ledger refuses: {:#}", anyhow::Error::from(error)));
             }
-            tokio::time::sleep(Duration::from_millis(1 + self.stage.below(150))).await;
+            tokio::time::sleep(Duration::from_millis(1 + self.shared.below(150))).await;
         }
     }
 
@@ -157,17 +157,17 @@ impl Worker {
         let entries = self.ledger.changed_since(0).entries;
         let assignments: Vec<Assignment> = entries.iter().map(|entry| Assignment::clone(&entry.assignment)).collect();
         let cursor = self.ledger.position().cursor;
-        let kept = self.promises.lock().unwrap_or_else(PoisonError::into_inner).look(&assignments, cursor);
+        let kept = self.promises.lock().unwrap_or_else(PoisonError::into_inner).check_invariants(&assignments, cursor);
         if let Err(broken) = kept {
-            self.stage.violated(broken);
+            self.shared.violated(broken);
         }
         self.note_stored(&entries);
-        let skip = usize::try_from(self.stage.below((assignments.len() as u64).max(1))).unwrap_or(0);
+        let skip = usize::try_from(self.shared.below((assignments.len() as u64).max(1))).unwrap_or(0);
         if let Some(one) = assignments.into_iter().nth(skip) {
             self.work(one).await?;
         }
-        if self.stage.below(200) == 0 && !self.stage.stopping() {
-            let version = self.stage.value().to_string();
+        if self.shared.below(200) == 0 && !self.shared.stopping() {
+            let version = self.shared.value().to_string();
             self.profile.send_modify(|profile| profile.version = version);
         }
         Ok(())
@@ -191,7 +191,7 @@ impl Worker {
     async fn work(&self, Assignment { id, generation, unassigned, .. }: Assignment) -> Result<(), Error> {
         if unassigned {
             // Simulate a slow cleanup.
-            if self.stage.below(4) == 0 {
+            if self.shared.below(4) == 0 {
                 {
                     let mut promises = self.promises.lock().unwrap_or_else(PoisonError::into_inner);
                     promises.forgotten.insert(id.clone(), generation);
@@ -205,12 +205,12 @@ impl Worker {
         let over = last
             .as_ref()
             .is_some_and(|last| matches!(&last.report, Report::Cache(reported) if reported.phase == CachePhase::Ready));
-        if last.is_none() || !(over || self.stage.stopping()) {
-            let phase = if self.stage.below(3) == 0 { CachePhase::Ready } else { CachePhase::Filling };
-            let cached_bytes = self.stage.value();
+        if last.is_none() || !(over || self.shared.stopping()) {
+            let phase = if self.shared.below(3) == 0 { CachePhase::Ready } else { CachePhase::Filling };
+            let cached_bytes = self.shared.value();
             let report = Report::Cache(CacheReport { phase, cached_bytes, ..CacheReport::default() });
             self.ledger.call(move |ledger| ledger.report(&id, generation, &report)).await?;
-            self.stage.figures.count("reports");
+            self.shared.figures.count("reports");
         }
         Ok(())
     }

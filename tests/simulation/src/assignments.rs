@@ -18,7 +18,7 @@ use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
 
 use crate::clients::ask;
 use crate::promises::{Change, Promises, version};
-use crate::stage::{Seat, Stage};
+use crate::shared::{ServingNode, SharedState};
 
 /// Datasets that a cluster may hold.
 const DATASETS: u64 = 5;
@@ -57,7 +57,7 @@ pub fn secret_key(cluster: &str) -> String {
 
 /// The client that manages one cluster's assignments.
 pub struct Assigner {
-    pub stage: Arc<Stage>,
+    pub shared: Arc<SharedState>,
     pub vault: Arc<Vault>,
     pub cluster: String,
     pub promises: Arc<Mutex<Promises>>,
@@ -74,36 +74,36 @@ impl Assigner {
 
     /// Changes assignments until the run ends.
     pub async fn run(mut self) {
-        while !self.stage.stopping() {
+        while !self.shared.stopping() {
             // The first change comes early, and some come in bursts.
-            let soon = self.promises().changes.is_empty() || self.stage.below(3) == 0;
+            let soon = self.promises().changes.is_empty() || self.shared.below(3) == 0;
             let slowest = if soon { 10 } else { self.slowest };
-            tokio::time::sleep(Duration::from_millis(1 + self.stage.below(slowest))).await;
-            let Some(seat) = self.stage.seat() else { continue };
+            tokio::time::sleep(Duration::from_millis(1 + self.shared.below(slowest))).await;
+            let Some(serving_node) = self.shared.serving_node() else { continue };
             let Some(known) = self.known.take() else {
-                self.known = self.read(&seat).await;
+                self.known = self.read(&serving_node).await;
                 continue;
             };
-            let desired = work(&self.cluster, self.stage.below(DATASETS), self.stage.value());
-            let done = match (self.stage.below(12), known.get(&desired.id()).copied()) {
-                (0..=1, _) => self.change_secret(&seat).await.map(|()| known),
-                (2..=4, Some(assigned)) => self.remove(&seat, known, &desired.id(), assigned).await,
-                (_, assigned) => self.assign(&seat, known, &desired, assigned).await,
+            let desired = work(&self.cluster, self.shared.below(DATASETS), self.shared.value());
+            let done = match (self.shared.below(12), known.get(&desired.id()).copied()) {
+                (0..=1, _) => self.change_secret(&serving_node).await.map(|()| known),
+                (2..=4, Some(assigned)) => self.remove(&serving_node, known, &desired.id(), assigned).await,
+                (_, assigned) => self.assign(&serving_node, known, &desired, assigned).await,
             };
             self.known = done;
         }
     }
 
     /// Reads the current assignments and updates the checker's expectations.
-    async fn read(&self, seat: &Seat) -> Option<BTreeMap<String, (Revision, u64)>> {
-        let (store, cluster) = (seat.store.clone(), self.cluster.clone());
+    async fn read(&self, serving_node: &ServingNode) -> Option<BTreeMap<String, (Revision, u64)>> {
+        let (store, cluster) = (serving_node.store.clone(), self.cluster.clone());
         let reading = async move {
             let secret = store.get(&secret_key(&cluster), Consistency::Linearizable).await?;
             let prefix = assignments_prefix(&cluster);
             let listing = store.list(ListRequest { prefix, ..ListRequest::default() }).await?;
             Ok::<_, StoreError>((secret, listing))
         };
-        let (secret, listing) = ask(seat, reading).await?.ok()?;
+        let (secret, listing) = ask(serving_node, reading).await?.ok()?;
         let mut promises = self.promises();
         promises.written.extend(secret.map(|kv| kv.mod_revision.0));
         let mut known = BTreeMap::new();
@@ -117,9 +117,9 @@ impl Assigner {
     }
 
     /// The revision of a committed write; `None` on a conflict or an unknown outcome.
-    async fn write(&self, seat: &Seat, txn: Txn) -> Option<Revision> {
-        let store = seat.store.clone();
-        match ask(seat, async move { store.txn(txn).await }).await {
+    async fn write(&self, serving_node: &ServingNode, txn: Txn) -> Option<Revision> {
+        let store = serving_node.store.clone();
+        match ask(serving_node, async move { store.txn(txn).await }).await {
             Some(Ok(TxnOutcome::Committed { revision })) => Some(revision),
             _ => None,
         }
@@ -131,7 +131,7 @@ impl Assigner {
 
     async fn assign(
         &self,
-        seat: &Seat,
+        serving_node: &ServingNode,
         mut known: BTreeMap<String, (Revision, u64)>,
         desired: &Work,
         assigned: Option<(Revision, u64)>,
@@ -142,10 +142,10 @@ impl Assigner {
             Some((revision, _)) => Txn::replace(key, revision, value),
             None => Txn::create(key, value),
         };
-        let revision = self.write(seat, txn).await?;
+        let revision = self.write(serving_node, txn).await?;
         self.promises().written.insert(revision.0);
         self.changed(&desired.id(), revision, Change::Assigned(version(desired)));
-        self.stage.figures.count("assignments");
+        self.shared.figures.count("assignments");
         known.insert(desired.id(), (revision, version(desired)));
         Some(known)
     }
@@ -153,7 +153,7 @@ impl Assigner {
     /// Removes an assignment and its report.
     async fn remove(
         &self,
-        seat: &Seat,
+        serving_node: &ServingNode,
         mut known: BTreeMap<String, (Revision, u64)>,
         id: &str,
         (revision, version): (Revision, u64),
@@ -163,29 +163,29 @@ impl Assigner {
         txn.ops.push(Op::Delete { key: report_key(&self.cluster, id) });
         // Now and then the Secret is replaced at the same time.
         let replaced = async {
-            match self.stage.below(2) {
-                0 => self.change_secret(seat).await,
+            match self.shared.below(2) {
+                0 => self.change_secret(serving_node).await,
                 _ => Some(()),
             }
         };
-        let (removed, replaced) = tokio::join!(self.write(seat, txn), replaced);
+        let (removed, replaced) = tokio::join!(self.write(serving_node, txn), replaced);
         self.changed(id, removed?, Change::Removed(version));
-        self.stage.figures.count("assignments taken back");
+        self.shared.figures.count("assignments taken back");
         known.remove(id);
         replaced.map(|()| known)
     }
 
-    async fn change_secret(&self, seat: &Seat) -> Option<()> {
+    async fn change_secret(&self, serving_node: &ServingNode) -> Option<()> {
         let mut secret = Secret::default();
         (secret.metadata.namespace, secret.metadata.name) = (self.cluster.clone(), SECRET.0.to_owned());
-        secret.data.insert(SECRET.1.to_owned(), STANDARD.encode(self.stage.value().to_string()));
+        secret.data.insert(SECRET.1.to_owned(), STANDARD.encode(self.shared.value().to_string()));
         let key = secret_key(&self.cluster);
         let plain = serde_json::to_vec(&secret).expect("a Secret serializes to JSON");
         let value = self.vault.seal(&key, &plain).expect("failed to encrypt the Secret");
         let txn = Txn { ops: vec![Op::Put { key, value }], ..Txn::default() };
-        let revision = self.write(seat, txn).await?;
+        let revision = self.write(serving_node, txn).await?;
         self.promises().written.insert(revision.0);
-        self.stage.figures.count("secrets changed");
+        self.shared.figures.count("secrets changed");
         Some(())
     }
 }

@@ -21,7 +21,7 @@ pub struct Lost {
 /// `ENOSPC`, `EIO`, and none.
 pub const FULL: i32 = 28;
 pub const BROKEN: i32 = 5;
-pub const WELL: i32 = 0;
+pub const HEALTHY: i32 = 0;
 
 impl Disk {
     /// The disk below `root`, which must be the directory given to the preloaded library.

@@ -16,12 +16,12 @@ impl World {
         let kind = self.plan.faults[usize::try_from(self.random.below(self.plan.faults.len() as u64)).unwrap_or(0)];
         let Some(node) = self.any_up() else { return };
         let long = 100 + self.random.below(6000);
-        self.stage.trace.record(format_args!("fault {kind:?}, node {node}, {long} ms"));
+        self.shared.trace.record(format_args!("fault {kind:?}, node {node}, {long} ms"));
         match kind {
             Fault::PowerCut => self.cut_power(node, long),
             Fault::PowerCutOfAll => self.up(true).into_iter().for_each(|node| self.cut_power(node, long)),
             Fault::Kill => {
-                self.off(node, false);
+                self.crash_machine(node, false);
                 let back = 1 + self.random.below(long);
                 self.after(back, Later::Start(node));
             }
@@ -45,8 +45,8 @@ impl World {
             }
             Fault::LeaderCutOff => {
                 let Some(leader) = self.leader() else { return };
-                let ways = self.random.below(3);
-                self.cut_off(leader, ways != 0, ways != 1);
+                let directions = self.random.below(3);
+                self.cut_off(leader, directions != 0, directions != 1);
                 self.after(long, Later::Heal);
             }
             Fault::LeaderDeposed => self.depose(),
@@ -66,9 +66,12 @@ impl World {
             }
             Fault::FailingDisk => {
                 if let Some(machine) = self.machines.get_mut(&node) {
-                    machine.hurt = true;
-                    let (write, sync) =
-                        if self.random.below(2) == 0 { (disk::FULL, disk::WELL) } else { (disk::WELL, disk::BROKEN) };
+                    machine.disk_fault_injected = true;
+                    let (write, sync) = if self.random.below(2) == 0 {
+                        (disk::FULL, disk::HEALTHY)
+                    } else {
+                        (disk::HEALTHY, disk::BROKEN)
+                    };
                     self.disk.fail(&machine.dir, write, sync);
                     self.after(long, Later::DiskWell(node));
                 }
@@ -84,8 +87,8 @@ impl World {
             }
             Fault::Membership => self.change_members(),
             Fault::Snapshot => {
-                if let Some(seat) = self.stage.seats().get(&node).cloned() {
-                    seat.runtime.spawn(async move { seat.store.snapshot().await });
+                if let Some(serving_node) = self.shared.serving_nodes().get(&node).cloned() {
+                    serving_node.runtime.spawn(async move { serving_node.store.snapshot().await });
                 }
             }
         }
@@ -105,28 +108,31 @@ impl World {
     /// Isolates the leader while it accepts writes, reconnects it after the others have moved on, and may crash it
     /// while its log is being repaired.
     fn depose(&mut self) {
-        let Some(seat) = self.leader().and_then(|leader| self.stage.seats().get(&leader).cloned()) else { return };
-        self.cut_off(seat.node, true, true);
+        let Some(serving_node) = self.leader().and_then(|leader| self.shared.serving_nodes().get(&leader).cloned())
+        else {
+            return;
+        };
+        self.cut_off(serving_node.node, true, true);
         for _ in 0..self.random.below(200) {
-            let (store, value) = (seat.store.clone(), self.stage.value().to_string().into_bytes());
+            let (store, value) = (serving_node.store.clone(), self.shared.value().to_string().into_bytes());
             let put = Op::Put { key: "alone".into(), value };
-            seat.runtime.spawn(async move { store.txn(Txn { ops: vec![put], ..Txn::default() }).await });
+            serving_node.runtime.spawn(async move { store.txn(Txn { ops: vec![put], ..Txn::default() }).await });
         }
         let back = 400 + self.random.below(1500);
         self.after(back, Later::Heal);
         if self.random.below(3) != 0 {
             let end = back + self.random.below(300);
             let power = self.random.below(2) == 0;
-            self.after(end, if power { Later::Cut(seat.node) } else { Later::Kill(seat.node) });
+            self.after(end, if power { Later::Cut(serving_node.node) } else { Later::Kill(serving_node.node) });
             let start = end + 1 + self.random.below(1000);
-            self.after(start, Later::Start(seat.node));
+            self.after(start, Later::Start(serving_node.node));
         }
     }
 
     /// Cuts the power in the middle of upcoming disk operations.
     fn cut_power(&mut self, node: u64, long: u64) {
         let Some(machine) = self.machines.get_mut(&node) else { return };
-        machine.hurt = true;
+        machine.disk_fault_injected = true;
         self.disk.arm(&machine.dir, self.random.below(40));
         let soon = self.random.below(30);
         self.after(soon, Later::Cut(node));
@@ -135,10 +141,10 @@ impl World {
     }
 
     pub(crate) fn end(&mut self, what: Later) {
-        self.stage.trace.record(format_args!("then {what:?}"));
+        self.shared.trace.record(format_args!("then {what:?}"));
         match what {
-            Later::Cut(node) => self.off(node, true),
-            Later::Kill(node) => self.off(node, false),
+            Later::Cut(node) => self.crash_machine(node, true),
+            Later::Kill(node) => self.crash_machine(node, false),
             Later::Start(node) => self.start(node),
             Later::Heal => self.network.heal(),
             Later::CallsKind => self.network.set_calls(Calls::default()),
@@ -147,7 +153,7 @@ impl World {
             }
             Later::DiskWell(node) => {
                 if let Some(machine) = self.machines.get(&node) {
-                    let failed = self.disk.fail(&machine.dir, disk::WELL, disk::WELL);
+                    let failed = self.disk.fail(&machine.dir, disk::HEALTHY, disk::HEALTHY);
                     self.figures.add("disk operations failed", failed);
                 }
             }
@@ -156,7 +162,7 @@ impl World {
 
     /// A node joins or leaves, if no other change is under way.
     fn change_members(&mut self) {
-        let Some(asked) = self.stage.seat().filter(|_| self.change.is_none()) else { return };
+        let Some(asked) = self.shared.serving_node().filter(|_| self.change.is_none()) else { return };
         let voters = asked.store.probe().voters;
         let joins = voters.len() <= 3 || (voters.len() < 7 && self.random.below(2) == 0);
         let known = |world: &Self, id: &u64| world.hosts.get(id).is_some_and(|host| !host.gone);
@@ -175,7 +181,7 @@ impl World {
             }
             None => return,
         };
-        self.stage.trace.record(format_args!("node {node} {}", if joins { "joins" } else { "leaves" }));
+        self.shared.trace.record(format_args!("node {node} {}", if joins { "joins" } else { "leaves" }));
         let store = asked.store.clone();
         let running = asked.runtime.spawn(async move {
             let change = async {
@@ -186,12 +192,12 @@ impl World {
         self.change = Some(Change { node, joins, running });
     }
 
-    pub(crate) fn look_at_change(&mut self) {
+    pub(crate) fn check_membership_change(&mut self) {
         let Some(change) = self.change.take_if(|change| change.running.is_finished()) else { return };
         let Change { node, joins, running } = change;
         // The task has finished, so this does not block. If its node crashed, it was aborted.
         let done = self.clients.block_on(running).unwrap_or(false);
-        self.stage.trace.record(format_args!("the change of node {node} is done: {done}"));
+        self.shared.trace.record(format_args!("the change of node {node} is done: {done}"));
         match (done, joins) {
             (true, true) => self.figures.count("nodes joined"),
             (true, false) => {
@@ -199,7 +205,7 @@ impl World {
                 if let Some(host) = self.hosts.get_mut(&node) {
                     host.gone = true;
                 }
-                self.off(node, true);
+                self.crash_machine(node, true);
             }
             (false, _) => self.figures.count("changes of members that failed"),
         }

@@ -18,7 +18,7 @@ type Started = Arc<Mutex<Option<Result<Arc<RunningHub>, String>>>>;
 pub struct Host {
     started: Started,
     /// Whether clients know of it.
-    pub seated: bool,
+    pub is_serving: bool,
     /// It left the cluster and never comes back.
     pub gone: bool,
 }
@@ -26,7 +26,7 @@ pub struct Host {
 impl Host {
     /// Starts the hub; it opens its files as time goes on.
     pub fn start(&mut self, id: u64, mut config: HubConfig, runtime: &Handle, network: &Network) {
-        (self.started, self.seated) = (Started::default(), false);
+        (self.started, self.is_serving) = (Started::default(), false);
         network.power_on(id);
         config.listener = Some(Listener::Simulated(Box::new(network.accept(id))));
         let started = Arc::clone(&self.started);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::watches::Notification;
 use crate::history::{Kind, linear, revisions, watches};
-use crate::stage::Records;
+use crate::shared::Records;
 
 /// Runs all checks.
 ///
@@ -19,7 +19,10 @@ pub fn judge(records: &Records) -> Result<(), String> {
     for (register, operations) in &records.operations {
         revisions::check(operations).map_err(|fault| format!("{register}: {fault}"))?;
         linear::check(operations, 0).map_err(|impossible| {
-            format!("{register} is not linearizable: after {} operations, {}", impossible.fitting, impossible.stuck)
+            format!(
+                "{register} is not linearizable: after {} operations, {}",
+                impossible.valid_prefix, impossible.stuck
+            )
         })?;
     }
     Ok(())

@@ -52,7 +52,7 @@ pub mod runner;
 #[cfg(debug_assertions)]
 mod settle;
 #[cfg(debug_assertions)]
-pub mod stage;
+pub mod shared;
 #[cfg(debug_assertions)]
 pub mod stored;
 #[cfg(debug_assertions)]

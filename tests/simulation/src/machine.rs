@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// A machine more than this many ticks behind was paused; a fast clock accounts for less.
-const AWAKE: u64 = 10;
+const PAUSE_THRESHOLD: u64 = 10;
 
 /// A machine, running or stopped.
 pub struct Machine {
@@ -18,11 +18,11 @@ pub struct Machine {
     /// It sleeps until this tick.
     pub asleep_until: u64,
     /// Elapsed time that it has not yet simulated, in thousandths of a tick.
-    owed: u64,
+    pending_milliticks: u64,
     /// How fast its clock runs, in thousandths.
     clock: u64,
     /// A disk fault was injected since it started, so failures are expected.
-    pub hurt: bool,
+    pub disk_fault_injected: bool,
 }
 
 impl Machine {
@@ -30,7 +30,16 @@ impl Machine {
     pub fn new(id: u64, root: &Path, clock: u64) -> Self {
         let dir = root.join(format!("{id}-0"));
         std::fs::create_dir_all(&dir).expect("failed to create a machine's directory");
-        Self { id, dir, boots: 0, runtime: None, asleep_until: 0, owed: 0, clock, hurt: false }
+        Self {
+            id,
+            dir,
+            boots: 0,
+            runtime: None,
+            asleep_until: 0,
+            pending_milliticks: 0,
+            clock,
+            disk_fault_injected: false,
+        }
     }
 
     /// The directory for the disk contents that survive the next crash.
@@ -55,7 +64,7 @@ impl Machine {
     pub fn start(&mut self) -> Handle {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
         let handle = runtime.handle().clone();
-        (self.runtime, self.hurt) = (Some(runtime), false);
+        (self.runtime, self.disk_fault_injected) = (Some(runtime), false);
         handle
     }
 
@@ -73,19 +82,19 @@ impl Machine {
 
     /// Runs one tick, plus any that it missed while paused.
     pub fn live(&mut self, now: u64) {
-        self.owed += self.clock;
+        self.pending_milliticks += self.clock;
         let Some(runtime) = &self.runtime else {
-            self.owed = 0;
+            self.pending_milliticks = 0;
             return;
         };
         if now < self.asleep_until {
             return;
         }
-        let whole = self.owed / 1000;
-        self.owed %= 1000;
+        let whole = self.pending_milliticks / 1000;
+        self.pending_milliticks %= 1000;
         runtime.block_on(async {
             // After a pause, its clock jumps forward.
-            if whole > AWAKE {
+            if whole > PAUSE_THRESHOLD {
                 tokio::time::advance(Duration::from_millis(whole - 1)).await;
                 tokio::time::sleep(Duration::from_millis(1)).await;
             } else if whole > 0 {

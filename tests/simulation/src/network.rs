@@ -28,9 +28,9 @@ const PORT: u16 = 7443;
 
 /// One direction of a stream.
 #[derive(Default)]
-struct Way {
+struct Direction {
     /// Data in flight, in order, with its delivery tick.
-    flying: VecDeque<(u64, Vec<u8>)>,
+    in_flight: VecDeque<(u64, Vec<u8>)>,
     arrived: VecDeque<u8>,
     bytes: usize,
     /// The writer has closed the stream; the reader gets EOF after the last byte.
@@ -44,7 +44,7 @@ struct Stream {
     /// The client and the server.
     ends: [u64; 2],
     /// What each end writes.
-    ways: [Way; 2],
+    directions: [Direction; 2],
     reset: bool,
     /// One end has rebooted, and answers any data with a reset.
     forgotten: bool,
@@ -58,8 +58,8 @@ impl Stream {
     }
 
     fn wake(&mut self) {
-        for way in &mut self.ways {
-            way.reader.take().into_iter().chain(way.writer.take()).for_each(Waker::wake);
+        for direction in &mut self.directions {
+            direction.reader.take().into_iter().chain(direction.writer.take()).for_each(Waker::wake);
         }
     }
 }
@@ -179,7 +179,7 @@ impl Network {
             let mut stream = lock(stream);
             if let Some(end) = stream.ends.iter().position(|end| *end == node) {
                 stream.forgotten = true;
-                stream.ways[end].flying.clear();
+                stream.directions[end].in_flight.clear();
             }
         }
     }
@@ -204,31 +204,31 @@ impl Network {
         for stream in &inner.streams {
             let mut stream = lock(stream);
             let (ends, forgotten, mut refused) = (stream.ends, stream.forgotten, false);
-            for (from, way) in stream.ways.iter_mut().enumerate() {
+            for (from, direction) in stream.directions.iter_mut().enumerate() {
                 let (from, to) = (ends[from], ends[1 - from]);
                 if inner.blocked.contains(&(from, to)) || inner.silent.contains(&from) || inner.silent.contains(&to) {
-                    if way.flying.front().is_some_and(|(due, _)| *due == now) {
+                    if direction.in_flight.front().is_some_and(|(due, _)| *due == now) {
                         inner.figures.count("messages stopped");
                     }
                     continue;
                 }
                 if forgotten {
-                    refused |= way.flying.front().is_some_and(|(due, _)| *due <= now);
+                    refused |= direction.in_flight.front().is_some_and(|(due, _)| *due <= now);
                     continue;
                 }
                 let mut some = false;
-                while way.flying.front().is_some_and(|(due, _)| *due <= now) {
-                    if let Some((_, bytes)) = way.flying.pop_front() {
-                        way.arrived.extend(bytes);
+                while direction.in_flight.front().is_some_and(|(due, _)| *due <= now) {
+                    if let Some((_, bytes)) = direction.in_flight.pop_front() {
+                        direction.arrived.extend(bytes);
                         some = true;
                     }
                 }
-                if way.ended && way.flying.is_empty() && !way.end_arrived {
-                    way.end_arrived = true;
+                if direction.ended && direction.in_flight.is_empty() && !direction.end_arrived {
+                    direction.end_arrived = true;
                     some = true;
                 }
                 if some {
-                    way.reader.take().into_iter().for_each(Waker::wake);
+                    direction.reader.take().into_iter().for_each(Waker::wake);
                 }
             }
             if refused && !stream.reset {
@@ -273,7 +273,7 @@ impl Network {
             };
             let stream = Arc::new(Mutex::new(Stream {
                 ends: [from, to],
-                ways: [Way::default(), Way::default()],
+                directions: [Direction::default(), Direction::default()],
                 reset: false,
                 forgotten: false,
                 open_ends: 2,
@@ -310,19 +310,19 @@ impl AsyncRead for Socket {
         if stream.reset {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        let way = &mut stream.ways[1 - self.end];
-        if way.arrived.is_empty() {
-            if way.end_arrived {
+        let direction = &mut stream.directions[1 - self.end];
+        if direction.arrived.is_empty() {
+            if direction.end_arrived {
                 return Poll::Ready(Ok(()));
             }
-            way.reader = Some(cx.waker().clone());
+            direction.reader = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let take = buffer.remaining().min(way.arrived.len());
-        let bytes: Vec<u8> = way.arrived.drain(..take).collect();
+        let take = buffer.remaining().min(direction.arrived.len());
+        let bytes: Vec<u8> = direction.arrived.drain(..take).collect();
         buffer.put_slice(&bytes);
-        way.bytes -= take;
-        way.writer.take().into_iter().for_each(Waker::wake);
+        direction.bytes -= take;
+        direction.writer.take().into_iter().for_each(Waker::wake);
         Poll::Ready(Ok(()))
     }
 }
@@ -335,9 +335,9 @@ impl AsyncWrite for Socket {
         if stream.reset {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        let way = &mut stream.ways[self.end];
-        if way.bytes >= BUFFERED {
-            way.writer = Some(cx.waker().clone());
+        let direction = &mut stream.directions[self.end];
+        if direction.bytes >= BUFFERED {
+            direction.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
         let mut due = inner.now + 1 + inner.random.below(inner.slowest);
@@ -346,9 +346,9 @@ impl AsyncWrite for Socket {
             due += 50 + inner.random.below(300);
             inner.figures.count("segments sent again");
         }
-        let due = way.flying.back().map_or(due, |(last, _)| due.max(*last));
-        way.bytes += bytes.len();
-        way.flying.push_back((due, bytes.to_vec()));
+        let due = direction.in_flight.back().map_or(due, |(last, _)| due.max(*last));
+        direction.bytes += bytes.len();
+        direction.in_flight.push_back((due, bytes.to_vec()));
         Poll::Ready(Ok(bytes.len()))
     }
 
@@ -357,7 +357,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        lock(&self.stream).ways[self.end].ended = true;
+        lock(&self.stream).directions[self.end].ended = true;
         Poll::Ready(Ok(()))
     }
 }
@@ -365,7 +365,7 @@ impl AsyncWrite for Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         let mut stream = lock(&self.stream);
-        stream.ways[self.end].ended = true;
+        stream.directions[self.end].ended = true;
         stream.open_ends -= 1;
     }
 }
@@ -401,7 +401,7 @@ impl fluvial_seams::simulation::Incoming for Incoming {
 impl Network {
     /// Chooses the faults for the next RPC.
     #[must_use]
-    pub fn fate(&self) -> RpcFaults {
+    pub fn next_rpc_faults(&self) -> RpcFaults {
         let mut inner = lock(&self.0);
         let inner = &mut *inner;
         let mut late = || {

@@ -59,7 +59,7 @@ impl Promises {
     ///
     /// # Errors
     /// With the violated invariant.
-    pub fn look(&mut self, ledger: &[Assignment], cursor: u64) -> Result<(), String> {
+    pub fn check_invariants(&mut self, ledger: &[Assignment], cursor: u64) -> Result<(), String> {
         let cluster = &self.cluster;
         let upto = |known: &BTreeMap<String, u64>, id: &str| known.get(id).copied().unwrap_or(0);
         for Assignment { id, generation, work, unassigned, .. } in ledger {
@@ -91,11 +91,11 @@ impl Promises {
             }
             *generations = generations.split_off(&newest);
         }
-        self.knows_everything(ledger, cursor)
+        self.check_complete(ledger, cursor)
     }
 
     /// Whether the last change up to `cursor` of each assignment has arrived.
-    fn knows_everything(&mut self, ledger: &[Assignment], cursor: u64) -> Result<(), String> {
+    fn check_complete(&mut self, ledger: &[Assignment], cursor: u64) -> Result<(), String> {
         for (id, changes) in &mut self.changes {
             let Some((revision, change)) = changes.range(..=cursor).next_back().map(|(at, change)| (*at, *change))
             else {
@@ -138,9 +138,9 @@ mod tests {
     fn broken(change: impl FnOnce(&mut Promises, &str), then: &[Assignment]) -> String {
         let mut promises = Promises::new("a");
         let first = held("a", 5, false);
-        promises.look(std::slice::from_ref(&first), 5).unwrap();
+        promises.check_invariants(std::slice::from_ref(&first), 5).unwrap();
         change(&mut promises, &first.id);
-        promises.look(then, 10).expect_err("a violation should be detected")
+        promises.check_invariants(then, 10).expect_err("a violation should be detected")
     }
 
     #[test]
@@ -176,10 +176,10 @@ mod tests {
             promises.removing.insert(first.id.clone(), ledger.generation);
             let change = if ledger.unassigned { Change::Removed(5) } else { Change::Assigned(ledger.generation) };
             promises.changes.entry(first.id.clone()).or_default().insert(ledger.generation, change);
-            promises.look(&[ledger], 9).unwrap();
+            promises.check_invariants(&[ledger], 9).unwrap();
             if forgets > 0 {
                 promises.forgotten.insert(first.id.clone(), forgets);
-                promises.look(&[], 9).unwrap();
+                promises.check_invariants(&[], 9).unwrap();
             }
         }
     }

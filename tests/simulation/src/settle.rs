@@ -10,25 +10,26 @@ use tokio::task::JoinHandle;
 use crate::agreement::agree;
 use crate::clients::{Client, ask};
 use crate::network::Calls;
-use crate::stage::Seat;
+use crate::shared::ServingNode;
 use crate::world::World;
 
 /// The store's recovery deadline after the last fault.
-const SETTLED: u64 = 40_000;
+const RECOVERY_DEADLINE: u64 = 40_000;
 /// The additional deadline for agents to converge. An agent can be in a 30 s back-off.
 const AGREED: u64 = 60_000;
 
 impl World {
     /// Stops all faults and waits for recovery: one leader, and all members serving the same state.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
-        self.stage.trace.record(format_args!("the faults end"));
+        self.shared.trace.record(format_args!("the faults end"));
         self.later.clear();
         self.network.heal();
         self.network.set_calls(Calls::default());
         self.within.disks.borrow_mut().clear();
-        let hurt: Vec<u64> = self.machines.values().filter(|one| one.hurt).map(|one| one.id).collect();
-        for id in hurt {
-            self.off(id, true);
+        let disk_fault_injected: Vec<u64> =
+            self.machines.values().filter(|one| one.disk_fault_injected).map(|one| one.id).collect();
+        for id in disk_fault_injected {
+            self.crash_machine(id, true);
         }
         for id in self.machines.keys().copied().collect::<Vec<_>>() {
             self.start(id);
@@ -36,18 +37,18 @@ impl World {
                 machine.asleep_until = 0;
             }
         }
-        let deadline = self.now + SETTLED;
+        let deadline = self.now + RECOVERY_DEADLINE;
         let started = self.now;
         for _ in 0..2000 {
             self.tick()?;
         }
-        self.stage.stopping.store(true, Ordering::Relaxed);
+        self.shared.stopping.store(true, Ordering::Relaxed);
         let members = loop {
             for _ in 0..200 {
                 self.tick()?;
             }
             if self.now > deadline {
-                return Err(format!("no leader and no service {SETTLED} ms after the last fault"));
+                return Err(format!("no leader and no service {RECOVERY_DEADLINE} ms after the last fault"));
             }
             if let Some(members) = self.serves()? {
                 break members;
@@ -70,7 +71,7 @@ impl World {
             }
         }
         self.figures.add("milliseconds until well", self.now - started);
-        self.stage.trace.record(format_args!("the store is well"));
+        self.shared.trace.record(format_args!("the store is well"));
         self.agree(started)
     }
 
@@ -83,10 +84,10 @@ impl World {
                     self.tick()?;
                 }
                 let agent = &self.agents[&id];
-                let seat = self.leader().and_then(|leader| self.stage.seats().get(&leader).cloned());
-                let (Some(Ok(ledger)), Some(seat)) = (agent.ledger(), seat) else { continue };
-                let comparing = agree(seat.objects.clone(), agent.promises().cluster.clone(), ledger);
-                let comparing = self.clients.spawn(async move { ask(&seat, comparing).await });
+                let serving_node = self.leader().and_then(|leader| self.shared.serving_nodes().get(&leader).cloned());
+                let (Some(Ok(ledger)), Some(serving_node)) = (agent.ledger(), serving_node) else { continue };
+                let comparing = agree(serving_node.objects.clone(), agent.promises().cluster.clone(), ledger);
+                let comparing = self.clients.spawn(async move { ask(&serving_node, comparing).await });
                 match self.wait(comparing)?.flatten() {
                     Some(Ok(())) => break,
                     Some(Err(difference)) if self.now > deadline => {
@@ -97,35 +98,36 @@ impl World {
             }
         }
         self.figures.add("milliseconds until agreed", self.now - started);
-        self.stage.trace.record(format_args!("all is well"));
+        self.shared.trace.record(format_args!("all is well"));
         Ok(())
     }
 
     /// The members, if each of them takes a write and every register can be read.
     fn serves(&mut self) -> Result<Option<Vec<(u64, RaftStore)>>, String> {
-        let Some(leader) = self.leader().and_then(|leader| self.stage.seats().get(&leader).cloned()) else {
+        let Some(leader) = self.leader().and_then(|leader| self.shared.serving_nodes().get(&leader).cloned()) else {
             return Ok(None);
         };
         let members: Vec<u64> = leader.store.members().iter().map(|member| member.id).collect();
-        let seats: Vec<Seat> = members.iter().filter_map(|id| self.stage.seats().get(id).cloned()).collect();
-        if seats.len() < members.len() {
+        let serving_nodes: Vec<ServingNode> =
+            members.iter().filter_map(|id| self.shared.serving_nodes().get(id).cloned()).collect();
+        if serving_nodes.len() < members.len() {
             return Ok(None);
         }
         let mut running: Vec<JoinHandle<bool>> = Vec::new();
-        for seat in &seats {
-            let (store, node) = (seat.store.clone(), seat.node);
-            running.push(seat.runtime.spawn(async move {
+        for serving_node in &serving_nodes {
+            let (store, node) = (serving_node.store.clone(), serving_node.node);
+            running.push(serving_node.runtime.spawn(async move {
                 let put = Op::Put { key: format!("end/{node}"), value: b"here".to_vec() };
                 store.txn(Txn { compares: vec![], ops: vec![put], audit: vec![] }).await.is_ok()
             }));
-            let mut last = Client::new(Arc::clone(&self.stage), 1000 + usize::try_from(node).unwrap_or(0));
-            let seat = seat.clone();
-            running.push(self.clients.spawn(async move { last.read_all(&seat).await }));
+            let mut last = Client::new(Arc::clone(&self.shared), 1000 + usize::try_from(node).unwrap_or(0));
+            let serving_node = serving_node.clone();
+            running.push(self.clients.spawn(async move { last.read_all(&serving_node).await }));
         }
         while running.iter().any(|one| !one.is_finished()) {
             self.tick()?;
         }
         let all = running.into_iter().all(|one| self.clients.block_on(one).unwrap_or(false));
-        Ok(all.then(|| seats.into_iter().map(|seat| (seat.node, seat.store)).collect()))
+        Ok(all.then(|| serving_nodes.into_iter().map(|serving_node| (serving_node.node, serving_node.store)).collect()))
     }
 }

@@ -13,7 +13,7 @@ use fluvial_raft::{Consistency, RaftStore, Store as _, StoreError};
 
 use crate::clients::ask;
 use crate::promises::Promises;
-use crate::stage::Stage;
+use crate::shared::SharedState;
 
 /// The generation and the number of a report.
 #[must_use]
@@ -25,18 +25,18 @@ pub fn number(report: &StoredReport) -> (u64, u64) {
 }
 
 /// Checks until the run ends.
-pub async fn watch(stage: Arc<Stage>, promises: Arc<Mutex<Promises>>) {
-    while !stage.stopping() {
-        tokio::time::sleep(Duration::from_millis(100 + stage.below(600))).await;
-        let Some(seat) = stage.seat() else { continue };
+pub async fn watch(shared: Arc<SharedState>, promises: Arc<Mutex<Promises>>) {
+    while !shared.stopping() {
+        tokio::time::sleep(Duration::from_millis(100 + shared.below(600))).await;
+        let Some(serving_node) = shared.serving_node() else { continue };
         let (cluster, reported) = {
             let promises = promises.lock().unwrap_or_else(PoisonError::into_inner);
             (promises.cluster.clone(), promises.stored.clone())
         };
-        let asking = missing(seat.store.clone(), cluster, reported);
-        match ask(&seat, asking).await {
-            Some(Ok(Some(missing))) => stage.violated(missing),
-            Some(Ok(None)) => stage.figures.count("looks at stored reports"),
+        let asking = missing(serving_node.store.clone(), cluster, reported);
+        match ask(&serving_node, asking).await {
+            Some(Ok(Some(missing))) => shared.violated(missing),
+            Some(Ok(None)) => shared.figures.count("looks at stored reports"),
             _ => {}
         }
     }

@@ -32,15 +32,15 @@ use crate::machine::Machine;
 use crate::network::{self, Network};
 use crate::plan::Plan;
 use crate::random::Random;
-use crate::stage::{Seat, Stage, Trace};
+use crate::shared::{ServingNode, SharedState, Trace};
 use crate::stored;
 
 /// The first agent's machine id; hubs have lower ids.
 const AGENTS: u64 = 101;
 /// The deadline for forming a cluster without faults.
-const FORMED: u64 = 20_000;
+const FORMATION_DEADLINE: u64 = 20_000;
 /// Ticks between checks of the Raft state.
-const LOOK: u64 = 5;
+const CHECK_INTERVAL: u64 = 5;
 
 /// What a seed is run with.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +63,7 @@ pub struct Outcome {
 
 /// The part of the world that the code under test calls.
 pub(crate) struct Within {
-    stage: Arc<Stage>,
+    shared: Arc<SharedState>,
     network: Network,
     pub(crate) invariants: RefCell<Invariants>,
     /// The machine that runs now.
@@ -82,18 +82,18 @@ impl Observer for Within {
         match &seen {
             Seen::Opened { vote, purged, entries } => {
                 let last = entries.last();
-                self.stage.trace.record(format_args!("node {node} opens: {vote:?}, {purged:?} to {last:?}"));
+                self.shared.trace.record(format_args!("node {node} opens: {vote:?}, {purged:?} to {last:?}"));
             }
-            other => self.stage.trace.record(format_args!("node {node} {other:?}")),
+            other => self.shared.trace.record(format_args!("node {node} {other:?}")),
         }
         match &seen {
-            Seen::Built { .. } => self.stage.figures.count("snapshots made"),
-            Seen::Installed { .. } => self.stage.figures.count("snapshots installed"),
-            Seen::Applied { .. } => self.stage.figures.count("entries applied"),
+            Seen::Built { .. } => self.shared.figures.count("snapshots made"),
+            Seen::Installed { .. } => self.shared.figures.count("snapshots installed"),
+            Seen::Applied { .. } => self.shared.figures.count("entries applied"),
             _ => {}
         }
         if let Err(fault) = self.invariants.borrow_mut().seen(node, &seen) {
-            self.stage.violated(fault);
+            self.shared.violated(fault);
         }
     }
 }
@@ -108,8 +108,8 @@ impl Simulation for Within {
         self.network.dial(self.node.get(), address)
     }
 
-    fn fate(&self) -> RpcFaults {
-        self.network.fate()
+    fn next_rpc_faults(&self) -> RpcFaults {
+        self.network.next_rpc_faults()
     }
 
     fn bug(&self) -> Option<Bug> {
@@ -144,7 +144,7 @@ pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) disk: Disk,
     pub(crate) network: Network,
-    pub(crate) stage: Arc<Stage>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) within: Rc<Within>,
     fleet: Fleet,
     /// Of hubs and agents.
@@ -168,10 +168,10 @@ pub fn run(options: Options, disk: Disk) -> Outcome {
     let plan = Plan::new(&mut random, options.seconds);
     let mut fork = |salt: u64| Random::new(random.below(1 << 31) << 31 | random.below(1 << 31) ^ salt);
     let (figures, trace) = (Figures::default(), Trace::default());
-    let stage = Arc::new(Stage::new(fork(1), trace.clone(), figures.clone()));
+    let shared = Arc::new(SharedState::new(fork(1), trace.clone(), figures.clone()));
     let network = Network::new(fork(3), plan.slowest, figures.clone());
     let within = Rc::new(Within {
-        stage: Arc::clone(&stage),
+        shared: Arc::clone(&shared),
         network: network.clone(),
         invariants: RefCell::default(),
         node: Cell::new(0),
@@ -190,7 +190,7 @@ pub fn run(options: Options, disk: Disk) -> Outcome {
         fleet: Fleet::new(disk.root()),
         disk,
         network,
-        stage,
+        shared,
         within,
         machines: BTreeMap::new(),
         hosts: BTreeMap::new(),
@@ -205,7 +205,7 @@ pub fn run(options: Options, disk: Disk) -> Outcome {
         figures: figures.clone(),
     };
     let ended = world.live();
-    let fault = ended.and_then(|()| judge::judge(&world.stage.records())).err();
+    let fault = ended.and_then(|()| judge::judge(&world.shared.records())).err();
     figures.add("virtual milliseconds", world.now);
     figures.add("elections", world.within.invariants.borrow().elections);
     let idle = fault.is_none().then(|| idle(&figures)).flatten();
@@ -238,10 +238,10 @@ impl World {
         self.form()?;
         self.join()?;
         for me in 0..self.plan.clients {
-            self.clients.spawn(Client::new(Arc::clone(&self.stage), me).run());
+            self.clients.spawn(Client::new(Arc::clone(&self.shared), me).run());
         }
         for _ in 0..self.plan.watchers {
-            self.clients.spawn(clients::watch(Arc::clone(&self.stage)));
+            self.clients.spawn(clients::watch(Arc::clone(&self.shared)));
         }
         let end = self.now + self.plan.ticks;
         let mut next_fault = self.now + 500;
@@ -263,15 +263,15 @@ impl World {
         }
         let first = loop {
             self.tick()?;
-            if self.hosts.values().all(|host| host.seated) {
-                break self.stage.seats().get(&1).cloned();
+            if self.hosts.values().all(|host| host.is_serving) {
+                break self.shared.serving_nodes().get(&1).cloned();
             }
         };
         let members = (1..=self.plan.nodes).map(|id| (id, network::name(id))).collect();
         let first = first.ok_or("the first node is gone")?;
         first.runtime.spawn(async move { first.store.initialize(members).await });
         while self.leader().is_none() {
-            if self.now > FORMED {
+            if self.now > FORMATION_DEADLINE {
                 return Err("the Raft cluster did not form".into());
             }
             self.tick()?;
@@ -291,9 +291,10 @@ impl World {
                 value: serde_json::to_vec(&cluster).expect("an object serializes to JSON"),
             });
         }
-        let seat = self.stage.seat().ok_or("the hubs are gone")?;
-        let store = seat.store.clone();
-        let writing = self.clients.spawn(async move { ask(&seat, async move { store.txn(first).await }).await });
+        let serving_node = self.shared.serving_node().ok_or("the hubs are gone")?;
+        let store = serving_node.store.clone();
+        let writing =
+            self.clients.spawn(async move { ask(&serving_node, async move { store.txn(first).await }).await });
         if !matches!(self.wait(writing)?, Some(Some(Ok(_)))) {
             return Err("failed to create the Cluster objects".into());
         }
@@ -304,14 +305,14 @@ impl World {
             self.add_machine(id);
             self.fleet.join(&self.machines[&id].dir, &cluster, hubs.clone());
             self.start(id);
-            self.clients.spawn(stored::watch(Arc::clone(&self.stage), Arc::clone(&promises)));
-            let (stage, vault) = (Arc::clone(&self.stage), Arc::clone(&self.fleet.vault));
+            self.clients.spawn(stored::watch(Arc::clone(&self.shared), Arc::clone(&promises)));
+            let (shared, vault) = (Arc::clone(&self.shared), Arc::clone(&self.fleet.vault));
             // One cluster changes often; the others may be idle for long before the run ends.
             let slowest = if id == AGENTS { 700 } else { 300 + self.random.below(8000) };
-            self.clients.spawn(Assigner { slowest, stage, vault, cluster, promises, known: None }.run());
+            self.clients.spawn(Assigner { slowest, shared, vault, cluster, promises, known: None }.run());
         }
         // Wait until the agents are working, or faults would have nothing to disturb.
-        let deadline = self.now + FORMED;
+        let deadline = self.now + FORMATION_DEADLINE;
         while self.agents.values().any(|agent| agent.promises().stored.is_empty()) {
             if self.now > deadline {
                 return Err("an agent was not served although no fault was injected".into());
@@ -346,7 +347,7 @@ impl World {
         if self.hosts.get(&id).is_some_and(|host| host.gone) {
             return;
         }
-        self.stage.trace.record(format_args!("node {id} starts"));
+        self.shared.trace.record(format_args!("node {id} starts"));
         let runtime = machine.start();
         if let Some(host) = self.hosts.get_mut(&id) {
             let home = self.fleet.hub(id, &machine.dir);
@@ -354,14 +355,14 @@ impl World {
         }
         if let Some(agent) = self.agents.get_mut(&id) {
             self.network.power_on(id);
-            agent.start(&machine.dir, &machine.boot(), &runtime, &self.stage);
+            agent.start(&machine.dir, &machine.boot(), &runtime, &self.shared);
         }
     }
 
     /// One virtual millisecond.
     pub(crate) fn tick(&mut self) -> Result<(), String> {
         self.now += 1;
-        self.stage.set_tick(self.now);
+        self.shared.set_tick(self.now);
         while let Some(entry) = self.later.first_entry().filter(|entry| entry.key().0 <= self.now) {
             let what = entry.remove();
             self.end(what);
@@ -373,16 +374,16 @@ impl World {
         }
         self.within.node.set(0);
         self.clients.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
-        self.look()?;
-        match &self.stage.records().violation {
+        self.check_invariants()?;
+        match &self.shared.records().violation {
             Some(violation) => Err(violation.clone()),
             None => Ok(()),
         }
     }
 
     /// Checks every hub and agent: availability, acknowledgements and Raft state.
-    fn look(&mut self) -> Result<(), String> {
-        self.look_at_change();
+    fn check_invariants(&mut self) -> Result<(), String> {
+        self.check_membership_change();
         for (cluster, id, generation) in self.within.acknowledged.take() {
             self.figures.count("assignments acknowledged");
             let agent = self.agents.values().find(|agent| agent.promises().cluster == cluster);
@@ -392,7 +393,7 @@ impl World {
         let mut fallen = Vec::new();
         for (id, agent) in &self.agents {
             match agent.ledger() {
-                Some(Err(_)) if self.machines[id].hurt => fallen.push(*id),
+                Some(Err(_)) if self.machines[id].disk_fault_injected => fallen.push(*id),
                 Some(Err(error)) => return Err(format!("agent {id} does not start: {error}")),
                 _ => {}
             }
@@ -402,21 +403,23 @@ impl World {
             let (Some(runtime), Some(started)) = (machine.handle(), host.hub()) else { continue };
             let (store, objects) = match started {
                 Ok(hub) => hub,
-                Err(_) if machine.hurt => {
+                Err(_) if machine.disk_fault_injected => {
                     fallen.push(id);
                     continue;
                 }
                 Err(error) => return Err(format!("node {id} does not start: {error}")),
             };
-            if !host.seated {
-                host.seated = true;
-                self.stage.seats().insert(id, Seat { node: id, runtime, store: store.clone(), objects });
+            if !host.is_serving {
+                host.is_serving = true;
+                self.shared
+                    .serving_nodes()
+                    .insert(id, ServingNode { node: id, runtime, store: store.clone(), objects });
             }
-            if self.now.is_multiple_of(LOOK) {
+            if self.now.is_multiple_of(CHECK_INTERVAL) {
                 let probe = store.probe();
                 self.within.invariants.borrow_mut().probed(id, &probe)?;
                 match &probe.failed {
-                    Some(_) if machine.hurt => fallen.push(id),
+                    Some(_) if machine.disk_fault_injected => fallen.push(id),
                     Some(reason) if !host.gone => return Err(format!("node {id} stopped by itself: {reason}")),
                     _ => {}
                 }
@@ -424,7 +427,7 @@ impl World {
         }
         for id in fallen {
             self.figures.count("nodes that stopped with their disk");
-            self.off(id, true);
+            self.crash_machine(id, true);
             let back = 1 + self.random.below(2000);
             self.after(back, Later::Start(id));
         }
@@ -437,9 +440,9 @@ impl World {
     }
 
     /// Crashes a machine. If `power` is true, it also loses unsynced data.
-    pub(crate) fn off(&mut self, id: u64, power: bool) {
+    pub(crate) fn crash_machine(&mut self, id: u64, power: bool) {
         let Some(machine) = self.machines.get_mut(&id).filter(|machine| machine.is_on()) else { return };
-        self.stage.seats().remove(&id);
+        self.shared.serving_nodes().remove(&id);
         let left = machine.next_dir(self.disk.root());
         if power {
             self.network.power_off(id);
@@ -447,12 +450,12 @@ impl World {
             self.figures.count("power cuts");
             self.figures.add("writes lost by power cuts", lost.writes);
             self.figures.add("names lost by power cuts", lost.names);
-            self.stage.trace.record(format_args!("node {id} loses power: {lost:?}"));
+            self.shared.trace.record(format_args!("node {id} loses power: {lost:?}"));
         } else {
             self.network.killed(id);
             self.disk.kill(&machine.dir, &left);
             self.figures.count("kills");
-            self.stage.trace.record(format_args!("node {id} is killed"));
+            self.shared.trace.record(format_args!("node {id} is killed"));
         }
         // Destructors may still write, but only to the old directory, which is never read again.
         self.disk.fail(&machine.dir, disk::BROKEN, disk::BROKEN);
@@ -469,8 +472,9 @@ impl World {
     }
 
     pub(crate) fn leader(&self) -> Option<u64> {
-        let seats = self.stage.seats();
-        let leads: Vec<(Probe, u64)> = seats.values().map(|seat| (seat.store.probe(), seat.node)).collect();
+        let serving_nodes = self.shared.serving_nodes();
+        let leads: Vec<(Probe, u64)> =
+            serving_nodes.values().map(|serving_node| (serving_node.store.probe(), serving_node.node)).collect();
         leads.into_iter().filter(|(probe, _)| probe.leads).max_by_key(|(probe, _)| probe.vote).map(|(_, node)| node)
     }
 

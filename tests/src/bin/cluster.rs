@@ -22,7 +22,7 @@ struct Arguments {
 }
 
 /// Copies a kubeconfig, which contains credentials, to the output directory.
-fn hand_out(from: &Path, to: &Path) -> Result<()> {
+fn export_kubeconfig(from: &Path, to: &Path) -> Result<()> {
     std::fs::copy(from, to).map(drop).with_context(|| format!("writing {}", to.display()))
 }
 
@@ -32,8 +32,8 @@ fn main() -> Result<()> {
     let (cluster, hub) = (output.join("kubeconfig"), output.join("hub-kubeconfig"));
     eprintln!("starting a cluster, a node and a hub, and installing an agent; this takes about a minute");
     let bed = Installation::prepare();
-    hand_out(&bed.cluster.kubeconfig, &cluster)?;
-    hand_out(&bed.federation.api.kubeconfig, &hub)?;
+    export_kubeconfig(&bed.cluster.kubeconfig, &cluster)?;
+    export_kubeconfig(&bed.federation.api.kubeconfig, &hub)?;
     bed.join("k").map_err(anyhow::Error::msg).context("joining the cluster to the hub")?;
     fill(&bed.node.path(SHOWN))?;
     println!("{}", json!({ "cluster": cluster, "hub": hub }));

@@ -41,7 +41,7 @@ fn the_reference_page_is_generated_from_the_code_and_names_follow_the_convention
 
 /// Waits for a scrape with every one of `families` and `lines`.
 #[track_caller]
-fn shows(scrape: impl Fn() -> Result<String, String>, families: &[Family], lines: &[&str]) {
+fn wait_for_metrics(scrape: impl Fn() -> Result<String, String>, families: &[Family], lines: &[&str]) {
     wait_for(DEADLINE, "the expected metrics", || {
         let text = scrape()?;
         assert!(!text.contains("photos"), "a dataset name appears in the metrics: {text}");
@@ -84,7 +84,7 @@ fn hubs_and_agents_serve_metrics_to_authorized_callers() {
         r#"fluvial_clusters{state="Ready"} 1"#,
         r#"fluvial_operations{kind="DataMigrate",phase="Complete"} 1"#,
     ];
-    shows(hub, &[COMMON, HUB, FLEET].concat(), &lines);
+    wait_for_metrics(hub, &[COMMON, HUB, FLEET].concat(), &lines);
     assert!(scraper.kubectl(&["get", "datasets"]).unwrap_err().contains("Forbidden"));
 
     let agent = |token: &str| {
@@ -97,11 +97,11 @@ fn hubs_and_agents_serve_metrics_to_authorized_callers() {
         r#"fluvial_agent_connection_state{state="connected"} 1"#,
         r#"fluvial_agent_failing_assignments{kind="mount"} 1"#,
     ];
-    shows(|| agent("first"), &[COMMON, AGENT].concat(), &lines);
+    wait_for_metrics(|| agent("first"), &[COMMON, AGENT].concat(), &lines);
     fs::write(&token_file, "second").unwrap();
     for wrong in ["", "first"] {
         assert!(agent(wrong).unwrap_err().contains("401"));
     }
     federation.kill_hub(1);
-    shows(|| agent("second"), AGENT, &[r#"fluvial_agent_connection_state{state="connected"} 0"#]);
+    wait_for_metrics(|| agent("second"), AGENT, &[r#"fluvial_agent_connection_state{state="connected"} 0"#]);
 }

@@ -16,7 +16,7 @@ use super::{Kind, Operation};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Impossible {
     /// The length of the longest valid prefix.
-    pub fitting: usize,
+    pub valid_prefix: usize,
     /// The operation whose result no order explains.
     pub stuck: Operation,
 }
@@ -65,7 +65,7 @@ impl Events {
     /// The operations that can come next at this value, in the order to try and with their resulting values; and the
     /// pending operation with the earliest response.
     fn candidates(&self, operations: &[Operation], value: u64) -> (Vec<(usize, u64)>, Option<usize>) {
-        let (mut fitting, mut look, mut at) = (Vec::new(), None, self.next[0]);
+        let (mut valid_prefix, mut look, mut at) = (Vec::new(), None, self.next[0]);
         while at != END {
             let (number, is_call) = self.of[at];
             if !is_call {
@@ -73,17 +73,17 @@ impl Events {
             }
             let kind = operations[number].kind;
             match step(value, kind) {
-                Some(_) if is_look(kind) => look = look.or(Some(number)),
-                Some(after) => fitting.push((number, after)),
+                Some(_) if is_read_only(kind) => look = look.or(Some(number)),
+                Some(after) => valid_prefix.push((number, after)),
                 None => {}
             }
             at = self.next[at];
         }
         if let Some(look) = look {
-            fitting = vec![(look, value)];
+            valid_prefix = vec![(look, value)];
         }
-        fitting.sort_by_key(|(number, _)| self.order[*number]);
-        (fitting, (at != END).then(|| self.of[at].0))
+        valid_prefix.sort_by_key(|(number, _)| self.order[*number]);
+        (valid_prefix, (at != END).then(|| self.of[at].0))
     }
 
     /// Takes an operation out of the list.
@@ -127,7 +127,7 @@ fn step(value: u64, kind: Kind) -> Option<u64> {
 }
 
 /// Whether an operation only observes the value.
-fn is_look(kind: Kind) -> bool {
+fn is_read_only(kind: Kind) -> bool {
     matches!(kind, Kind::Read { .. } | Kind::Swap { done: Some(false), .. })
 }
 
@@ -142,14 +142,14 @@ fn order(operations: &[Operation]) -> Vec<u64> {
 }
 
 /// A frame of the search stack.
-struct Moment {
+struct SearchFrame {
     /// What may be next, with the value after it, and how many of them were tried.
     candidates: Vec<(usize, u64)>,
     tried: usize,
     /// The pending operation with the earliest response.
     first: Option<usize>,
     /// The operation that led to this frame.
-    came_by: usize,
+    via_operation: usize,
 }
 
 /// Checks that the history is linearizable, starting from `initial`.
@@ -163,9 +163,9 @@ pub fn check(operations: &[Operation], initial: u64) -> Result<(), Impossible> {
     let all = left;
     let mut tried = HashSet::new();
     let mut worst: Option<Impossible> = None;
-    let moment = |events: &Events, value, came_by| {
+    let moment = |events: &Events, value, via_operation| {
         let (candidates, first) = events.candidates(operations, value);
-        Moment { candidates, tried: 0, first, came_by }
+        SearchFrame { candidates, tried: 0, first, via_operation }
     };
     let mut moments = vec![moment(&events, initial, END)];
     while let Some(now) = moments.last_mut()
@@ -183,11 +183,12 @@ pub fn check(operations: &[Operation], initial: u64) -> Result<(), Impossible> {
             }
             continue;
         }
-        let fitting = all - left;
-        if let Some(stuck) = now.first.filter(|_| worst.as_ref().is_none_or(|worst| worst.fitting < fitting)) {
-            worst = Some(Impossible { fitting, stuck: operations[stuck] });
+        let valid_prefix = all - left;
+        if let Some(stuck) = now.first.filter(|_| worst.as_ref().is_none_or(|worst| worst.valid_prefix < valid_prefix))
+        {
+            worst = Some(Impossible { valid_prefix, stuck: operations[stuck] });
         }
-        let number = now.came_by;
+        let number = now.via_operation;
         moments.pop();
         if number != END {
             events.give_back(number);

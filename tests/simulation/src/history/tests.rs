@@ -37,7 +37,7 @@ fn a_stale_read_is_found() {
     assert!(fits(&[at(0, write(1), 0, 10), at(1, read(0), 5, 20)]), "they overlap");
     assert!(!fits(&[at(0, write(1), 0, 10), at(1, read(0), 11, 20)]));
     let stuck = linear::check(&[at(0, write(1), 0, 10), at(1, read(0), 11, 20)], INITIAL).unwrap_err();
-    assert_eq!((stuck.fitting, stuck.stuck.kind), (1, read(0)));
+    assert_eq!((stuck.valid_prefix, stuck.stuck.kind), (1, read(0)));
 }
 
 #[test]
@@ -159,7 +159,7 @@ prop_compose! {
 }
 
 /// Generates a valid history from `choices`: each operation takes effect between its call and its response.
-fn really(choices: &[(u8, u8, u64, u64)]) -> Vec<Operation> {
+fn valid_history(choices: &[(u8, u8, u64, u64)]) -> Vec<Operation> {
     let (mut register, mut now, mut next) = (INITIAL, 0, 1);
     let mut operations = Vec::new();
     for (what, client, before, after) in choices {
@@ -190,12 +190,12 @@ proptest! {
 
     #[test]
     fn valid_histories_are_accepted(choices in prop::collection::vec(any::<(u8, u8, u64, u64)>(), 0..150)) {
-        prop_assert_eq!(linear::check(&really(&choices), INITIAL), Ok(()));
+        prop_assert_eq!(linear::check(&valid_history(&choices), INITIAL), Ok(()));
     }
 
     #[test]
     fn a_read_of_an_overwritten_value_is_found(choices in prop::collection::vec(any::<(u8, u8, u64, u64)>(), 20..60)) {
-        let mut operations = really(&choices);
+        let mut operations = valid_history(&choices);
         let written: Vec<u64> = operations.iter().filter_map(Operation::wrote).collect();
         prop_assume!(written.len() > 1);
         // Long after all of them.

@@ -27,7 +27,7 @@ const LIMIT: Option<f64> = Some(2000.0);
 /// Number of Datasets created sequentially.
 const SINGLE: usize = 30;
 /// Number of concurrent `kubectl` processes creating Datasets.
-const MAKERS: usize = 16;
+const CREATORS: usize = 16;
 /// Timeout for the next watch event.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -68,7 +68,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let (processor, requests, started) = (cpu_seconds(agent)?, bed.cluster.audited_requests(), Instant::now());
     let [half, max] = spread(bed.bind("many", datasets).await?);
     let took = started.elapsed().as_secs_f64();
-    let note = format!("{datasets} Datasets and their runtimes, created concurrently by {MAKERS} kubectl processes");
+    let note = format!("{datasets} Datasets and their runtimes, created concurrently by {CREATORS} kubectl processes");
     add("many-p50", Unit::Milliseconds, half, LIMIT, &note)?;
     add("many-p99", Unit::Milliseconds, max, LIMIT, &note)?;
     add("many", Unit::Seconds, took, None, "until all are Bound")?;
@@ -121,8 +121,8 @@ impl Bed {
         };
         // One `kubectl` creates at most about 15 objects per second.
         let mut makers = Vec::new();
-        for maker in 0..MAKERS.min(count) {
-            let items: Vec<_> = (maker..count).step_by(MAKERS).flat_map(objects).collect();
+        for maker in 0..CREATORS.min(count) {
+            let items: Vec<_> = (maker..count).step_by(CREATORS).flat_map(objects).collect();
             let file = self.federation.folder().join(format!("datasets-{maker}.json"));
             std::fs::write(&file, json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string())?;
             let mut create = Command::new(bed_bin("kubectl"));

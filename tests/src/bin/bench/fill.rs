@@ -71,7 +71,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         now: Timestamp::now(),
         datasets: arguments.datasets,
     };
-    filler.surroundings().await?;
+    filler.create_clusters_and_placements().await?;
     let starts: Vec<usize> = (0..arguments.datasets).step_by(DATASETS_EACH).collect();
     let filler_ref = &filler;
     let batches = starts.into_iter().map(|from| async move {
@@ -96,7 +96,7 @@ impl Filler {
     }
 
     /// Creates unreachable clusters and Placements that select them. Without agents, nothing changes.
-    async fn surroundings(&mut self) -> Result<()> {
+    async fn create_clusters_and_placements(&mut self) -> Result<()> {
         let mut txn = Txn::default();
         for number in 0..CLUSTERS {
             let name = format!("c-{number:02}");

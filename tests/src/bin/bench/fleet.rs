@@ -26,7 +26,7 @@ const CLUSTERS: &str = "/apis/fluvial.io/v1alpha1/clusters";
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
 const PLACEMENTS: &str = "/apis/fluvial.io/v1alpha1/namespaces/default/placements";
 /// Number of clients that create the Cluster objects.
-const MAKERS: usize = 64;
+const CREATORS: usize = 64;
 /// Timeout for each step.
 const LIMIT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -109,7 +109,7 @@ impl<'a> Fleet<'a> {
         )?;
         self.make_clusters().await?;
         self.connect().await?;
-        self.rest().await?;
+        self.measure_idle().await?;
         self.place().await?;
         self.changes("change", "from a Placement change until the member acknowledges its assignment").await?;
         self.memory("rss-after-changes")?;
@@ -135,11 +135,11 @@ impl<'a> Fleet<'a> {
     async fn make_clusters(&mut self) -> Result<()> {
         let (side, members) = (self.hubs.side().await, self.plan.members);
         let mut makers = JoinSet::new();
-        for maker in 0..MAKERS {
+        for maker in 0..CREATORS {
             let side = side.clone();
             makers.spawn(async move {
                 let mut connection = Connection::open(&side.addresses[maker % side.addresses.len()], &side.tls, Protocol::Http1).await?;
-                for number in (maker..members).step_by(MAKERS) {
+                for number in (maker..members).step_by(CREATORS) {
                     let body = json!({
                         "apiVersion": "fluvial.io/v1alpha1", "kind": "Cluster",
                         "metadata": { "name": name(number), "labels": { "fluvial.io/cloud": format!("cloud-{}", number % 7) } },
@@ -210,7 +210,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Measures the cost of idle connected members.
-    async fn rest(&mut self) -> Result<()> {
+    async fn measure_idle(&mut self) -> Result<()> {
         tokio::time::sleep(self.plan.idle / 2).await;
         self.memory("rss")?;
         let taken = cores(&self.processes(), self.plan.idle).await?;
@@ -250,12 +250,12 @@ impl<'a> Fleet<'a> {
         });
         self.crowds.send("expect change-0").await?;
         api.succeed(call(Method::POST, PLACEMENTS, JSON, &placement)).await?;
-        self.all_saw(self.plan.members).await?;
+        self.wait_for_acks(self.plan.members).await?;
         self.settled().await
     }
 
     /// Waits for `members` acknowledgements and returns their times.
-    async fn all_saw(&mut self, members: usize) -> Result<Vec<u64>> {
+    async fn wait_for_acks(&mut self, members: usize) -> Result<Vec<u64>> {
         let started = Instant::now();
         loop {
             let seen = self.crowds.send("look").await?.seen;
@@ -309,7 +309,7 @@ impl<'a> Fleet<'a> {
         let sent = now_us();
         let patch = json!({ "spec": { "paths": [marker] } });
         api.succeed(call(Method::PATCH, &format!("{PLACEMENTS}/everywhere"), MERGE, &patch)).await?;
-        let seen = self.all_saw(members).await?;
+        let seen = self.wait_for_acks(members).await?;
         Ok(seen.into_iter().map(|at| Duration::from_micros(at.saturating_sub(sent))).collect())
     }
 

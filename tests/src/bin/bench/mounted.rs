@@ -214,14 +214,14 @@ impl World<'_> {
 }
 
 impl Mounted {
-    fn is_there(&self) -> bool {
+    fn is_mounted(&self) -> bool {
         let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         table.lines().any(|line| line.split(' ').nth(4) == self.directory.to_str())
     }
 
     fn wait(&self, there: bool) -> Result<()> {
         let deadline = Instant::now() + LIMIT;
-        while self.is_there() != there {
+        while self.is_mounted() != there {
             if Instant::now() >= deadline {
                 bail!("mounting or unmounting {} did not finish within {LIMIT:?}", self.directory.display());
             }
@@ -233,7 +233,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        if self.is_there() {
+        if self.is_mounted() {
             let _ = Command::new("umount").arg("-l").arg(&self.directory).status();
         }
         if let Some(child) = &mut self.child {

@@ -21,7 +21,7 @@ const ZONES: [&str; 3] = ["a", "b", "c"];
 /// The nodes that hold the dataset: all are in the first zone.
 const HOLDERS: [&str; 3] = ["fake-0", "fake-3", "fake-6"];
 /// Fluid's label for opting a pod out of the webhook.
-const LEFT_ALONE: &str = "fluid.io/enable-injection";
+const INJECTION_LABEL: &str = "fluid.io/enable-injection";
 
 /// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
@@ -30,7 +30,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let nodes = if size == Size::Small { 99 } else { 999 };
     // Use a fresh cluster for each, so that earlier pods do not use up capacity.
     let [with, without] =
-        [json!({}), json!({ LEFT_ALONE: "false" })].map(|labels| block_in_place(|| measure(nodes, &labels)));
+        [json!({}), json!({ INJECTION_LABEL: "false" })].map(|labels| block_in_place(|| measure(nodes, &labels)));
     let (with, without) = (with?, without?);
     let cases = [
         ("on-holders", "that cache the dataset"),

@@ -57,11 +57,11 @@ impl Watcher {
     }
 
     /// Forwards each event's object name and arrival time, until the receiver closes.
-    async fn forward(mut self, heard: mpsc::Sender<(String, Instant)>) -> Result<()> {
+    async fn forward(mut self, event_sender: mpsc::Sender<(String, Instant)>) -> Result<()> {
         loop {
             let (line, at) = self.line().await?;
             for name in self.api.names(&line)? {
-                if heard.send((name, at)).await.is_err() {
+                if event_sender.send((name, at)).await.is_err() {
                     return Ok(());
                 }
             }
@@ -73,11 +73,11 @@ impl Watcher {
 pub(crate) async fn round(side: &Side, watchers: usize, writes: usize) -> Result<Vec<Duration>> {
     let mut tasks = JoinSet::new();
     // One report per watcher, since only one write is in flight at a time.
-    let (heard, mut hearing) = mpsc::channel(watchers);
+    let (event_sender, mut event_receiver) = mpsc::channel(watchers);
     for number in 0..watchers {
-        tasks.spawn(Watcher::begin(side, number).await?.forward(heard.clone()));
+        tasks.spawn(Watcher::begin(side, number).await?.forward(event_sender.clone()));
     }
-    drop(heard);
+    drop(event_sender);
     let mut writer = side.connect(0).await?;
     let mut times = Vec::with_capacity(watchers * writes);
     for _ in 0..writes {
@@ -87,7 +87,7 @@ pub(crate) async fn round(side: &Side, watchers: usize, writes: usize) -> Result
         let deliveries = async {
             let mut count = 0;
             while count < watchers {
-                let Some((of, at)) = hearing.recv().await else { anyhow::bail!("every watch has ended") };
+                let Some((of, at)) = event_receiver.recv().await else { anyhow::bail!("every watch has ended") };
                 if of == name {
                     times.push(at - sent);
                     count += 1;

@@ -37,7 +37,7 @@ impl Trace {
 
 /// A node that accepts requests.
 #[derive(Clone)]
-pub struct Seat {
+pub struct ServingNode {
     pub node: u64,
     pub runtime: Handle,
     pub store: RaftStore,
@@ -70,8 +70,8 @@ pub struct Records {
 }
 
 /// Shared by all tasks on the simulation's single thread.
-pub struct Stage {
-    pub seats: Mutex<BTreeMap<u64, Seat>>,
+pub struct SharedState {
+    pub serving_nodes: Mutex<BTreeMap<u64, ServingNode>>,
     pub records: Mutex<Records>,
     pub random: Mutex<Random>,
     pub trace: Trace,
@@ -82,11 +82,11 @@ pub struct Stage {
     values: AtomicU64,
 }
 
-impl Stage {
+impl SharedState {
     #[must_use]
     pub fn new(random: Random, trace: Trace, figures: Figures) -> Self {
         Self {
-            seats: Mutex::default(),
+            serving_nodes: Mutex::default(),
             records: Mutex::default(),
             random: Mutex::new(random),
             trace,
@@ -102,8 +102,8 @@ impl Stage {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn seats(&self) -> MutexGuard<'_, BTreeMap<u64, Seat>> {
-        self.seats.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn serving_nodes(&self) -> MutexGuard<'_, BTreeMap<u64, ServingNode>> {
+        self.serving_nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn below(&self, limit: u64) -> u64 {
@@ -128,10 +128,10 @@ impl Stage {
     }
 
     /// A random available node.
-    pub fn seat(&self) -> Option<Seat> {
-        let seats = self.seats();
-        let skip = usize::try_from(self.below((seats.len() as u64).max(1))).unwrap_or(0);
-        seats.values().nth(skip).cloned()
+    pub fn serving_node(&self) -> Option<ServingNode> {
+        let serving_nodes = self.serving_nodes();
+        let skip = usize::try_from(self.below((serving_nodes.len() as u64).max(1))).unwrap_or(0);
+        serving_nodes.values().nth(skip).cloned()
     }
 
     pub fn stopping(&self) -> bool {
