@@ -15,7 +15,7 @@ struct Outcome {
     client: Result<(), rustls::Error>,
     server: Result<(), rustls::Error>,
     /// The application bytes that reached the server.
-    heard: Vec<u8>,
+    received: Vec<u8>,
     /// Leaf and authority that the client saw.
     seen_by_client: Vec<CertificateDer<'static>>,
     seen_by_server: Vec<CertificateDer<'static>>,
@@ -29,7 +29,7 @@ fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> 
     let mut server = ServerConnection::new(server).unwrap();
     client.writer().write_all(b"token").unwrap();
     let (mut client_end, mut server_end) = (Ok(()), Ok(()));
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     // Flights until neither side has anything left to send: no handshake has more than a handful.
     loop {
         let mut flight = Vec::new();
@@ -43,7 +43,7 @@ fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> 
             server.read_tls(&mut rest).unwrap();
             server_end = server.process_new_packets().map(|_| ());
         }
-        match server.reader().read_to_end(&mut heard) {
+        match server.reader().read_to_end(&mut received) {
             Ok(_) => {}
             Err(error) => assert!(matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::UnexpectedEof), "{error}"),
         }
@@ -64,7 +64,7 @@ fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> 
     Outcome {
         client: client_end,
         server: server_end,
-        heard,
+        received,
         seen_by_client: owned(client.peer_certificates()),
         seen_by_server: owned(server.peer_certificates()),
         alpn: client.alpn_protocol().map(<[u8]>::to_vec),
@@ -101,7 +101,7 @@ fn hub_and_member_authenticate_each_other() {
     for caller in [cluster("a"), hub(2), user("ann", &["one", "two"])] {
         let outcome = connect(client(Some(&site.bundle(&caller)), &site), server(&site.bundle(&hub(1))), HUB_NAME);
         assert_eq!((&outcome.client, &outcome.server), (&Ok(()), &Ok(())));
-        assert_eq!(outcome.heard, b"token");
+        assert_eq!(outcome.received, b"token");
         assert_eq!(identity(&outcome.seen_by_client), hub(1));
         assert_eq!(identity(&outcome.seen_by_server), caller);
         assert_eq!(outcome.alpn.as_deref(), Some(ALPN_H2));
@@ -113,7 +113,7 @@ fn client_without_a_certificate_connects_anonymously() {
     let site = Site::new();
     let outcome = connect(client(None, &site), server(&site.bundle(&hub(1))), "127.0.0.1");
     assert_eq!((&outcome.client, &outcome.server), (&Ok(()), &Ok(())));
-    assert_eq!((outcome.heard.as_slice(), outcome.seen_by_server.len()), (&b"token"[..], 0));
+    assert_eq!((outcome.received.as_slice(), outcome.seen_by_server.len()), (&b"token"[..], 0));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn client_from_another_ca_is_rejected_before_any_data() {
     // It trusts our hub, but its own certificate comes from elsewhere.
     let outcome = connect(client(Some(&other.bundle(&cluster("a"))), &site), server(&site.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.server), &CertificateError::UnknownIssuer);
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn expired_client_is_rejected_before_any_data() {
     let expired = site.bundle_at(&cluster("a"), past);
     let outcome = connect(client(Some(&expired), &site), server(&site.bundle(&hub(1))), HUB_NAME);
     assert!(matches!(refused(&outcome.server), CertificateError::ExpiredContext { .. }));
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn expired_hub_is_rejected_before_any_data() {
     for client in [client(None, &site), newcomer(site.authority.spki_pin())] {
         let outcome = connect(client, server(&site.bundle_at(&hub(1), past)), HUB_NAME);
         assert!(matches!(refused(&outcome.client), CertificateError::ExpiredContext { .. }));
-        assert_eq!(outcome.heard, b"");
+        assert_eq!(outcome.received, b"");
     }
 }
 
@@ -151,11 +151,11 @@ fn hub_with_wrong_ca_or_name_is_rejected_before_any_data() {
     let (site, other) = (Site::new(), Site::new());
     let outcome = connect(client(None, &site), server(&other.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::UnknownIssuer);
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 
     let outcome = connect(client(None, &site), server(&site.bundle(&hub(1))), "other.example");
     assert!(matches!(refused(&outcome.client), CertificateError::NotValidForNameContext { .. }));
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_member_or_a_user_cannot_pose_as_a_hub() {
         for client in [client(None, &site), newcomer(site.authority.spki_pin())] {
             let outcome = connect(client, server(&site.bundle(&impostor)), HUB_NAME);
             refused(&outcome.client);
-            assert_eq!(outcome.heard, b"", "{impostor:?}");
+            assert_eq!(outcome.received, b"", "{impostor:?}");
         }
     }
 }
@@ -176,7 +176,7 @@ fn matching_pin_connects_and_yields_the_ca() {
     let pin = site.authority.spki_pin();
     let outcome = connect(newcomer(pin), server(&site.bundle(&hub(1))), HUB_NAME);
     assert_eq!((&outcome.client, &outcome.server), (&Ok(()), &Ok(())));
-    assert_eq!(outcome.heard, b"token");
+    assert_eq!(outcome.received, b"token");
     assert_eq!(pin.find_in(&outcome.seen_by_client).as_ref(), Some(site.authority.certificate()));
 }
 
@@ -189,7 +189,7 @@ fn client_with_a_wrong_pin_sends_nothing() {
         panic!("expected a pin mismatch, got {outcome:?}");
     };
     assert_eq!(reason.downcast_ref(), Some(&PinMismatch { pin }));
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn pinned_ca_next_to_a_foreign_leaf_is_rejected() {
         .unwrap();
     let outcome = connect(newcomer(site.authority.spki_pin()), config.into(), HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::UnknownIssuer);
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn pinned_client_checks_the_server_name() {
     let site = Site::new();
     let outcome = connect(newcomer(site.authority.spki_pin()), server(&site.bundle(&hub(1))), "other.example");
     assert!(matches!(refused(&outcome.client), CertificateError::NotValidForNameContext { .. }));
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn pinned_client_rejects_an_expired_ca() {
     let site = Site { authority, now: long_ago };
     let outcome = connect(newcomer(site.authority.spki_pin()), server(&site.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::Expired);
-    assert_eq!(outcome.heard, b"");
+    assert_eq!(outcome.received, b"");
 }
 
 #[test]
@@ -318,11 +318,11 @@ fn agent_accepts_only_the_expected_peer_identity() {
     };
     for expected in [cluster("a"), node("a", "n")] {
         let outcome = call(&expected, site.bundle(&expected));
-        assert_eq!((outcome.client, outcome.heard.as_slice()), (Ok(()), &b"token"[..]));
+        assert_eq!((outcome.client, outcome.received.as_slice()), (Ok(()), &b"token"[..]));
         let impostors = [site.bundle(&cluster("c")), site.bundle(&hub(1)), other.bundle(&expected)];
         for impostor in impostors.into_iter().chain([site.bundle(&user("a", &[]))]) {
             let outcome = call(&expected, impostor);
-            assert!(outcome.client.is_err() && outcome.heard.is_empty(), "{outcome:?}");
+            assert!(outcome.client.is_err() && outcome.received.is_empty(), "{outcome:?}");
         }
     }
     let known = site.bundle(&node("a", "n"));

@@ -49,7 +49,7 @@ async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreErro
     let asked_at = Instant::now();
     let lease = grant(inner).await?;
     let mut good_until = asked_at + LEASE - MARGIN;
-    let held = keep(inner, lease, &mut good_until, cancel).await;
+    let held = keep_lease_alive(inner, lease, &mut good_until, cancel).await;
     publish(inner, None);
     if held.is_ok() {
         let call = |current: Arc<Current>| async move { current.leases.clone().revoke(lease).await };
@@ -59,7 +59,7 @@ async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreErro
     held
 }
 
-async fn keep(
+async fn keep_lease_alive(
     inner: &Inner,
     lease: i64,
     good_until: &mut Instant,

@@ -54,7 +54,7 @@ pub enum BlockError {
     #[error("the operation on block {hash} was cancelled")]
     Stopped { hash: BlockHash },
     #[error("listing the blocks in {path}")]
-    Look {
+    List {
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -80,7 +80,7 @@ struct Inner {
     directory: PathBuf,
     /// Set once the hub knows the others.
     peers: OnceLock<Arc<Peers>>,
-    whole: Mutex<CompleteSubtrees>,
+    complete_subtrees: Mutex<CompleteSubtrees>,
 }
 
 /// Cache of blocks whose entire subtree is local and was touched after `since`.
@@ -93,7 +93,7 @@ struct CompleteSubtrees {
 /// Lifetime of the complete-subtree cache. Well below [`maintenance::GRACE_PERIOD`], because a cache hit does not touch the blocks.
 const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
 /// Capacity of the complete-subtree cache: 3 MiB.
-const WHOLE_BLOCKS: usize = 65_536;
+const COMPLETE_SUBTREES_CAPACITY: usize = 65_536;
 
 impl Blocks {
     /// Opens the block store in `directory`, creating it if needed.
@@ -106,7 +106,7 @@ impl Blocks {
             inner: Arc::new(Inner {
                 directory: directory.to_owned(),
                 peers: OnceLock::new(),
-                whole: Mutex::new(CompleteSubtrees { since: Instant::now(), blocks: HashSet::new() }),
+                complete_subtrees: Mutex::new(CompleteSubtrees { since: Instant::now(), blocks: HashSet::new() }),
             }),
         })
     }
@@ -171,7 +171,7 @@ impl Blocks {
     /// If the disk fails.
     pub async fn complete(&self, hash: BlockHash) -> Result<bool, BlockError> {
         let get = self.getter();
-        self.blocking(hash, move |blocks| Ok(blocks.is_whole(hash, &get))).await
+        self.blocking(hash, move |blocks| Ok(blocks.is_subtree_complete(hash, &get))).await
     }
 
     /// Returns the blocks whose subtrees are not fully local, and touches the others.
@@ -182,7 +182,7 @@ impl Blocks {
         let Some(first) = hashes.first().copied() else { return Ok(Vec::new()) };
         self.blocking(first, move |blocks| {
             let get = |hash: &BlockHash| blocks.get_now(*hash).ok().flatten();
-            Ok(hashes.into_iter().filter(|hash| !blocks.is_whole(*hash, &get)).collect())
+            Ok(hashes.into_iter().filter(|hash| !blocks.is_subtree_complete(*hash, &get)).collect())
         })
         .await
     }
@@ -247,7 +247,7 @@ impl Inner {
     /// Touches a block's mtime. Returns whether the block exists.
     fn note(&self, path: &Path) -> bool {
         // Excludes a concurrent sweep, which may be about to delete the block.
-        let _whole = self.whole();
+        let _whole = self.complete_subtrees();
         match fs::File::open(path) {
             Ok(file) => {
                 if let Err(error) = file.set_modified(SystemTime::now()) {
@@ -259,23 +259,25 @@ impl Inner {
         }
     }
 
-    fn whole(&self) -> MutexGuard<'_, CompleteSubtrees> {
-        self.whole.lock().unwrap_or_else(PoisonError::into_inner)
+    fn complete_subtrees(&self) -> MutexGuard<'_, CompleteSubtrees> {
+        self.complete_subtrees.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a block's entire subtree is present. Touches all of it.
-    fn is_whole(&self, hash: BlockHash, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
+    fn is_subtree_complete(&self, hash: BlockHash, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
         {
-            let mut whole = self.whole();
-            if whole.since.elapsed() > COMPLETE_CACHE_TTL || whole.blocks.len() > WHOLE_BLOCKS {
-                *whole = CompleteSubtrees { since: Instant::now(), blocks: HashSet::new() };
+            let mut complete_subtrees = self.complete_subtrees();
+            if complete_subtrees.since.elapsed() > COMPLETE_CACHE_TTL
+                || complete_subtrees.blocks.len() > COMPLETE_SUBTREES_CAPACITY
+            {
+                *complete_subtrees = CompleteSubtrees { since: Instant::now(), blocks: HashSet::new() };
             }
         }
         let mut seen = HashSet::from([hash]);
         let mut waiting = vec![hash];
         while let Some(next) = waiting.pop() {
             // Checking the file detects a disk that was wiped externally.
-            if self.whole().blocks.contains(&next) && self.path(&next).exists() {
+            if self.complete_subtrees().blocks.contains(&next) && self.path(&next).exists() {
                 continue;
             }
             let Some(data) = get(&next) else { return false };
@@ -284,7 +286,7 @@ impl Inner {
             }
             waiting.extend(below(&data).into_iter().filter(|child| seen.insert(*child)));
         }
-        self.whole().blocks.extend(seen);
+        self.complete_subtrees().blocks.extend(seen);
         true
     }
 
@@ -294,7 +296,7 @@ impl Inner {
         keep: Duration,
         get: &impl Fn(&BlockHash) -> Option<Bytes>,
     ) -> Result<usize, BlockError> {
-        let failed = |source| BlockError::Look { path: self.directory.clone(), source };
+        let failed = |source| BlockError::List { path: self.directory.clone(), source };
         let mut needed: HashSet<BlockHash> = roots.iter().copied().collect();
         let mut waiting = roots;
         while let Some(hash) = waiting.pop() {
@@ -312,11 +314,11 @@ impl Inner {
                 if name.parse::<BlockHash>().is_ok_and(|hash| needed.contains(&hash)) {
                     continue;
                 }
-                let mut whole = self.whole();
+                let mut complete_subtrees = self.complete_subtrees();
                 let modified = file.metadata().and_then(|data| data.modified()).map_err(failed)?;
                 if modified.elapsed().is_ok_and(|age| age > keep) {
                     fs::remove_file(file.path()).map_err(failed)?;
-                    whole.blocks.clear();
+                    complete_subtrees.blocks.clear();
                     removed += 1;
                 }
             }

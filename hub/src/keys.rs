@@ -59,7 +59,7 @@ pub enum KeyError {
     #[error("the authority cannot be used")]
     Authority(#[source] fluvial_certs::authority::Error),
     #[error("no hub provided the {key} key {id}")]
-    Nowhere { key: SharedKey, id: String },
+    KeyUnavailable { key: SharedKey, id: String },
     #[error("the stored {key} key {id} is invalid")]
     Damaged { key: SharedKey, id: String },
     #[error("the hub's certificate")]
@@ -80,12 +80,12 @@ pub struct Trust {
 /// The active shared keys.
 #[derive(Debug)]
 pub struct Keys {
-    home: DataDirectory,
+    data_dir: DataDirectory,
     trust: watch::Sender<Trust>,
     vault: Arc<Vault>,
     trust_domain: TrustDomain,
     /// Held while keys on the disk change.
-    turn: Mutex<()>,
+    disk_lock: Mutex<()>,
 }
 
 impl Keys {
@@ -93,12 +93,12 @@ impl Keys {
     ///
     /// # Errors
     /// If a key is missing or corrupt.
-    pub fn open(home: DataDirectory) -> Result<Self, DataDirError> {
-        let issuing = Arc::new(home.authority()?);
+    pub fn open(data_dir: DataDirectory) -> Result<Self, DataDirError> {
+        let issuing = Arc::new(data_dir.authority()?);
         let trust_domain = issuing.trust_domain().clone();
-        let trust = Trust { issuing, certificates: home.certificates()?.into() };
-        let vault = Arc::new(Vault::new(&home.data_key()?));
-        Ok(Self { trust: watch::channel(trust).0, vault, trust_domain, turn: Mutex::default(), home })
+        let trust = Trust { issuing, certificates: data_dir.certificates()?.into() };
+        let vault = Arc::new(Vault::new(&data_dir.data_key()?));
+        Ok(Self { trust: watch::channel(trust).0, vault, trust_domain, disk_lock: Mutex::default(), data_dir })
     }
 
     /// The fleet's domain, which no rotation changes.
@@ -130,14 +130,14 @@ impl Keys {
     /// # Errors
     /// If it cannot be read.
     pub fn data_key(&self) -> Result<DataKey, DataDirError> {
-        self.home.data_key()
+        self.data_dir.data_key()
     }
 
     /// The id of the key in use.
     pub(crate) fn in_use(&self, key: SharedKey) -> Result<String, DataDirError> {
         Ok(match key {
             SharedKey::Authority => self.trust.borrow().issuing.spki_pin().to_hex(),
-            SharedKey::Secrets => key_id(&self.home.data_key()?),
+            SharedKey::Secrets => key_id(&self.data_dir.data_key()?),
         })
     }
 
@@ -147,11 +147,11 @@ impl Keys {
     /// If it cannot be read.
     pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
         if self.in_use(key)? != id {
-            return self.home.stored_key(key, id);
+            return self.data_dir.stored_key(key, id);
         }
         Ok(Some(match key {
             SharedKey::Authority => self.trust.borrow().issuing.key_pem(),
-            SharedKey::Secrets => data_key_text(&self.home.data_key()?),
+            SharedKey::Secrets => data_key_text(&self.data_dir.data_key()?),
         }))
     }
 
@@ -161,7 +161,7 @@ impl Keys {
     /// # Errors
     /// 409 if a rotation is in progress, or a store or disk error.
     pub async fn rotate(&self, key: SharedKey, objects: &Objects, clock: &SharedClock) -> Result<(), ApiError> {
-        let _guard = self.turn.lock().await;
+        let _guard = self.disk_lock.lock().await;
         if stored(objects, key).await?.is_some() {
             return Err(ApiError::NotNow { message: format!("the {key} key is already being rotated") });
         }
@@ -180,7 +180,7 @@ impl Keys {
                 (key_id(&next), data_key_text(&next), String::new())
             }
         };
-        self.home.store_key(key, &next, &secret).map_err(internal)?;
+        self.data_dir.store_key(key, &next, &secret).map_err(internal)?;
         let rotation = Rotation::begin(former, next, certificates, now);
         let value = serde_json::to_vec(&rotation).map_err(internal)?;
         match objects.store.txn(Txn::create(rotation_key(key), value)).await? {

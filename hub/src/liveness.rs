@@ -14,18 +14,18 @@ use tokio::time::Instant;
 /// A table from cluster name to the moment it was last heard from. Only authenticated clusters get into it.
 #[derive(Debug, Default)]
 pub struct Liveness {
-    heard: Mutex<HashMap<String, Instant>>,
+    last_heartbeat: Mutex<HashMap<String, Instant>>,
 }
 
 impl Liveness {
     /// Records that `cluster` was seen `age` ago, unless it was seen more recently.
     pub fn record_heartbeat(&self, cluster: &str, age: Duration) {
         let Some(at) = Instant::now().checked_sub(age) else { return };
-        let mut heard = self.table();
-        match heard.get_mut(cluster) {
+        let mut last_heartbeat = self.table();
+        match last_heartbeat.get_mut(cluster) {
             Some(last) => *last = at.max(*last),
             None => {
-                heard.insert(cluster.to_owned(), at);
+                last_heartbeat.insert(cluster.to_owned(), at);
             }
         }
     }
@@ -50,7 +50,7 @@ impl Liveness {
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_heartbeat.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -65,7 +65,7 @@ pub enum Problem {
     #[error(transparent)]
     Claims(#[from] fluvial_model::kinds::ClaimProblem),
     #[error("cannot fetch the keys of identity provider \"{name}\": {why}")]
-    Away { name: String, why: String },
+    Unreachable { name: String, why: String },
 }
 
 /// The identity proven by a token.
@@ -171,7 +171,7 @@ impl Providers {
         }
         match (keys.set.as_ref().and_then(|set| find(set, kid, alg)), &keys.set, &keys.problem) {
             (Some(key), ..) => Ok(key),
-            (None, None, Some(why)) => Err(Problem::Away { name: meta.name.clone(), why: why.clone() }),
+            (None, None, Some(why)) => Err(Problem::Unreachable { name: meta.name.clone(), why: why.clone() }),
             (None, ..) => Err(Problem::Key),
         }
     }

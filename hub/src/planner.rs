@@ -60,7 +60,10 @@ pub async fn run(context: PlannerContext, cancel: CancellationToken) {
                 () = cancel.cancelled() => return,
                 outcome = lead(&context) => outcome,
                 never = housekeeping(&context) => match never {},
-                () = lost(leadership.clone(), term) => { info!(term, "planner stopping: another hub now leads"); continue },
+                () = leadership_lost(leadership.clone(), term) => {
+                    info!(term, "planner stopping: another hub now leads");
+                    continue;
+                }
             };
             if let Err(error) = outcome {
                 warn!(error = %chain(&error), "planning was interrupted");
@@ -79,7 +82,7 @@ pub async fn run(context: PlannerContext, cancel: CancellationToken) {
 }
 
 /// Returns when this hub no longer leads in `term`.
-async fn lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leadership>, term: u64) {
+async fn leadership_lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leadership>, term: u64) {
     // A closed channel means that the store is gone, and the lead with it.
     let _ = leadership.wait_for(|l| !l.is_self || l.term != term).await;
 }

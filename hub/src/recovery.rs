@@ -90,7 +90,7 @@ pub fn channel() -> (watch::Sender<bool>, watch::Receiver<bool>) {
 /// Polls until the recovery ends. On the leader, also starts and ends the grace period.
 pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sender<bool>) {
     loop {
-        match once(&objects, &clock).await {
+        match reconcile_once(&objects, &clock).await {
             Ok(true) => {}
             Ok(false) => {
                 recovering.send_replace(false);
@@ -103,7 +103,7 @@ pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sen
 }
 
 /// Whether a recovery is under way.
-async fn once(objects: &Objects, clock: &SharedClock) -> Result<bool, StoreError> {
+async fn reconcile_once(objects: &Objects, clock: &SharedClock) -> Result<bool, StoreError> {
     let Some((recovery, revision)) = in_progress(objects).await? else { return Ok(false) };
     if !objects.store.leadership().borrow().is_self {
         return Ok(true);

@@ -182,7 +182,7 @@ fn deny_list(stored: &[KeyValue]) -> Denied {
 
 /// The revocations that concern the certificate of an agent or a node, by linearizable reads. The list in force on a hub
 /// that has just come back may be weeks old.
-pub(crate) async fn concerning(store: &dyn Store, leaf: &Verified) -> Result<Denied, StoreError> {
+pub(crate) async fn for_certificate(store: &dyn Store, leaf: &Verified) -> Result<Denied, StoreError> {
     let mut keys = BTreeSet::from([revocation_key(&leaf.identity)]);
     keys.extend(leaf.identity.cluster().map(|name| revocation_key(&Identity::Cluster { name: name.to_owned() })));
     keys.extend(leaf.authority.map(|pin| format!("{AUTHORITIES}{}", pin.to_hex())));

@@ -9,8 +9,8 @@
 //! Invariants: a generation never decreases, except in a full sync with a different epoch (a hub restored from backup
 //! is authoritative, however old its state); assignments missing from a full sync are unassigned only once it
 //! completes; an unassigned entry stays until it is cleaned up; a report is resent until the hub has stored that exact
-//! report. Deliberately absent: acting on assignments. [`Ledger::changes`] wakes the reconciler, [`Ledger::news`] the
-//! uplink.
+//! report. Deliberately absent: acting on assignments. [`Ledger::changes`] wakes the reconciler,
+//! [`Ledger::report_changes`] the uplink.
 
 mod rows;
 mod state;
@@ -59,7 +59,7 @@ struct Inner {
     /// Locked only briefly, and modified only while `connection` is held.
     held: Mutex<LedgerState>,
     changes: watch::Sender<()>,
-    news: watch::Sender<()>,
+    report_changes: watch::Sender<()>,
     /// Kept open for its file lock.
     _lock: File,
 }
@@ -103,7 +103,7 @@ impl Ledger {
             connection: Mutex::new(connection),
             held: Mutex::new(held),
             changes: watch::Sender::new(()),
-            news: watch::Sender::new(()),
+            report_changes: watch::Sender::new(()),
             _lock: lock,
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -133,8 +133,8 @@ impl Ledger {
 
     /// Changes whenever there is a report to send.
     #[must_use]
-    pub fn news(&self) -> watch::Receiver<()> {
-        self.inner.news.subscribe()
+    pub fn report_changes(&self) -> watch::Receiver<()> {
+        self.inner.report_changes.subscribe()
     }
 
     fn held(&self) -> MutexGuard<'_, LedgerState> {
@@ -166,7 +166,7 @@ impl Ledger {
             self.inner.changes.send_replace(());
         }
         if reported {
-            self.inner.news.send_replace(());
+            self.inner.report_changes.send_replace(());
         }
         Ok(answer)
     }

@@ -115,7 +115,7 @@ pub struct Rules {
     /// Whether nodes join the cluster through this agent.
     pub admits: bool,
     /// Whether this agent is a PVC exporter.
-    pub gives_claims: bool,
+    pub is_pvc_exporter: bool,
 }
 
 impl Rules {
@@ -125,7 +125,7 @@ impl Rules {
         let is_ours = identity.and_then(Identity::cluster) == Some(&self.cluster);
         match (service, identity) {
             (JOIN, _) => self.admits,
-            (RELAY, Some(Identity::Cluster { .. } | Identity::Node { .. })) if self.gives_claims => is_ours,
+            (RELAY, Some(Identity::Cluster { .. } | Identity::Node { .. })) if self.is_pvc_exporter => is_ours,
             (RELAY, Some(Identity::Cluster { .. })) => self.leads || is_ours,
             (SHARE, Some(Identity::Cluster { .. } | Identity::Node { .. } | Identity::Reader { .. })) => is_ours,
             (AGENT, Some(Identity::Node { .. } | Identity::Reader { .. } | Identity::Claims { .. })) => {
@@ -229,11 +229,11 @@ mod tests {
         let callers =
             [None, cluster("a"), cluster("b"), node("a"), node("b"), reader("a"), reader("b"), exporter, user, hub];
         let (yes, no) = (true, false);
-        let (leads, is_node, gives_claims) = ((true, false), (false, false), (false, true));
-        for (service, (leads, gives_claims), expected) in [
+        let (leads, is_node, is_pvc_exporter) = ((true, false), (false, false), (false, true));
+        for (service, (leads, is_pvc_exporter), expected) in [
             (RELAY, leads, [no, yes, yes, no, no, no, no, no, no, no]),
             (RELAY, is_node, [no, yes, no, no, no, no, no, no, no, no]),
-            (RELAY, gives_claims, [no, yes, no, yes, no, no, no, no, no, no]),
+            (RELAY, is_pvc_exporter, [no, yes, no, yes, no, no, no, no, no, no]),
             (SHARE, leads, [no, yes, no, yes, no, yes, no, no, no, no]),
             (SHARE, is_node, [no, yes, no, yes, no, yes, no, no, no, no]),
             (AGENT, leads, [no, no, no, yes, no, yes, no, yes, no, no]),
@@ -242,7 +242,7 @@ mod tests {
             ("fluvial.v1.HubService", leads, [no; 10]),
             ("", leads, [no; 10]),
         ] {
-            let rules = Rules { cluster: "a".to_owned(), leads, admits: false, gives_claims };
+            let rules = Rules { cluster: "a".to_owned(), leads, admits: false, is_pvc_exporter };
             let allowed = callers.clone().map(|caller| rules.allow(service, caller.as_ref()));
             assert_eq!(allowed, expected, "{service}");
         }

@@ -128,7 +128,7 @@ pub enum Error {
         source: io::Error,
     },
     #[error("unmount {directory}: it is still mounted")]
-    StillThere { directory: String },
+    StillMounted { directory: String },
 }
 
 /// Returns a short path to the mount socket via `/proc/self/fd`, avoiding the 107-byte limit on socket paths.
@@ -158,7 +158,7 @@ impl Mounts {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
             _ => {}
         }
-        claim::tidy(data_dir);
+        claim::remove_stale(data_dir);
         let (_directory, path) = socket_in(data_dir).map_err(failed)?;
         let listener = UnixSeqpacketListener::bind(path).map_err(failed)?;
         let shared = Shared {
@@ -211,7 +211,7 @@ impl Mounts {
             tokio::time::sleep(RECONNECT_GRACE).await;
             if !self.entries().contains_key(&id) {
                 tracing::info!(mount = id, pid, "unmounting an unassigned mount");
-                let _ = serve::dismiss(&socket).await;
+                let _ = serve::request_unmount(&socket).await;
                 // Wait until the process disconnects or sends a message.
                 let _ = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
             }
@@ -247,7 +247,7 @@ impl Mounts {
                 return entry.state.clone();
             }
             // Switching between read-only and writable needs a new mount at the same path.
-            claim::give_up(&self.shared.data_dir, &desired.id);
+            claim::release(&self.shared.data_dir, &desired.id);
             entry.slot.remove_mount();
             entry.cancel.cancel();
         }
@@ -284,7 +284,7 @@ impl Mounts {
         let half = tokio::time::Instant::now() + UNMOUNT_TIMEOUT / 3;
         while is_at(directory, source) {
             if tokio::time::Instant::now() > deadline {
-                return Err(Error::StillThere { directory: directory.display().to_string() });
+                return Err(Error::StillMounted { directory: directory.display().to_string() });
             }
             // Its process is dead, or does not answer.
             if tokio::time::Instant::now() > half {
@@ -293,7 +293,7 @@ impl Mounts {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        claim::give_up(&self.shared.data_dir, id);
+        claim::release(&self.shared.data_dir, id);
         // A non-empty directory records a killed process's unfinished upload, which the next process aborts.
         let _ = std::fs::remove_dir(self.staging(id).directory);
         // The mount point stays in place; if it was created for the mount, it is empty.

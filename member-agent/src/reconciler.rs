@@ -46,10 +46,10 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
             ids = &mut rotated => {
                 rotated.set(rotation.changed());
                 runner.restart(&ids);
-                Due::These(ids)
+                Due::Only(ids)
             }
             // Cannot fail: `ledger` owns the sender.
-            Ok(()) = changes.changed() => Due::These(BTreeSet::new()),
+            Ok(()) = changes.changed() => Due::Only(BTreeSet::new()),
         };
         let changed = ledger.changed_since(seen);
         seen = changed.sequence;

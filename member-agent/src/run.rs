@@ -306,7 +306,7 @@ impl Agent {
             };
             let services = services.prepare().into_axum_router();
             let handler = AgentHandler {
-                rules: Rules { cluster: agent.cluster.clone(), leads, admits, gives_claims: gives.is_some() },
+                rules: Rules { cluster: agent.cluster.clone(), leads, admits, is_pvc_exporter: gives.is_some() },
                 guard: listener::guard(credentials.clone(), trust_domain, &denied),
                 services,
                 awaited: ReverseConnections::new(port.is_some()),
@@ -525,7 +525,7 @@ impl Profile {
 
     /// Refreshes the report periodically and when nodes change.
     async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
-        let (mut changed, mut noted) = (self.nodes.changed(), self.workers.noted());
+        let (mut changed, mut noted) = (self.nodes.changed(), self.workers.subscribe_unmet());
         let mut engine_data = self.engines.watch_data();
         loop {
             tokio::select! {

@@ -34,7 +34,7 @@ const CONFLICTS_BEFORE_PAUSE: u32 = 4;
 /// Retry interval after the certificate is rejected.
 const REVOKED_PAUSE: Duration = Duration::from_secs(60);
 /// A session that lasts this long resets the backoff.
-const GOOD_SESSION: Duration = Duration::from_secs(15);
+const STABLE_SESSION: Duration = Duration::from_secs(15);
 
 impl Uplink {
     /// Holds sessions until the agent ends.
@@ -61,7 +61,7 @@ impl Uplink {
                 }
                 Err(lost) => {
                     hub = hub.wrapping_add(1);
-                    failures = if started.elapsed() >= GOOD_SESSION { 0 } else { failures.saturating_add(1) };
+                    failures = if started.elapsed() >= STABLE_SESSION { 0 } else { failures.saturating_add(1) };
                     self.after(&lost, &address, failures)
                 }
             };

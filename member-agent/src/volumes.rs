@@ -144,7 +144,7 @@ struct Shared {
     /// A token that changes whenever pods write, by the dataset's cache id.
     written: watch::Sender<BTreeMap<String, String>>,
     /// Held by the call that changes what is staged.
-    turn: tokio::sync::Mutex<()>,
+    staging_lock: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
     cancel: CancellationToken,
 }
@@ -170,7 +170,7 @@ impl Volumes {
         } else {
             Vec::new()
         };
-        let (gone, turn, tasks) = (watch::Sender::new(()), tokio::sync::Mutex::default(), TaskTracker::new());
+        let (gone, staging_lock, tasks) = (watch::Sender::new(()), tokio::sync::Mutex::default(), TaskTracker::new());
         let (loads, staged, written) = Default::default();
         let shared = Shared {
             ledger,
@@ -184,7 +184,7 @@ impl Volumes {
             staged,
             gone,
             written,
-            turn,
+            staging_lock,
             tasks,
             cancel,
         };
@@ -238,7 +238,7 @@ impl Volumes {
         let (namespace, name) = dataset;
         let shown = format!("{namespace}/{name}");
         let mut state = {
-            let _guard = self.shared.turn.lock().await;
+            let _guard = self.shared.staging_lock.lock().await;
             let known =
                 self.staged().get(&directory).map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
             match known {
@@ -279,7 +279,7 @@ impl Volumes {
     /// If unmounting or persisting fails.
     pub async fn unstage(&self, directory: &Path) -> Result<(), Error> {
         let directory = mounts::resolve(directory).await?;
-        let _guard = self.shared.turn.lock().await;
+        let _guard = self.shared.staging_lock.lock().await;
         let Some(volume) = self.staged().get(&directory).map(|staged| staged.volume.clone()) else { return Ok(()) };
         let of_it: Vec<Volume> = {
             let staged = self.staged();

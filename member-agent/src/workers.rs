@@ -82,7 +82,7 @@ impl Workers {
 
     /// Notifies when the node list needs republishing.
     #[must_use]
-    pub fn noted(&self) -> watch::Receiver<Unmet> {
+    pub fn subscribe_unmet(&self) -> watch::Receiver<Unmet> {
         self.unmet.subscribe()
     }
 
@@ -183,7 +183,7 @@ impl Workers {
 
     /// Whether the node list contains this name.
     #[must_use]
-    pub fn know(&self, name: &str) -> bool {
+    pub fn has_node(&self, name: &str) -> bool {
         self.nodes.borrow().iter().any(|node| node.name == name)
     }
 

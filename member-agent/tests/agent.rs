@@ -319,7 +319,7 @@ async fn hub_restart_syncs_incrementally_and_restore_syncs_fully() {
     let mut states = agent.state();
     bed.scanned(1).await;
     let revision = bed.hub.memory().revision;
-    bed.hub.die().await;
+    bed.hub.crash().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     bed.hub.revive().await;
     bed.scanned(2).await;
@@ -327,7 +327,7 @@ async fn hub_restart_syncs_incrementally_and_restore_syncs_fully() {
     assert_eq!((hello.epoch, hello.cursor), (1, revision), "the agent resumes from its cursor");
 
     // A hub with a new epoch assigns different work at an older generation.
-    bed.hub.die().await;
+    bed.hub.crash().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     let old = bed.scan(9);
     bed.hub.with(|memory| {
@@ -352,7 +352,7 @@ async fn reports_survive_hub_outage_and_are_resent_until_stored() {
     bed.hub.with(|memory| memory.store_reports = false);
     let running = agent(&bed.data()).await;
     bed.scanned(1).await;
-    bed.hub.die().await;
+    bed.hub.crash().await;
     running.shutdown().await;
     let running = agent(&bed.data()).await;
     bed.hub.with(|memory| {
@@ -467,7 +467,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
 
     // The hub is restored from an older backup: one dataset has an earlier version, and the other is missing.
     let earlier = cache("known", &"0".repeat(64));
-    bed.hub.die().await;
+    bed.hub.crash().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     bed.hub.with(|memory| {
         (memory.epoch, memory.recovering, memory.revision) = (5, true, 1000);
@@ -496,7 +496,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
         .await;
 
     // The pre-restore hub is still running and must be ignored.
-    bed.hub.die().await;
+    bed.hub.crash().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     let hellos = bed.hub.memory().hellos.len();
     bed.hub.with(|memory| (memory.epoch, memory.recovering) = (1, false));
@@ -506,7 +506,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     assert!(!matches!(*states.borrow(), UplinkState::Connected { .. }));
 
     // Recovery is over, so assignments unknown to the hub are removed.
-    bed.hub.die().await;
+    bed.hub.crash().await;
     bed.hub.with(|memory| {
         memory.epoch = 5;
         memory.revision = 2000;

@@ -96,7 +96,7 @@ impl Machine {
         let port = Port::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();
         let address = port.address.clone();
         let services = Routes::new(ShareServiceServer::new(service)).prepare().into_axum_router();
-        let rules = Rules { cluster: "a".to_owned(), leads: false, admits: false, gives_claims: false };
+        let rules = Rules { cluster: "a".to_owned(), leads: false, admits: false, is_pvc_exporter: false };
         let guard = listener::guard(self.credentials.clone(), domain(), &self.denied);
         let server =
             port.serve(AgentHandler { rules, guard, services, awaited: ReverseConnections::default() }).unwrap();
@@ -231,10 +231,10 @@ async fn corrupted_cache_file_is_not_served_to_peers() {
 }
 
 /// A node that returns corrupt data.
-struct Liar(Arc<AtomicUsize>);
+struct CorruptPeer(Arc<AtomicUsize>);
 
 #[tonic::async_trait]
-impl ShareService for Liar {
+impl ShareService for CorruptPeer {
     type ReadSharedStream = tokio_stream::Iter<std::vec::IntoIter<Result<v1::SharedChunk, Status>>>;
 
     async fn read_shared(
@@ -254,7 +254,7 @@ async fn node_returning_corrupt_data_is_excluded() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
     let liar = machine(&authority, &node("a", "liar"));
     let asked = Arc::new(AtomicUsize::new(0));
-    let (server, at) = liar.serve(Liar(asked.clone())).await;
+    let (server, at) = liar.serve(CorruptPeer(asked.clone())).await;
     let asker = machine(&authority, &node("a", "asker"));
     let cache = asker.cache(Some(asker.asking(&at)));
     asker.bed.write("second", &contents()[..9_000_000], 1_700_000_001);

@@ -236,7 +236,7 @@ mod tests {
         Timestamp::from_second(1_800_000_000 + seconds).unwrap()
     }
 
-    fn begun() -> Rotation {
+    fn started_rotation() -> Rotation {
         Rotation::begin("a".into(), "b".into(), String::new(), at(0))
     }
 
@@ -247,18 +247,18 @@ mod tests {
 
     #[test]
     fn the_next_key_is_used_only_when_every_hub_has_it() {
-        let rotation = begun();
+        let rotation = started_rotation();
         let wait = |hubs: &BTreeMap<_, _>| step(SharedKey::Authority, &rotation, hubs, false, at(1));
         let one = BTreeMap::from([(1, holding(&["a", "b"], "a")), (2, holding(&["a"], "a")), (3, None)]);
         let reasons = ["hub 2 does not have the next key yet", "hub 3 does not have the next key yet"];
         assert_eq!(wait(&one), Step::Wait(reasons.map(str::to_owned).to_vec()));
         let all = BTreeMap::from([(1, holding(&["a", "b"], "a")), (2, holding(&["b"], "a"))]);
-        assert_eq!(wait(&all), Step::Change(Rotation { phase: Phase::Use, ..begun() }));
+        assert_eq!(wait(&all), Step::Change(Rotation { phase: Phase::Use, ..started_rotation() }));
     }
 
     #[test]
     fn old_ca_is_removed_when_no_machine_or_user_needs_it() {
-        let using = Rotation { phase: Phase::Use, ..begun() };
+        let using = Rotation { phase: Phase::Use, ..started_rotation() };
         let next =
             |rotation: &Rotation, hubs: &BTreeMap<_, _>, now| step(SharedKey::Authority, rotation, hubs, false, now);
         let late = BTreeMap::from([(1, holding(&["a", "b"], "b")), (2, holding(&["a", "b"], "a"))]);
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn old_secrets_key_is_removed_automatically_after_reencryption() {
-        let using = Rotation { phase: Phase::Use, ..begun() };
+        let using = Rotation { phase: Phase::Use, ..started_rotation() };
         let hubs = BTreeMap::from([(1, holding(&["a", "b"], "b"))]);
         let next = |rotation: &Rotation, resealed, now| step(SharedKey::Secrets, rotation, &hubs, resealed, now);
         assert!(matches!(next(&using, false, at(1)), Step::Wait(_)));
@@ -293,8 +293,9 @@ mod tests {
 
     #[test]
     fn rollback_is_empty_before_use_and_swaps_the_keys_after() {
-        assert_eq!(begun().undone(), None);
-        let using = Rotation { phase: Phase::Use, settles_at: Some(at(9)), finish: Some(Finish::Now), ..begun() };
+        assert_eq!(started_rotation().undone(), None);
+        let using =
+            Rotation { phase: Phase::Use, settles_at: Some(at(9)), finish: Some(Finish::Now), ..started_rotation() };
         let back = using.undone().unwrap();
         assert_eq!((back.in_use(), back.former.as_str()), ("a", "b"));
         assert_eq!((back.settles_at, back.finish), (None, None));
@@ -304,7 +305,7 @@ mod tests {
         /// Hubs see the rotation late, crash and restart in any order. Any key that one hub uses must be held by all.
         #[test]
         fn no_hub_ever_uses_a_key_that_another_one_does_not_have(turns in prop::collection::vec((0usize..4, any::<bool>()), 1..200)) {
-            let mut stored = Some(begun());
+            let mut stored = Some(started_rotation());
             let mut hubs: Vec<(Vec<String>, String, Option<HubKeyState>)> = vec![(vec!["a".into()], "a".into(), None); 3];
             for (turn, (who, resealed)) in turns.into_iter().enumerate() {
                 let now = at(i64::try_from(turn).unwrap() * 10);

@@ -66,7 +66,7 @@ pub fn kind_of(error: &(dyn Error + 'static)) -> FailureKind {
 #[derive(Debug, Default)]
 pub struct Worker {
     /// A counter that is odd while a write is in progress.
-    turn: AtomicU64,
+    write_sequence: AtomicU64,
 }
 
 /// Marks a write as in progress until dropped.
@@ -75,18 +75,18 @@ pub struct WriteGuard<'a>(&'a Worker);
 impl Worker {
     /// Marks the start of a write.
     pub fn begin(&self) -> WriteGuard<'_> {
-        self.turn.fetch_add(1, Ordering::Relaxed);
+        self.write_sequence.fetch_add(1, Ordering::Relaxed);
         WriteGuard(self)
     }
 
     fn in_progress(&self) -> Option<u64> {
-        Some(self.turn.load(Ordering::Relaxed)).filter(|turn| turn % 2 == 1)
+        Some(self.write_sequence.load(Ordering::Relaxed)).filter(|write_sequence| write_sequence % 2 == 1)
     }
 }
 
 impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        self.0.turn.fetch_add(1, Ordering::Relaxed);
+        self.0.write_sequence.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -159,10 +159,10 @@ pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
     loop {
         ticks.tick().await;
         let workers = [("the log", &health.log), ("the catalog", &health.machine)];
-        for ((what, worker), (turn, count)) in workers.into_iter().zip(&mut seen) {
+        for ((what, worker), (write_sequence, count)) in workers.into_iter().zip(&mut seen) {
             let now = worker.in_progress();
-            *count = if now.is_some() && now == *turn { *count + 1 } else { 0 };
-            *turn = now;
+            *count = if now.is_some() && now == *write_sequence { *count + 1 } else { 0 };
+            *write_sequence = now;
             if *count >= looks {
                 let reason = format!("the disk has stalled: a write of {what} took more than {limit:?}");
                 health.fail(FailureKind::DiskStalled, reason);

@@ -97,14 +97,14 @@ pub fn list(
 enum Since {
     Nothing,
     Little,
-    Much,
+    TooMany,
 }
 
 fn changes_since(db: &Connection, at: u64) -> rusqlite::Result<Since> {
     let found: i64 = db
         .prepare_cached("SELECT count(*) FROM (SELECT 1 FROM fv_history WHERE revision > ?1 LIMIT ?2)")?
         .query_row([signed(at), signed(FEW_CHANGES)], |row| row.get(0))?;
-    Ok(if unsigned(found) < FEW_CHANGES { Since::Little } else { Since::Much })
+    Ok(if unsigned(found) < FEW_CHANGES { Since::Little } else { Since::TooMany })
 }
 
 /// Keys in `?1..?2` as they were at revision `?3`, at most `?4`, in order.
@@ -303,7 +303,7 @@ mod tests {
             (8, "a@1 b@8 d@4 e@5"),
             (10, "a@1 b@8 c@9 d@4 e@5 f@10"),
         ] {
-            for since in [Since::Little, Since::Much] {
+            for since in [Since::Little, Since::TooMany] {
                 assert_eq!(at(since, revision, 9), expected, "{since:?}");
             }
         }

@@ -48,7 +48,7 @@ impl RunningServer {
 
     /// Stops accepting, lets requests finish for `grace`, then aborts the rest. Returns when every task has ended.
     pub async fn shutdown(mut self, grace: Duration) {
-        self.ending.soon.cancel();
+        self.ending.graceful.cancel();
         self.tasks.close();
         if tokio::time::timeout(grace, self.tasks.wait()).await.is_err() {
             self.ending.now.cancel();
@@ -61,7 +61,7 @@ impl RunningServer {
 
 impl Drop for RunningServer {
     fn drop(&mut self) {
-        self.ending.soon.cancel();
+        self.ending.graceful.cancel();
         self.ending.now.cancel();
         self.accept.abort();
     }
@@ -79,7 +79,7 @@ pub fn serve(
 ) -> io::Result<RunningServer> {
     let listener = listener.into();
     let address = listener.local_addr()?;
-    let ending = ShutdownSignals { soon: CancellationToken::new(), now: CancellationToken::new() };
+    let ending = ShutdownSignals { graceful: CancellationToken::new(), now: CancellationToken::new() };
     let tasks = TaskTracker::new();
     let acceptor = Acceptor {
         guard: Arc::new(guard),
@@ -106,9 +106,9 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self, listener: Listener) {
-        let soon = self.ending.soon.clone();
+        let graceful = self.ending.graceful.clone();
         // Ends with the listener closed, so that clients go elsewhere while old requests finish.
-        let _ = soon.run_until_cancelled(self.accept_all(listener)).await;
+        let _ = graceful.run_until_cancelled(self.accept_all(listener)).await;
     }
 
     async fn accept_all(&self, mut listener: Listener) {
@@ -134,7 +134,7 @@ impl Acceptor {
         self.tasks.spawn(async move {
             let _permit = permit;
             let stream = tokio::select! {
-                () = ending.soon.cancelled() => return,
+                () = ending.graceful.cancelled() => return,
                 () = unauthenticated_slot.displaced() => return debug!(%address, "handshake dropped to admit another connection"),
                 done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &guard, &handshakes, &unauthenticated_slot))) => match done {
                     Ok(Ok(stream)) => stream,

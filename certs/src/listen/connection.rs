@@ -45,7 +45,7 @@ const MAX_RESET_STREAMS: usize = 20;
 #[derive(Debug, Clone)]
 pub(super) struct ShutdownSignals {
     /// Graceful: finish running requests and accept no new ones.
-    pub(super) soon: CancellationToken,
+    pub(super) graceful: CancellationToken,
     /// Stop immediately.
     pub(super) now: CancellationToken,
 }
@@ -90,7 +90,7 @@ impl Connection {
         });
         let mut leaving = std::pin::pin!(async {
             tokio::select! {
-                () = ending.soon.cancelled() => {}
+                () = ending.graceful.cancelled() => {}
                 () = renewal_due(&peer) => {}
             }
         });

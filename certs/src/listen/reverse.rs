@@ -56,7 +56,7 @@ impl Connection {
         let why = tokio::select! {
             why = carried => why,
             why = until_rejected(&self.peer, &self.guard) => why,
-            () = self.ending.soon.cancelled() => "the server is shutting down",
+            () = self.ending.graceful.cancelled() => "the server is shutting down",
         };
         debug!(%address, why, "reverse connection closed");
     }
@@ -101,7 +101,7 @@ pub async fn answer(
     };
     tokio::time::timeout(PURPOSE_TIMEOUT, reported).await??;
     let asked = Arc::new(AtomicBool::new(false));
-    let ending = ShutdownSignals { soon: CancellationToken::new(), now: CancellationToken::new() };
+    let ending = ShutdownSignals { graceful: CancellationToken::new(), now: CancellationToken::new() };
     let handler = Arc::new(RequestTracker { handler, asked: asked.clone() });
     let connection =
         Connection { stream, peer, guard, handler, ending, tasks: TaskTracker::new(), unauthenticated_slot: None };

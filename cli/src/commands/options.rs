@@ -257,7 +257,7 @@ mod tests {
         pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
     }
 
-    fn shown(secrets: &BTreeMap<String, SecretString>) -> BTreeMap<String, String> {
+    fn exposed_secrets(secrets: &BTreeMap<String, SecretString>) -> BTreeMap<String, String> {
         secrets.iter().map(|(k, v)| (k.clone(), v.expose_secret().to_owned())).collect()
     }
 
@@ -265,7 +265,7 @@ mod tests {
     fn known_credential_options_go_into_the_secret() {
         let sorted = sort(map(&[("endpoint", "http://e"), ("secret_access_key", "k")]), map(&[("x", "y=z")])).unwrap();
         assert_eq!(sorted.plain, map(&[("endpoint", "http://e")]));
-        assert_eq!(shown(&sorted.secret), map(&[("secret_access_key", "k"), ("x", "y=z")]));
+        assert_eq!(exposed_secrets(&sorted.secret), map(&[("secret_access_key", "k"), ("x", "y=z")]));
         assert!(!format!("{sorted:?}").contains("y=z"));
     }
 

@@ -63,7 +63,7 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.set_length(status.progress.bytes_total);
             bar.set_position(status.progress.bytes_done);
-            bar.set_message(rest(status));
+            bar.set_message(phase_rate_and_eta(status));
         } else if self.lines && !status.phase.is_final() {
             self.line(line(status));
         } else if let Some(reason) = self.reason.as_mut().filter(|_| !status.phase.is_final()) {
@@ -97,7 +97,7 @@ impl Progress {
 }
 
 /// Phase, rate, and the time that is left.
-fn rest(status: &CommonStatus) -> String {
+fn phase_rate_and_eta(status: &CommonStatus) -> String {
     let step = if status.reason.is_empty() { status.phase.as_str() } else { status.reason.as_str() };
     let mut parts = vec![step.to_owned()];
     let rate = status.progress.bytes_per_second;
@@ -122,7 +122,7 @@ fn line(status: &CommonStatus) -> String {
         output::bytes(progress.bytes_total),
         progress.files_done,
         progress.files_total,
-        rest(status)
+        phase_rate_and_eta(status)
     )
 }
 

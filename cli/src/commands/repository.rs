@@ -124,7 +124,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let status = if refresh {
                 let text = request("");
                 let listed = move |status: &BackupRepositoryStatus, text: &str| status.list_handled.ends_with(text);
-                ask(&client, &name, LIST_REQUESTED, &text, timeout, listed).await?
+                request_and_wait(&client, &name, LIST_REQUESTED, &text, timeout, listed).await?
             } else {
                 listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
             };
@@ -136,7 +136,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Check { name, read_data, timeout } => {
             let text = request(if read_data { "data-" } else { "" });
             let handled = |status: &BackupRepositoryStatus, text: &str| status.check_handled == text;
-            let status = ask(&client, &name, CHECK_REQUESTED, &text, timeout, handled).await?;
+            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &text, timeout, handled).await?;
             let check = status.last_check.unwrap_or_default();
             if let Some(first) = check.problems.first() {
                 bail!("repository \"{name}\" is damaged: {first}{}", more(&check.problems));
@@ -150,7 +150,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let text = request("");
             let before = read(&client, &name).await?.status.unwrap_or_default().snapshot_count;
             let handled = |status: &BackupRepositoryStatus, text: &str| status.prune_handled == text;
-            let status = ask(&client, &name, PRUNE_REQUESTED, &text, timeout, handled).await?;
+            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &text, timeout, handled).await?;
             let gone = before.saturating_sub(status.snapshot_count);
             let left = output::count(status.snapshot_count, "snapshot", "snapshots");
             output::print(&format!("{name}: {gone} forgotten, {left} left"))
@@ -262,7 +262,7 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
 }
 
 /// Sets an annotation, and waits until the request is handled.
-async fn ask(
+async fn request_and_wait(
     client: &Client,
     name: &str,
     annotation: &str,

@@ -45,7 +45,7 @@ static LARGE_BODY_PERMITS: LazyLock<Arc<Semaphore>> =
 #[derive(Debug)]
 pub struct Received {
     bytes: Bytes,
-    _turn: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Deref for Received {
@@ -64,7 +64,7 @@ pub async fn read(body: Body) -> Result<Received, ApiError> {
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(body)).await;
     let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })??;
     let permit = if receiving.is_some() { Some(permit(&LARGE_BODY_PERMITS).await?) } else { None };
-    Ok(Received { bytes, _turn: permit })
+    Ok(Received { bytes, _permit: permit })
 }
 
 async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {

@@ -83,7 +83,7 @@ pub async fn delete_object(
             txn.ops.extend(admission::deletion_side_effect(objects, &kind.info, name, now).await?);
             txn
         } else {
-            mark(&mut object, now, is_namespace);
+            set_deletion_timestamp(&mut object, now, is_namespace);
             Txn::replace(key.clone(), held.revision, stored::encode(objects, kind, &key, &object)?)
         };
         txn.audit.extend(copies::audit(&kind.info, &object, now));
@@ -129,7 +129,7 @@ fn push_finalizer(object: &mut Value, finalizer: &str) {
 }
 
 /// Sets the deletion timestamp.
-fn mark(object: &mut Value, now: Timestamp, is_namespace: bool) {
+fn set_deletion_timestamp(object: &mut Value, now: Timestamp, is_namespace: bool) {
     if is_namespace && let Some(fields) = object.as_object_mut() {
         fields.insert("status".into(), json!({ "phase": "Terminating" }));
     }

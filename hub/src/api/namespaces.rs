@@ -22,7 +22,7 @@ const RETRY: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 struct NamespaceCache {
     /// Non-terminating namespaces and their mod revisions.
-    living: HashMap<String, Revision>,
+    active: HashMap<String, Revision>,
     /// Number of quotas per namespace; absent if zero.
     quotas: HashMap<String, usize>,
 }
@@ -30,12 +30,12 @@ struct NamespaceCache {
 impl NamespaceCache {
     fn namespace(&mut self, key: &str, kv: Option<&KeyValue>) {
         let Some(name) = key.strip_prefix(&Namespace::INFO.prefix()) else { return };
-        let living = kv.filter(|kv| {
+        let active = kv.filter(|kv| {
             Namespace::from_bytes(&kv.value).is_ok_and(|namespace| namespace.metadata.deletion_timestamp.is_none())
         });
-        match living {
-            Some(kv) => _ = self.living.insert(name.to_owned(), kv.mod_revision),
-            None => _ = self.living.remove(name),
+        match active {
+            Some(kv) => _ = self.active.insert(name.to_owned(), kv.mod_revision),
+            None => _ = self.active.remove(name),
         }
     }
 
@@ -57,20 +57,20 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    fn ask<T>(&self, question: impl FnOnce(&NamespaceCache) -> T) -> Option<T> {
+    fn with_cache<T>(&self, question: impl FnOnce(&NamespaceCache) -> T) -> Option<T> {
         self.known.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(question)
     }
 
     /// The cached mod revision of a namespace that exists and is not terminating.
     #[must_use]
-    pub fn living(&self, name: &str) -> Option<Revision> {
-        self.ask(|known| known.living.get(name).copied()).flatten()
+    pub fn active_revision(&self, name: &str) -> Option<Revision> {
+        self.with_cache(|known| known.active.get(name).copied()).flatten()
     }
 
     /// Whether a namespace is known to have no quota.
     #[must_use]
     pub fn is_unlimited(&self, name: &str) -> bool {
-        self.ask(|known| !known.quotas.contains_key(name)).unwrap_or_default()
+        self.with_cache(|known| !known.quotas.contains_key(name)).unwrap_or_default()
     }
 
     /// Watches the store forever.
@@ -121,10 +121,10 @@ mod tests {
         let mut known = NamespaceCache::default();
         let mut namespace = Namespace::new("", "a", Default::default());
         known.namespace(&namespace.key(), Some(&stored(&namespace, 3)));
-        assert_eq!(known.living.get("a"), Some(&Revision(3)));
+        assert_eq!(known.active.get("a"), Some(&Revision(3)));
         namespace.metadata.deletion_timestamp = Some(jiff::Timestamp::UNIX_EPOCH);
         known.namespace(&namespace.key(), Some(&stored(&namespace, 4)));
-        assert!(known.living.is_empty());
+        assert!(known.active.is_empty());
         let keys = ["x", "y"].map(|name| Quota::INFO.key("a", name));
         known.quota(&keys[0], false, true);
         known.quota(&keys[1], false, true);

@@ -73,7 +73,7 @@ pub fn content_type(headers: &HeaderMap) -> String {
 mod tests {
     use super::*;
 
-    fn ask(accept: &str) -> Result<Shape, u16> {
+    fn negotiated_shape(accept: &str) -> Result<Shape, u16> {
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, accept.parse().unwrap());
         shape(&headers).map_err(|e| e.code().as_u16())
@@ -82,11 +82,17 @@ mod tests {
     #[test]
     fn first_supported_accept_entry_wins() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
-        assert_eq!(ask(kubectl), Ok(Shape::Table));
-        assert_eq!(ask("application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json"), Ok(Shape::Object));
-        assert_eq!(ask("application/vnd.kubernetes.protobuf, */*;q=0.5"), Ok(Shape::Object));
-        assert_eq!(ask("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"), Ok(Shape::Metadata));
-        assert_eq!(ask("text/html"), Err(406));
+        assert_eq!(negotiated_shape(kubectl), Ok(Shape::Table));
+        assert_eq!(
+            negotiated_shape("application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json"),
+            Ok(Shape::Object)
+        );
+        assert_eq!(negotiated_shape("application/vnd.kubernetes.protobuf, */*;q=0.5"), Ok(Shape::Object));
+        assert_eq!(
+            negotiated_shape("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"),
+            Ok(Shape::Metadata)
+        );
+        assert_eq!(negotiated_shape("text/html"), Err(406));
         assert_eq!(shape(&HeaderMap::new()).unwrap(), Shape::Object);
     }
 }

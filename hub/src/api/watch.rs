@@ -55,14 +55,14 @@ struct WatchState {
     seen: Revision,
     next_bookmark: Instant,
     deadline: Instant,
-    lasts_until: Option<Timestamp>,
+    expires_at: Option<Timestamp>,
     /// Triggers reauthorization, so that a watcher who lost permission gets no more events.
     rights_changed: tokio::sync::watch::Receiver<u64>,
     extensions: Extensions,
     waiting: VecDeque<Bytes>,
     over: bool,
     /// Counts against the watch limits until dropped.
-    _place: Option<WatchSlot>,
+    _slot: Option<WatchSlot>,
 }
 
 /// `GET` with `watch=true`.
@@ -133,13 +133,13 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         seen: from,
         next_bookmark: now + BOOKMARK_INTERVAL,
         // The watch ends when its token expires.
-        lasts_until: parts.extensions.get::<Bearer>().map(|bearer| bearer.until),
+        expires_at: parts.extensions.get::<Bearer>().map(|bearer| bearer.until),
         deadline: now + options.timeout()?.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
         rights_changed: caller(&parts.extensions).1.changed(),
         extensions: parts.extensions.clone(),
         waiting,
         over: false,
-        _place: slot,
+        _slot: slot,
     };
     Ok(stream_response(futures::stream::unfold(stage, next)))
 }
@@ -187,7 +187,7 @@ async fn next(mut stage: WatchState) -> Option<(Result<Bytes, Infallible>, Watch
                 }
             },
             () = tokio::time::sleep_until(stage.next_bookmark) => {
-                if stage.lasts_until.is_some_and(|until| until <= stage.state.clock.now()) {
+                if stage.expires_at.is_some_and(|until| until <= stage.state.clock.now()) {
                     stage.over = true;
                     continue;
                 }

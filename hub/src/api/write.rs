@@ -307,7 +307,7 @@ async fn require_active_namespace(
     newest: bool,
 ) -> Result<Option<Compare>, ApiError> {
     let Some(namespace) = &target.namespace else { return Ok(None) };
-    if !newest && let Some(revision) = state.namespaces.living(namespace) {
+    if !newest && let Some(revision) = state.namespaces.active_revision(namespace) {
         return Ok(Some(Compare::UnchangedSince { key: Namespace::INFO.key("", namespace), revision }));
     }
     let subject = || Subject::new(&Namespace::INFO, namespace);

@@ -70,7 +70,7 @@ pub struct Issuer {
 impl Issuer {
     /// A copy that issues certificates with this lifetime.
     #[must_use]
-    pub fn living(&self, lifetime: Duration) -> Self {
+    pub fn with_lifetime(&self, lifetime: Duration) -> Self {
         Self { lifetime, ..self.clone() }
     }
 
@@ -127,7 +127,7 @@ impl Issuer {
         let leaf = leaf.ok_or_else(|| Status::unauthenticated("a renewal needs a client certificate"))?;
         let certificate = self.issue(csr, &leaf.identity, None, &Origin::of(request.extensions())).await?;
         // Checked last: the new certificate is dated after every revocation so far, and would escape it.
-        let denied = revocations::concerning(&*self.objects.store, leaf).await;
+        let denied = revocations::for_certificate(&*self.objects.store, leaf).await;
         let denied = denied.map_err(|source| IssueError::Store { identity: leaf.identity.path(), source })?;
         denied.check(leaf).map_err(|revoked| Status::permission_denied(revoked.to_string()))?;
         Ok(certificate)

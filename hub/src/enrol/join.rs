@@ -80,7 +80,7 @@ fn act(token: &str) -> AuditAction {
 enum Step {
     Done(Admitted),
     /// A conflict or unknown outcome: retry.
-    Again,
+    Retry,
 }
 
 impl Joins {
@@ -97,7 +97,7 @@ impl Joins {
         for _ in 0..TRIES {
             match self.try_admit(&token, &csr, purpose.as_ref(), request, origin).await? {
                 Step::Done(admitted) => return Ok((csr, admitted)),
-                Step::Again => {}
+                Step::Retry => {}
             }
         }
         Err(Status::aborted("the token is being used by several callers at once: try again"))
@@ -158,7 +158,7 @@ impl Joins {
             Ok(TxnOutcome::Committed { .. }) => Ok(Step::Done(admitted)),
             // If the write did commit, the retry finds the caller's key and reissues.
             Ok(TxnOutcome::Conflict { .. })
-            | Err(ObjectError::Store { source: StoreError::UnknownOutcome { .. }, .. }) => Ok(Step::Again),
+            | Err(ObjectError::Store { source: StoreError::UnknownOutcome { .. }, .. }) => Ok(Step::Retry),
             Err(error) => Err(unavailable(error)),
         }
     }

@@ -52,15 +52,15 @@ impl Follower {
     async fn follow(&self) -> Result<(), KeyError> {
         let mut watch = self.objects.store.watch(KEYS, self.objects.store.revision()).await?;
         loop {
-            self.once().await?;
+            self.reconcile_once().await?;
             if let Ok(events) = tokio::time::timeout(POLL_INTERVAL, watch.next()).await {
                 events?;
             }
         }
     }
 
-    async fn once(&self) -> Result<(), KeyError> {
-        let _guard = self.keys.turn.lock().await;
+    async fn reconcile_once(&self) -> Result<(), KeyError> {
+        let _guard = self.keys.disk_lock.lock().await;
         let mut holdings = BTreeMap::new();
         for key in SharedKey::ALL {
             match stored(&self.objects, key).await? {
@@ -80,20 +80,20 @@ impl Follower {
 
     /// With no rotation in progress, trusts and keeps only the active key.
     fn settle(&self, key: SharedKey) -> Result<(), KeyError> {
-        let home = &self.keys.home;
+        let data_dir = &self.keys.data_dir;
         match key {
             SharedKey::Authority => {
                 let Trust { issuing, certificates } = self.keys.trust();
                 let own: Arc<str> = issuing.cert_pem().into();
                 if own != certificates {
-                    home.write_authority(&issuing, &own)?;
+                    data_dir.write_authority(&issuing, &own)?;
                     self.keys.trust.send_replace(Trust { issuing, certificates: own });
                     tracing::info!("the previous CA is no longer trusted");
                 }
             }
-            SharedKey::Secrets => self.keys.vault.replace(&home.data_key()?, []),
+            SharedKey::Secrets => self.keys.vault.replace(&data_dir.data_key()?, []),
         }
-        Ok(home.forget_keys(key, &[])?)
+        Ok(data_dir.forget_keys(key, &[])?)
     }
 
     /// Applies a rotation and returns which keys this hub holds.
@@ -105,14 +105,14 @@ impl Follower {
             }
         }
         if !held.iter().any(|id| id == rotation.in_use()) {
-            return Err(KeyError::Nowhere { key, id: rotation.in_use().to_owned() });
+            return Err(KeyError::KeyUnavailable { key, id: rotation.in_use().to_owned() });
         }
         // The active key also has a separate file, since the rotation may switch back to the other key.
         match key {
             SharedKey::Authority => self.trust(rotation)?,
             SharedKey::Secrets => self.seal(rotation)?,
         }
-        self.keys.home.forget_keys(key, &[&rotation.next, &rotation.former])?;
+        self.keys.data_dir.forget_keys(key, &[&rotation.next, &rotation.former])?;
         Ok(HubKeyState {
             held,
             uses: rotation.in_use().to_owned(),
@@ -122,8 +122,8 @@ impl Follower {
 
     /// Saves a key locally, fetching it from a peer if needed. Returns whether it is available.
     async fn get(&self, key: SharedKey, id: &str) -> Result<bool, KeyError> {
-        let home = &self.keys.home;
-        if home.stored_key(key, id)?.is_some() {
+        let data_dir = &self.keys.data_dir;
+        if data_dir.stored_key(key, id)?.is_some() {
             return Ok(true);
         }
         let here = self.keys.secret(key, id)?;
@@ -132,13 +132,13 @@ impl Follower {
             None => self.peers.key(key, id).await.map(SecretString::from),
         };
         let Some(secret) = secret.filter(|secret| is_of(key, id, secret)) else { return Ok(false) };
-        home.store_key(key, id, &secret)?;
+        data_dir.store_key(key, id, &secret)?;
         Ok(true)
     }
 
     fn kept(&self, key: SharedKey, id: &str) -> Result<SecretString, KeyError> {
         let damaged = || KeyError::Damaged { key, id: id.to_owned() };
-        self.keys.home.stored_key(key, id)?.ok_or_else(damaged)
+        self.keys.data_dir.stored_key(key, id)?.ok_or_else(damaged)
     }
 
     fn trust(&self, rotation: &Rotation) -> Result<(), KeyError> {
@@ -149,7 +149,7 @@ impl Follower {
         let secret = self.kept(SharedKey::Authority, rotation.in_use())?;
         let next = Authority::from_pem(&rotation.certificates, &secret).map_err(KeyError::Authority)?;
         let changes = next.spki_pin() != issuing.spki_pin();
-        self.keys.home.write_authority(&next, &rotation.certificates)?;
+        self.keys.data_dir.write_authority(&next, &rotation.certificates)?;
         let trust = Trust { issuing: Arc::new(next), certificates: rotation.certificates.as_str().into() };
         self.keys.trust.send_replace(trust);
         if changes {
@@ -165,8 +165,8 @@ impl Follower {
         };
         let in_use = read(rotation.in_use())?;
         let other = if rotation.in_use() == rotation.next { &rotation.former } else { &rotation.next };
-        if self.keys.home.data_key()? != in_use {
-            self.keys.home.write_data_key(&in_use)?;
+        if self.keys.data_dir.data_key()? != in_use {
+            self.keys.data_dir.write_data_key(&in_use)?;
         }
         self.keys.vault.replace(&in_use, read(other).ok().as_ref());
         Ok(())

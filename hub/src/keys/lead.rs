@@ -41,7 +41,11 @@ type Unsealed = (String, Revision, Vec<u8>);
 ///
 /// # Errors
 /// If the store is unavailable or its data is corrupt.
-pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result<Option<RotationStatus>, StoreError> {
+pub async fn rotation_status(
+    objects: &Objects,
+    key: SharedKey,
+    now: Timestamp,
+) -> Result<Option<RotationStatus>, StoreError> {
     let Some((rotation, revision)) = stored(objects, key).await? else { return Ok(None) };
     let consistency = Consistency::Linearizable;
     let listing =
@@ -97,7 +101,7 @@ pub async fn lead(objects: Objects, clock: SharedClock) {
         }
         let mut under_way = false;
         for key in SharedKey::ALL {
-            match once(&objects, key, &clock).await {
+            match reconcile_once(&objects, key, &clock).await {
                 Ok(found) => under_way |= found,
                 Err(error) => {
                     tracing::debug!(%key, error = &error as &dyn std::error::Error, "key rotation cannot advance yet");
@@ -109,9 +113,9 @@ pub async fn lead(objects: Objects, clock: SharedClock) {
 }
 
 /// Advances the key's rotation by one step. Returns whether one is in progress.
-async fn once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<bool, KeyError> {
+async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<bool, KeyError> {
     let now = clock.now();
-    let Some(survey) = survey(objects, key, now).await? else { return Ok(false) };
+    let Some(survey) = rotation_status(objects, key, now).await? else { return Ok(false) };
     let RotationStatus { rotation, step, revision, unsealed } = survey;
     reseal(objects, unsealed).await?;
     match step {
@@ -176,7 +180,7 @@ async fn finish(
 ///
 /// # Errors
 /// If the store is unavailable.
-pub async fn ask_to_finish(objects: &Objects, key: SharedKey, when: Finish) -> Result<bool, KeyError> {
+pub async fn request_finish(objects: &Objects, key: SharedKey, when: Finish) -> Result<bool, KeyError> {
     while let Some((rotation, revision)) = stored(objects, key).await? {
         if change(objects, key, revision, &Rotation { finish: Some(when), ..rotation }).await? {
             return Ok(true);

@@ -23,7 +23,7 @@ const AT_START: f64 = 0.5;
 
 /// Generates and saves a key and certificate for the hub.
 pub(crate) fn issue(
-    home: &DataDirectory,
+    data_dir: &DataDirectory,
     authority: &Authority,
     certificates: &str,
     record: &HubRecord,
@@ -35,22 +35,22 @@ pub(crate) fn issue(
     let names = server_names(&record.advertise);
     let leaf = authority.issue_for_key(&key, &identity, &names, now, lifetime).map_err(RunError::Issue)?;
     // A crash between the writes leaves a mismatched pair, which the next start replaces.
-    home.write_key(&key)?;
-    home.write_certificate(&leaf.cert_pem)?;
+    data_dir.write_key(&key)?;
+    data_dir.write_certificate(&leaf.cert_pem)?;
     Bundle::new(&leaf.cert_pem, &key, certificates)
         .map_err(|error| RunError::Reply(format!("this hub's certificate: {error}")))
 }
 
 /// The hub's own certificate, in force for its connections.
 pub struct OwnCertificate {
-    home: DataDirectory,
+    data_dir: DataDirectory,
     keys: Arc<Keys>,
     record: HubRecord,
     clock: SharedClock,
     lifetime: Duration,
     credentials: Arc<Reloadable>,
     /// Held while the files change.
-    turn: Mutex<()>,
+    disk_lock: Mutex<()>,
 }
 
 impl fmt::Debug for OwnCertificate {
@@ -65,15 +65,15 @@ impl OwnCertificate {
     /// # Errors
     /// If issuing or saving fails.
     pub fn open(
-        home: DataDirectory,
+        data_dir: DataDirectory,
         keys: Arc<Keys>,
         record: HubRecord,
         clock: SharedClock,
         lifetime: Duration,
     ) -> Result<Self, RunError> {
-        let bundle = usable(&home, &keys.trust(), &record, clock.now(), lifetime, AT_START)?;
+        let bundle = usable(&data_dir, &keys.trust(), &record, clock.now(), lifetime, AT_START)?;
         let credentials = Arc::new(Reloadable::for_hub(bundle, keys.trust_domain().clone()).map_err(RunError::Tls)?);
-        Ok(Self { home, keys, record, clock, lifetime, credentials, turn: Mutex::default() })
+        Ok(Self { data_dir, keys, record, clock, lifetime, credentials, disk_lock: Mutex::default() })
     }
 
     /// The TLS credentials for connections.
@@ -97,8 +97,8 @@ impl OwnCertificate {
     }
 
     fn renewed_by(&self, jitter: f64) -> Result<(), RunError> {
-        let _guard = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let bundle = usable(&self.home, &self.keys.trust(), &self.record, self.clock.now(), self.lifetime, jitter)?;
+        let _guard = self.disk_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let bundle = usable(&self.data_dir, &self.keys.trust(), &self.record, self.clock.now(), self.lifetime, jitter)?;
         let current = self.credentials.current();
         if bundle.chain() != current.bundle.chain() || bundle.roots() != current.bundle.roots() {
             let generation = self.credentials.replace(bundle).map_err(RunError::Tls)?;
@@ -136,7 +136,7 @@ impl OwnCertificate {
 /// The kept certificate, or a new one if it is due by `jitter`, lives longer than is wanted now, is of another authority, or
 /// cannot be used.
 fn usable(
-    home: &DataDirectory,
+    data_dir: &DataDirectory,
     Trust { issuing, certificates }: &Trust,
     record: &HubRecord,
     now: Timestamp,
@@ -144,7 +144,7 @@ fn usable(
     jitter: f64,
 ) -> Result<Bundle, RunError> {
     let longest = SignedDuration::try_from(lifetime).unwrap_or(SignedDuration::MAX);
-    let kept = home.leaf().ok().and_then(|(leaf, key)| Bundle::new(&leaf, &key, certificates).ok());
+    let kept = data_dir.leaf().ok().and_then(|(leaf, key)| Bundle::new(&leaf, &key, certificates).ok());
     let fresh = kept.filter(|bundle| {
         bundle.issuer() == Some(issuing.spki_pin())
             && bundle.verified(issuing.trust_domain()).is_ok_and(|verified| {
@@ -153,5 +153,5 @@ fn usable(
                 ours && brief && due(verified.issued_at, verified.not_after, now, jitter) != Due::Now
             })
     });
-    fresh.map_or_else(|| issue(home, issuing, certificates, record, now, lifetime), Ok)
+    fresh.map_or_else(|| issue(data_dir, issuing, certificates, record, now, lifetime), Ok)
 }

@@ -37,9 +37,9 @@ const LAST_SEEN_SPREAD: usize = 15;
 /// The platform name reported by agents that manage an API server.
 const KUBERNETES: &str = "kubernetes";
 /// Cluster statuses written per transaction, at about 1 KiB each.
-const JUDGE_BATCH: usize = 100;
+const STATUS_BATCH: usize = 100;
 /// Attempts per batch; each retry drops the cluster that conflicted.
-const JUDGE_TRIES: usize = 5;
+const STATUS_ATTEMPTS: usize = 5;
 /// Assignments and reports deleted per transaction when a cluster is removed.
 const UNASSIGN_BATCH: usize = 100;
 
@@ -69,11 +69,11 @@ pub(super) async fn update_liveness(
     }
     // Those that became stale together are spread, so that a fleet does not write all at once.
     refreshed.sort_by_key(|judged| judged.cluster.status.as_ref().and_then(|s| s.last_seen));
-    refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(JUDGE_BATCH));
+    refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
     changed.append(&mut refreshed);
-    for batch in changed.chunks(JUDGE_BATCH) {
+    for batch in changed.chunks(STATUS_BATCH) {
         let mut batch: Vec<&LivenessUpdate<'_>> = batch.iter().collect();
-        for _ in 0..JUDGE_TRIES {
+        for _ in 0..STATUS_ATTEMPTS {
             // A cluster that its agent updated concurrently is left to the next tick, so that it does not delay the
             // others.
             let Some(overtaken) = write(context, &batch, now).await? else { break };

@@ -58,14 +58,14 @@ pub(super) async fn keep(own: u64, store: HubStore, objects: Objects, dialler: D
         if leadership.wait_for(|l| l.is_self).await.is_err() {
             return;
         }
-        if let Err(error) = once(own, &store, &objects, &dialler, &clock).await {
+        if let Err(error) = reconcile_once(own, &store, &objects, &dialler, &clock).await {
             tracing::debug!(error = &error as &dyn std::error::Error, "membership is not yet in the desired state");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn once(
+async fn reconcile_once(
     own: u64,
     store: &HubStore,
     objects: &Objects,
@@ -85,7 +85,7 @@ async fn once(
         let is_overdue = hub.removal_deadline.is_none_or(|deadline| deadline <= clock.now());
         let change = match (hub.leaving, members.get(&hub.id)) {
             (false, Some(Role::Voter)) => Ok(()),
-            (false, _) if store.admits_itself() => Ok(()),
+            (false, _) if store.registers_itself() => Ok(()),
             (false, _) => add(store, dialler, &hub).await,
             (true, Some(_)) if is_overdue => cancel_removal(objects, clock, &hub).await,
             (true, Some(_)) if !is_safe => Ok(()),
@@ -110,7 +110,7 @@ async fn once(
 /// Whether a majority of the voters other than `leaving` answers. Without one, the change of membership would stop all writes
 /// halfway, and complete whenever the missing hubs came back.
 async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dialler) -> bool {
-    if store.admits_itself() {
+    if store.registers_itself() {
         return true;
     }
     let voters = store.members().into_iter().filter(|member| member.role == Role::Voter && member.id != leaving);
@@ -162,7 +162,7 @@ async fn remove(
 ) -> Result<(), MemberError> {
     let id = hub.id;
     // With etcd, a hub that is down is not listed as a member but must still be kept from rejoining.
-    if member || store.admits_itself() {
+    if member || store.registers_itself() {
         store.remove_member(id).await.map_err(|source| MemberError::Change { id, source })?;
     }
     let Some(stored) = objects.store.get(&hub_key(id), Consistency::Linearizable).await? else { return Ok(()) };

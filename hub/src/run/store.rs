@@ -45,7 +45,7 @@ pub(super) struct StoreOptions {
 impl HubStore {
     /// Opens the store named in `record`.
     pub(super) async fn open(
-        home: &DataDirectory,
+        data_dir: &DataDirectory,
         record: &HubRecord,
         options: StoreOptions,
         dialler: &Dialler,
@@ -53,9 +53,9 @@ impl HubStore {
         let StoreOptions { etcd, password, timings, log } = options;
         match (etcd, &record.etcd) {
             (Some(_), None) => Err(RunError::NotOfEtcd),
-            (None, None) => open_raft(home, record, timings, log, dialler).await.map(Self::Raft),
+            (None, None) => open_raft(data_dir, record, timings, log, dialler).await.map(Self::Raft),
             (given, Some(kept)) => {
-                open_etcd(home, record, given.unwrap_or_else(|| kept.clone()), password, timings).await
+                open_etcd(data_dir, record, given.unwrap_or_else(|| kept.clone()), password, timings).await
             }
         }
     }
@@ -79,7 +79,7 @@ impl HubStore {
     }
 
     /// Whether an admitted hub registers itself as a member at startup.
-    pub(super) fn admits_itself(&self) -> bool {
+    pub(super) fn registers_itself(&self) -> bool {
         !matches!(self, Self::Raft(_))
     }
 
@@ -163,18 +163,18 @@ impl HubStore {
 }
 
 async fn open_raft(
-    home: &DataDirectory,
+    data_dir: &DataDirectory,
     record: &HubRecord,
     timings: Timings,
     log: LogLimits,
     dialler: &Dialler,
 ) -> Result<RaftStore, RunError> {
-    let mut config = Config::new(record.node_id, &record.cluster_id, home.store(), &record.advertise);
+    let mut config = Config::new(record.node_id, &record.cluster_id, data_dir.store(), &record.advertise);
     config.timings = timings;
     (config.snapshot_after, config.keep_log, config.history) = (log.snapshot_after, log.keep, log.history);
-    home.check_store()?;
+    data_dir.check_store()?;
     let store = RaftStore::open(config, Arc::new(dialler.clone())).await.map_err(RunError::Store)?;
-    home.record_store()?;
+    data_dir.record_store()?;
     if record.first && !store.is_initialized().await.map_err(RunError::Store)? {
         let members = [(record.node_id, record.advertise.clone())].into();
         store.initialize(members).await.map_err(RunError::Store)?;
@@ -195,7 +195,7 @@ async fn open_etcd(
 
 #[cfg(feature = "etcd")]
 async fn open_etcd(
-    home: &DataDirectory,
+    data_dir: &DataDirectory,
     record: &HubRecord,
     options: EtcdOptions,
     password: Option<SecretString>,
@@ -222,7 +222,7 @@ async fn open_etcd(
         address: record.advertise.clone(),
         fleet: record.cluster_id.clone(),
         first: record.first,
-        data_dir: home.replica(),
+        data_dir: data_dir.replica(),
         request: timings.request,
         disk: timings.disk,
     };

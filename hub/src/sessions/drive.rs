@@ -30,7 +30,7 @@ use crate::recovery;
 /// Timeout for the agent's first message, `Hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum outstanding requests per agent.
-const MAX_ASKED: usize = 64;
+const MAX_PENDING_REQUESTS: usize = 64;
 /// Sessions last about an hour so that agents rebalance across hubs; jitter keeps them from moving together.
 const SESSION_LIFETIME: Duration = Duration::from_secs(3600);
 const LIFETIME_JITTER: f64 = 0.25;
@@ -56,10 +56,10 @@ pub(super) struct Session {
 #[derive(Default)]
 struct ControlMessages {
     heartbeat: Option<u64>,
-    /// Unsent requests; at most [`MAX_ASKED`] including those in `asked`.
+    /// Unsent requests; at most [`MAX_PENDING_REQUESTS`] including those in `pending_requests`.
     questions: Vec<v1::Ask>,
-    asked: HashMap<u64, oneshot::Sender<v1::AskReply>>,
-    last_ask: u64,
+    pending_requests: HashMap<u64, oneshot::Sender<v1::AskReply>>,
+    last_request_id: u64,
     /// Unsent deny list updates.
     denied: Vec<v1::Denied>,
     rates: RateSender,
@@ -170,16 +170,16 @@ impl Session {
         let writer =
             Writer { context: &self.context, cluster: &self.cluster, inbox: &inbox, outbound: self.outbound.clone() };
         let mut writing = std::pin::pin!(writer.run());
-        let mut talk = ControlMessages::default();
+        let mut control = ControlMessages::default();
         let mut denied_changed = self.context.denied_changed.clone();
         denied_changed.mark_unchanged();
         let mut denied = self.context.denied.current();
-        talk.deny(&denied.identities, &BTreeMap::new());
+        control.deny(&denied.identities, &BTreeMap::new());
         let mut rates = self.context.rates.subscribe();
-        talk.rates.note(&rates.borrow_and_update(), &self.cluster);
+        control.rates.note(&rates.borrow_and_update(), &self.cluster);
         let mut authorities = self.context.issuer.keys.changed();
         if self.authority != Some(authorities.borrow_and_update().issuing.spki_pin()) {
-            talk.renew_after_ms = Some(self.renewal_wait());
+            control.renew_after_ms = Some(self.renewal_wait());
         }
         let mut caught_up = std::pin::pin!(caught_up);
         let mut last_received = Instant::now();
@@ -193,7 +193,7 @@ impl Session {
                     let Ok(Some(received)) = received else { return Ok(End::Left) };
                     last_received = Instant::now();
                     self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
-                    self.receive(received, &inbox, &mut talk)?;
+                    self.receive(received, &inbox, &mut control)?;
                 }
                 events = watch.next() => queue.note(&events.map_err(|error| store_status(&error))?),
                 change = secrets.recv() => match change {
@@ -201,32 +201,32 @@ impl Session {
                     Err(broadcast::error::RecvError::Lagged(_)) => queue.enqueue_secret_users(None),
                     Err(broadcast::error::RecvError::Closed) => return Ok(End::Move),
                 },
-                room = self.outbound.reserve(), if talk.has_work() || queue.has_work(watch.revision()) => {
+                room = self.outbound.reserve(), if control.has_work() || queue.has_work(watch.revision()) => {
                     let Ok(room) = room else { return Ok(End::Left) };
-                    if let Some(next) = Box::pin(next_message(&mut talk, &mut queue, watch.revision())).await? {
+                    if let Some(next) = Box::pin(next_message(&mut control, &mut queue, watch.revision())).await? {
                         room.send(Box::new(Ok(message(next))));
                     }
                 }
-                question = entry.questions.recv(), if talk.asked.len() < MAX_ASKED => {
+                question = entry.questions.recv(), if control.pending_requests.len() < MAX_PENDING_REQUESTS => {
                     // The registry drops the sender only when this session is replaced.
                     let Some(question) = question else { return Err(taken_over()) };
-                    talk.ask(question.ask, question.answer);
+                    control.ask(question.ask, question.answer);
                 }
                 status = writing.as_mut() => return Err(status.into()),
                 _ = tick.tick() => {
                     if last_received.elapsed() > UNREACHABLE_AFTER {
                         return Err(Status::deadline_exceeded("the agent stopped responding").into());
                     }
-                    talk.forget_abandoned();
+                    control.forget_abandoned();
                     queue.schedule_synced();
                 }
                 Ok(()) = denied_changed.changed() => {
                     let now = self.context.denied.current();
-                    talk.deny(&now.identities, &denied.identities);
+                    control.deny(&now.identities, &denied.identities);
                     denied = now;
                 }
-                Ok(()) = authorities.changed() => talk.renew_after_ms = Some(self.renewal_wait()),
-                Ok(()) = rates.changed() => talk.rates.note(&rates.borrow_and_update(), &self.cluster),
+                Ok(()) = authorities.changed() => control.renew_after_ms = Some(self.renewal_wait()),
+                Ok(()) = rates.changed() => control.rates.note(&rates.borrow_and_update(), &self.cluster),
                 () = entry.replaced.cancelled() => return Err(taken_over()),
                 () = life.as_mut() => return Ok(End::Move),
                 // The recovery is over: make the agent reconnect and resync.
@@ -242,11 +242,11 @@ impl Session {
         rand::random_range(0..=sessions.saturating_mul(RENEWAL_MS))
     }
 
-    fn receive(&self, message: v1::AgentMessage, inbox: &Inbox, talk: &mut ControlMessages) -> Result<(), Status> {
+    fn receive(&self, message: v1::AgentMessage, inbox: &Inbox, control: &mut ControlMessages) -> Result<(), Status> {
         let unreadable =
             |what, error: serde_json::Error| Status::invalid_argument(format!("{what} cannot be read: {error}"));
         match message.message {
-            Some(FromAgent::Heartbeat(heartbeat)) => talk.heartbeat = Some(heartbeat.sequence),
+            Some(FromAgent::Heartbeat(heartbeat)) => control.heartbeat = Some(heartbeat.sequence),
             Some(FromAgent::Report(report)) => {
                 let content = serde_json::from_slice(&report.report).map_err(|error| unreadable("a report", error))?;
                 let v1::WorkReport { id, generation, sequence, .. } = report;
@@ -267,7 +267,7 @@ impl Session {
                 );
             }
             Some(FromAgent::Ack(ack)) => fluvial_seams::acknowledged(&self.cluster, &ack.id, ack.generation),
-            Some(FromAgent::Reply(reply)) => talk.answer(reply),
+            Some(FromAgent::Reply(reply)) => control.answer(reply),
             Some(FromAgent::Hello(_)) => return Err(Status::invalid_argument("a second hello")),
             // Ignore unknown messages from newer agents.
             None => {}
@@ -288,8 +288,12 @@ fn taken_over() -> End {
     End::Refused(Status::aborted("a newer session of this agent took over"))
 }
 
-async fn next_message(talk: &mut ControlMessages, queue: &mut Queue, at: Revision) -> Result<Option<ToAgent>, Status> {
-    if let Some(next) = talk.next() {
+async fn next_message(
+    control: &mut ControlMessages,
+    queue: &mut Queue,
+    at: Revision,
+) -> Result<Option<ToAgent>, Status> {
+    if let Some(next) = control.next() {
         return Ok(Some(next));
     }
     queue.next(at).await.map_err(|error| object_status(&error))
@@ -330,21 +334,21 @@ impl ControlMessages {
 
     /// Queues a request under a session-local id, which routes the reply back to the requester.
     fn ask(&mut self, mut ask: v1::Ask, answer: oneshot::Sender<v1::AskReply>) {
-        self.last_ask += 1;
-        ask.id = self.last_ask;
-        self.asked.insert(self.last_ask, answer);
+        self.last_request_id += 1;
+        ask.id = self.last_request_id;
+        self.pending_requests.insert(self.last_request_id, answer);
         self.questions.push(ask);
     }
 
     fn answer(&mut self, reply: v1::AskReply) {
         // The requester may have stopped waiting.
-        if let Some(answer) = self.asked.remove(&reply.id) {
+        if let Some(answer) = self.pending_requests.remove(&reply.id) {
             let _ = answer.send(reply);
         }
     }
 
     fn forget_abandoned(&mut self) {
-        self.asked.retain(|_, answer| !answer.is_closed());
-        self.questions.retain(|ask| self.asked.contains_key(&ask.id));
+        self.pending_requests.retain(|_, answer| !answer.is_closed());
+        self.questions.retain(|ask| self.pending_requests.contains_key(&ask.id));
     }
 }

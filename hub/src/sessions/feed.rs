@@ -37,7 +37,7 @@ pub(super) struct Queue {
     secrets: HashMap<String, BTreeSet<String>>,
     /// The revision of the last `Synced` sent.
     synced: Option<Revision>,
-    sync_owed: bool,
+    sync_pending: bool,
 }
 
 impl Feed {
@@ -70,7 +70,7 @@ impl Feed {
         let watch = objects.store.watch(&prefix, listing.revision).await.map_err(failed)?;
         let mut queue = Queue::new(objects, cluster);
         for kv in &listing.items {
-            queue.mark(&kv.key, kv.mod_revision);
+            queue.enqueue(&kv.key, kv.mod_revision);
         }
         Ok(Self { watch, queue, full: true })
     }
@@ -96,7 +96,7 @@ impl Queue {
             pending: BTreeMap::new(),
             secrets: HashMap::new(),
             synced: None,
-            sync_owed: true,
+            sync_pending: true,
         }
     }
 
@@ -120,7 +120,7 @@ impl Queue {
         }
     }
 
-    fn mark(&mut self, key: &str, revision: Revision) {
+    fn enqueue(&mut self, key: &str, revision: Revision) {
         if let Some((_, id)) = split_assignment_key(key) {
             let newest = self.pending.entry(id.to_owned()).or_insert(revision);
             *newest = revision.max(*newest);
@@ -130,7 +130,7 @@ impl Queue {
     /// Enqueues changed assignments.
     pub(super) fn note(&mut self, events: &[std::sync::Arc<Event>]) {
         for event in events {
-            self.mark(&event.key, event.revision);
+            self.enqueue(&event.key, event.revision);
         }
     }
 
@@ -144,22 +144,22 @@ impl Queue {
 
     /// Schedules another `Synced` if the revision has advanced.
     pub(super) fn schedule_synced(&mut self) {
-        self.sync_owed = true;
+        self.sync_pending = true;
     }
 
     /// Whether [`Queue::next`] has something.
     pub(super) fn has_work(&self, at: Revision) -> bool {
-        !self.pending.is_empty() || (self.sync_owed && self.synced.is_none_or(|synced| synced < at))
+        !self.pending.is_empty() || (self.sync_pending && self.synced.is_none_or(|synced| synced < at))
     }
 
     /// The next message; `at` is the watch's revision.
     pub(super) async fn next(&mut self, at: Revision) -> Result<Option<Message>, ObjectError> {
         let Some((id, revision)) = self.pending.pop_first() else {
-            self.sync_owed = false;
+            self.sync_pending = false;
             self.synced = Some(at);
             return Ok(Some(Message::Synced(v1::Synced { revision: at.0 })));
         };
-        self.sync_owed = true;
+        self.sync_pending = true;
         let Some((kv, resolved)) = read(&self.objects, &assignment_key(&self.cluster, &id)).await? else {
             self.secrets.remove(&id);
             return Ok(Some(Message::Withdraw(v1::Withdraw { id, generation: revision.0 })));

@@ -94,7 +94,7 @@ pub(super) struct Writer<'a> {
 enum Outcome {
     Stored,
     /// Obsolete: the assignment is gone, or a newer report is stored.
-    Needless,
+    Obsolete,
     Later,
 }
 
@@ -152,7 +152,7 @@ impl Writer<'_> {
                     again_at = Some(Instant::now() + RETRY);
                     continue;
                 }
-                Outcome::Needless => {
+                Outcome::Obsolete => {
                     written.remove(&id);
                 }
                 Outcome::Stored => {
@@ -214,13 +214,13 @@ impl Writer<'_> {
         let store = &self.context.objects.store;
         let (assignment, key) = (assignment_key(self.cluster, id), report_key(self.cluster, id));
         let Some(assigned) = store.get(&assignment, consistency).await? else {
-            return Ok((consistency == Consistency::Linearizable).then_some(Outcome::Needless));
+            return Ok((consistency == Consistency::Linearizable).then_some(Outcome::Obsolete));
         };
         let current = store.get(&key, consistency).await?;
         let known = current.as_ref().and_then(|kv| serde_json::from_slice::<StoredReport>(&kv.value).ok());
         match known {
             Some(known) if known == *report => return Ok(Some(Outcome::Stored)),
-            Some(known) if is_older(report, &known) => return Ok(Some(Outcome::Needless)),
+            Some(known) if is_older(report, &known) => return Ok(Some(Outcome::Obsolete)),
             _ => {}
         }
         let value = serde_json::to_vec(report).map_err(|error| StoreError::Malformed { reason: error.to_string() })?;

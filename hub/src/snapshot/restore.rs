@@ -136,7 +136,7 @@ impl RestoredCounters {
 struct Restoring {
     above: RestoredCounters,
     now: Timestamp,
-    home: DataDirectory,
+    data_dir: DataDirectory,
     cluster: String,
     advertise: String,
     seeding: Seeding,
@@ -148,15 +148,15 @@ impl Restoring {
     fn begin(contents: &Contents, staging: &Path, advertise: String) -> Result<Self, SnapshotError> {
         let now = SystemClock.now();
         let above = RestoredCounters::snapshot(contents.header.revision, contents.header.epoch, now);
-        let (home, cluster) = (DataDirectory::new(staging), fresh_uid());
+        let (data_dir, cluster) = (DataDirectory::new(staging), fresh_uid());
         let seed = Seed {
-            dir: home.store(),
+            dir: data_dir.store(),
             node_id: above.hub,
             cluster_id: cluster.clone(),
             address: advertise.clone(),
             revision: Revision(above.revision),
         };
-        Ok(Self { above, now, home, cluster, advertise, seeding: Seeding::begin(seed)?, next_hub: 0 })
+        Ok(Self { above, now, data_dir, cluster, advertise, seeding: Seeding::begin(seed)?, next_hub: 0 })
     }
 
     fn run(
@@ -169,9 +169,9 @@ impl Restoring {
             .map_err(|error| SnapshotError::damaged(format!("its authority: {error}")))?;
         let data_key = keys.data_key.as_ref().try_into().map(Zeroizing::new);
         let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has the wrong length"))?;
-        self.home.write_authority(&authority, &keys.ca).map_err(RunError::DataDirectory)?;
-        self.home.write_data_key(&data_key).map_err(RunError::DataDirectory)?;
-        let blocks = Blocks::open(&self.home.blocks())?;
+        self.data_dir.write_authority(&authority, &keys.ca).map_err(RunError::DataDirectory)?;
+        self.data_dir.write_data_key(&data_key).map_err(RunError::DataDirectory)?;
+        let blocks = Blocks::open(&self.data_dir.blocks())?;
         while let Some(record) = reader.record()? {
             match record {
                 Record::Object(object) => self.object(&object)?,
@@ -254,8 +254,8 @@ impl Restoring {
         self.seeding.put(RECOVERY_KEY, &to_json(&recovery)?)?;
         self.seeding.put(EPOCH_KEY, epoch.to_string().as_bytes())?;
         self.seeding.finish()?;
-        own_certificate::issue(&self.home, authority, certificates, &record, self.now, LEAF_LIFETIME)?;
-        self.home.write_record(&record).map_err(RunError::DataDirectory)?;
+        own_certificate::issue(&self.data_dir, authority, certificates, &record, self.now, LEAF_LIFETIME)?;
+        self.data_dir.write_record(&record).map_err(RunError::DataDirectory)?;
         Ok((record, revision, epoch))
     }
 }

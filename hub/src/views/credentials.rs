@@ -95,7 +95,7 @@ async fn certificate(
     origin: &Origin,
 ) -> Result<Response, ApiError> {
     let identity = Identity::User { name: user.object.metadata.name.clone(), groups: user.object.spec.groups.clone() };
-    let issuer = state.issuer.living(life);
+    let issuer = state.issuer.with_lifetime(life);
     let csr = issuer.read(csr).map_err(refused)?;
     let leaf = issuer.issue(&csr, &identity, None, origin).await.map_err(refused)?;
     let answer = json!({ "certificate": leaf, "ca": issuer.roots() });

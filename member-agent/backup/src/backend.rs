@@ -26,18 +26,18 @@ pub(crate) struct Backend {
 
 #[derive(Default)]
 struct Writes {
-    under_way: Mutex<usize>,
+    in_flight: Mutex<usize>,
     one_ended: Condvar,
 }
 
 impl Writes {
     /// Waits until fewer than `max` writes are in flight, then takes a slot if `begin`.
     fn wait(&self, max: usize, begin: bool) {
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        while *under_way >= max {
-            under_way = self.one_ended.wait(under_way).unwrap_or_else(PoisonError::into_inner);
+        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        while *in_flight >= max {
+            in_flight = self.one_ended.wait(in_flight).unwrap_or_else(PoisonError::into_inner);
         }
-        *under_way += usize::from(begin);
+        *in_flight += usize::from(begin);
     }
 }
 
@@ -53,7 +53,7 @@ impl Drop for WritePermit {
         if !self.done {
             self.stop.fail(TransferError::Cancelled { op: "write a pack" }.into());
         }
-        *self.writes.under_way.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        *self.writes.in_flight.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
         self.writes.one_ended.notify_all();
     }
 }

@@ -355,9 +355,9 @@ impl Drop for Pending {
 struct FileReader {
     file: Box<Pending>,
     size: u64,
-    /// Bytes requested and, in `came`, received.
-    asked: u64,
-    came: u64,
+    /// Bytes requested and, in `received_bytes`, received.
+    requested_bytes: u64,
+    received_bytes: u64,
     parts: VecDeque<JoinHandle<Result<Bytes, TransferError>>>,
     part: Bytes,
     hasher: blake3::Hasher,
@@ -369,16 +369,25 @@ impl FileReader {
         file.opened = true;
         let size = size_of(&file.row.entry);
         let parts: VecDeque<_> = file.first.take().into_iter().collect();
-        let asked = if parts.is_empty() { 0 } else { size.min(PART) };
-        Self { file, size, asked, came: 0, parts, part: Bytes::new(), hasher: blake3::Hasher::new(), done: false }
+        let requested_bytes = if parts.is_empty() { 0 } else { size.min(PART) };
+        Self {
+            file,
+            size,
+            requested_bytes,
+            received_bytes: 0,
+            parts,
+            part: Bytes::new(),
+            hasher: blake3::Hasher::new(),
+            done: false,
+        }
     }
 
     /// The next part; empty at the end.
     fn next(&mut self) -> Result<Bytes, BackupError> {
         let shared = self.file.shared.clone();
-        while self.parts.len() <= READAHEAD_DEPTH && self.asked < self.size {
-            self.parts.push_back(shared.fetch(&self.file.row, self.asked));
-            self.asked = self.size.min(self.asked + PART);
+        while self.parts.len() <= READAHEAD_DEPTH && self.requested_bytes < self.size {
+            self.parts.push_back(shared.fetch(&self.file.row, self.requested_bytes));
+            self.requested_bytes = self.size.min(self.requested_bytes + PART);
         }
         let Some(part) = self.parts.pop_front() else {
             self.finish()?;
@@ -386,15 +395,15 @@ impl FileReader {
         };
         let cancelled = |_| TransferError::Cancelled { op: "read" };
         let part = shared.handle.block_on(part).map_err(cancelled)??;
-        let expected = (self.size - self.came).min(PART);
+        let expected = (self.size - self.received_bytes).min(PART);
         if part.len() as u64 != expected {
             let backend = shared.mounts[self.file.row.mount].backend.name().to_owned();
             return Err(TransferError::Changed { backend, path: self.file.row.path.to_string() }.into());
         }
         self.hasher.update(&part);
-        self.came += expected;
+        self.received_bytes += expected;
         shared.meter.read(expected);
-        if self.came == self.size {
+        if self.received_bytes == self.size {
             self.finish()?;
         }
         Ok(part)

@@ -21,11 +21,11 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// The exclusive lock for serving a mount, released on drop.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct MountLock {
     _locked: File,
 }
 
-impl Claim {
+impl MountLock {
     /// Acquires the lock, waiting for the previous process to exit.
     ///
     /// # Errors
@@ -85,17 +85,17 @@ pub fn is_locked(file: &Path) -> io::Result<bool> {
 }
 
 /// Unlinks the lock file, so that a new mount can reuse the id while the old process still serves open files.
-pub fn give_up(data_dir: &Path, mount: &str) {
+pub fn release(data_dir: &Path, mount: &str) {
     // Best effort: the file may be missing, and other failures surface at the next lock attempt.
     let _ = std::fs::remove_file(path(data_dir, mount));
 }
 
 /// Removes stale lock files at agent startup.
-pub fn tidy(data_dir: &Path) {
+pub fn remove_stale(data_dir: &Path) {
     let Ok(names) = std::fs::read_dir(data_dir.join(FOLDER)) else { return };
     for name in names.flatten().filter_map(|entry| entry.file_name().into_string().ok()) {
         if is_served(data_dir, &name).is_ok_and(|served| !served) {
-            give_up(data_dir, &name);
+            release(data_dir, &name);
         }
     }
 }
@@ -109,21 +109,21 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let served = || is_served(folder.path(), "a").unwrap();
         assert!(!served());
-        let first = Claim::take(folder.path(), "a").await.unwrap();
+        let first = MountLock::take(folder.path(), "a").await.unwrap();
         assert!(served() && !is_served(folder.path(), "b").unwrap());
-        let refused = Claim::take(folder.path(), "a").await.unwrap_err();
+        let refused = MountLock::take(folder.path(), "a").await.unwrap_err();
         assert_eq!(refused.to_string(), "another process serves it");
         drop(first);
         assert!(!served());
-        let second = Claim::take(folder.path(), "a").await.unwrap();
-        give_up(folder.path(), "a");
+        let second = MountLock::take(folder.path(), "a").await.unwrap();
+        release(folder.path(), "a");
         assert!(!served());
-        let third = Claim::take(folder.path(), "a").await.unwrap();
+        let third = MountLock::take(folder.path(), "a").await.unwrap();
         drop(second);
-        tidy(folder.path());
+        remove_stale(folder.path());
         assert!(served());
         drop(third);
-        tidy(folder.path());
+        remove_stale(folder.path());
         assert_eq!(std::fs::read_dir(folder.path().join(FOLDER)).unwrap().count(), 0);
     }
 }

@@ -106,7 +106,7 @@ impl Client {
         let open: Vec<Arc<Complete>> = self.complete().values().filter_map(Weak::upgrade).collect();
         for complete in open {
             if complete.handle().is_none_or(|(number, _)| number != link.number) {
-                complete.pin_over(link).await;
+                complete.pin_on(link).await;
             }
         }
     }
@@ -206,7 +206,7 @@ impl Client {
                 Some(Answer::Opened { handle, opened, file }) => {
                     let file = file.map(|file| Arc::new(File::from(file)));
                     let (link, complete) = (link.number, opened == OpenedAs::Complete);
-                    return Ok(AgentFileHandle { link, handle, opened, file, there: Vec::new(), complete });
+                    return Ok(AgentFileHandle { link, handle, opened, file, present_parts: Vec::new(), complete });
                 }
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 // Yield, so that the disconnect can propagate.
@@ -223,26 +223,26 @@ struct AgentFileHandle {
     opened: OpenedAs,
     file: Option<Arc<File>>,
     /// Which parts are known to be in the file.
-    there: Vec<u64>,
+    present_parts: Vec<u64>,
     complete: bool,
 }
 
 impl AgentFileHandle {
     fn has(&self, offset: u64, end: u64) -> bool {
-        let there = |part: u64| {
+        let present_parts = |part: u64| {
             let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
-            self.there.get(word).is_some_and(|bits| bits & (1 << (part % 64)) != 0)
+            self.present_parts.get(word).is_some_and(|bits| bits & (1 << (part % 64)) != 0)
         };
-        self.complete || (offset / PART_BYTES..end.div_ceil(PART_BYTES)).all(there)
+        self.complete || (offset / PART_BYTES..end.div_ceil(PART_BYTES)).all(present_parts)
     }
 
     fn note(&mut self, offset: u64, end: u64) {
         for part in offset / PART_BYTES..end.div_ceil(PART_BYTES) {
             let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
-            if self.there.len() <= word {
-                self.there.resize(word + 1, 0);
+            if self.present_parts.len() <= word {
+                self.present_parts.resize(word + 1, 0);
             }
-            self.there[word] |= 1 << (part % 64);
+            self.present_parts[word] |= 1 << (part % 64);
         }
     }
 }
@@ -253,7 +253,7 @@ struct Readahead {
     /// The next offset of a sequential reader.
     expected: u64,
     /// The end of the range requested so far.
-    asked: u64,
+    requested: u64,
     /// The next window size; 0 during random access.
     piece: u64,
 }
@@ -265,19 +265,19 @@ impl Readahead {
             && end >= self.expected.saturating_sub(MAX_SEQUENTIAL_GAP);
         self.expected = end;
         if !on {
-            (self.asked, self.piece) = (end, 0);
+            (self.requested, self.piece) = (end, 0);
             return None;
         }
         if self.piece == 0 {
             self.piece = INITIAL_READAHEAD;
         }
-        let from = self.asked.max(end);
+        let from = self.requested.max(end);
         // Start the next window when half a window or less remains.
         if from >= size || from > end.saturating_add(self.piece / 2) {
             return None;
         }
         let to = from.saturating_add(self.piece).min(size);
-        self.asked = to;
+        self.requested = to;
         self.piece = (self.piece * READAHEAD_GROWTH).min(MAX_READAHEAD);
         Some((from, to))
     }
@@ -438,7 +438,7 @@ impl Complete {
         *self.handle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn pin_over(&self, link: &Link) {
+    async fn pin_on(&self, link: &Link) {
         let keep = |request| FromMount::Keep { request, root: self.root, path: self.path.clone() };
         match self.client.ask(link, keep).await {
             Ok(Some(Answer::Opened { handle, .. })) => {
@@ -526,13 +526,13 @@ mod tests {
     #[test]
     fn sequential_reads_grow_the_readahead_window() {
         let (mut readahead, size) = (Readahead::default(), 1000 * MIB);
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for at in 0..100 {
-            asked.extend(readahead.step(at * MIB, (at + 1) * MIB, size));
+            requested.extend(readahead.step(at * MIB, (at + 1) * MIB, size));
         }
-        assert_eq!(asked[..3], [(MIB, 5 * MIB), (5 * MIB, 21 * MIB), (21 * MIB, 85 * MIB)]);
-        assert!(asked.windows(2).all(|pair| pair[0].1 == pair[1].0), "without gaps: {asked:?}");
-        assert!(asked.iter().all(|(from, to)| to - from <= MAX_READAHEAD));
+        assert_eq!(requested[..3], [(MIB, 5 * MIB), (5 * MIB, 21 * MIB), (21 * MIB, 85 * MIB)]);
+        assert!(requested.windows(2).all(|pair| pair[0].1 == pair[1].0), "without gaps: {requested:?}");
+        assert!(requested.iter().all(|(from, to)| to - from <= MAX_READAHEAD));
     }
 
     #[test]
@@ -553,7 +553,7 @@ mod tests {
             handle: 1,
             opened: OpenedAs::Filling,
             file: None,
-            there: Vec::new(),
+            present_parts: Vec::new(),
             complete: false,
         };
         held.note(70 * MIB, 72 * MIB);

@@ -278,7 +278,7 @@ impl DatasetFs {
                 inode.lease = Some(self.shared.files.keep(found.tree.root, found.place.path.clone()));
             }
         }
-        if let Some(number) = found.unnoted {
+        if let Some(number) = found.unrecorded {
             drop(Registered::known(&self.shared.device, &self.shared.table, number));
         }
     }

@@ -98,7 +98,7 @@ impl Opens {
 
     /// Whether an inode is open or kept.
     #[cfg(test)]
-    fn knows(&self, inode: u64) -> bool {
+    fn is_tracked(&self, inode: u64) -> bool {
         self.inodes.contains_key(&inode)
     }
 
@@ -173,14 +173,14 @@ mod tests {
         let (mut opens, start) = (Opens::new(u64::MAX), Instant::now());
         open(&mut opens, 7);
         opens.close(7, true, start);
-        assert!(opens.knows(7));
+        assert!(opens.is_tracked(7));
         open(&mut opens, 7);
         opens.sweep(start + IDLE * 2);
-        assert!(opens.knows(7), "it is open again");
+        assert!(opens.is_tracked(7), "it is open again");
         opens.close(7, true, start + IDLE * 2);
-        assert!(opens.knows(7));
+        assert!(opens.is_tracked(7));
         opens.sweep(start + IDLE * 3 + Duration::from_secs(1));
-        assert!(!opens.knows(7));
+        assert!(!opens.is_tracked(7));
     }
 
     #[test]
@@ -188,12 +188,12 @@ mod tests {
         let (mut opens, now) = (Opens::new(u64::MAX), Instant::now());
         opens.inode(1).daemon = 1;
         opens.close(1, false, now);
-        assert!(!opens.knows(1));
+        assert!(!opens.is_tracked(1));
         opens.inode(2).passthrough = 2;
         opens.close(2, true, now);
-        assert!(opens.knows(2), "as in a process before this one, twice");
+        assert!(opens.is_tracked(2), "as in a process before this one, twice");
         opens.close(2, true, now);
-        assert!(!opens.knows(2));
+        assert!(!opens.is_tracked(2));
     }
 
     #[test]
@@ -204,6 +204,6 @@ mod tests {
             open(&mut opens, inode);
             opens.close(inode, true, now);
         }
-        assert!((0..10).all(|inode| !opens.knows(inode)) && (10..110).all(|inode| opens.knows(inode)));
+        assert!((0..10).all(|inode| !opens.is_tracked(inode)) && (10..110).all(|inode| opens.is_tracked(inode)));
     }
 }

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
-use crate::claim::Claim;
+use crate::claim::MountLock;
 use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
 use crate::fs::{DatasetFs, Kernel, Mode, Probe};
@@ -49,7 +49,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub enum ProcessError {
     /// Another process holds the mount's lock, or locking failed.
     #[error("claim mount {mount}")]
-    Claim {
+    MountLock {
         /// Its name.
         mount: String,
         /// The cause.
@@ -143,8 +143,8 @@ struct RunningSession {
 /// See [`ProcessError`].
 pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), ProcessError>> {
     async move {
-        let claimed = Claim::take(socket.parent().unwrap_or(Path::new(".")), &mount).await;
-        let _claim = claimed.map_err(|source| ProcessError::Claim { mount: mount.clone(), source })?;
+        let claimed = MountLock::take(socket.parent().unwrap_or(Path::new(".")), &mount).await;
+        let _claim = claimed.map_err(|source| ProcessError::MountLock { mount: mount.clone(), source })?;
         let connected = connect(&socket, &mount, false, &[]).await;
         let connection =
             connected.map_err(|source| ProcessError::Agent { socket: socket.display().to_string(), source })?;
@@ -184,9 +184,9 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                 }
             };
             let serve = move |_: &Device| {
-                let news = Arc::new(WriteNotifier::default());
-                let fs = WritableFs::new(homes, news.clone(), runtime);
-                let served = Served::WriteTargets(fs.probe(), news, staging);
+                let write_notifier = Arc::new(WriteNotifier::default());
+                let fs = WritableFs::new(homes, write_notifier.clone(), runtime);
+                let served = Served::WriteTargets(fs.probe(), write_notifier, staging);
                 Ok((fs, served))
             };
             begin(at, taken_over, serve).await
@@ -338,7 +338,7 @@ impl Process {
         match self.served.clone() {
             Served::Versions(probe) => sweeping.spawn(sweep(probe)),
             // Report a write at startup, in case the previous process had unreported writes.
-            Served::WriteTargets(_, news, _) => sweeping.spawn(gather(news, written.clone())),
+            Served::WriteTargets(_, write_notifier, _) => sweeping.spawn(gather(write_notifier, written.clone())),
         };
         loop {
             if let Some(socket) = connection.take() {
@@ -476,10 +476,10 @@ async fn sweep(probe: Probe) {
 }
 
 /// Forwards debounced write notifications, until aborted.
-async fn gather(news: Arc<WriteNotifier>, written: Arc<Notify>) {
+async fn gather(write_notifier: Arc<WriteNotifier>, written: Arc<Notify>) {
     loop {
         written.notify_one();
-        news.next().await;
+        write_notifier.next().await;
     }
 }
 

@@ -257,7 +257,7 @@ pub async fn hello(socket: &UnixSeqpacket) -> io::Result<Hello> {
 ///
 /// # Errors
 /// If it has disconnected.
-pub async fn dismiss(socket: &UnixSeqpacket) -> io::Result<()> {
+pub async fn request_unmount(socket: &UnixSeqpacket) -> io::Result<()> {
     wire::send(socket, &FromAgent::Unmount, None::<&File>).await
 }
 

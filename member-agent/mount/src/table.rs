@@ -47,7 +47,7 @@ pub(crate) struct Found {
     /// Inodes by backing id.
     pub registered: BTreeMap<u32, u64>,
     /// A backing id that may have been registered but not recorded.
-    pub unnoted: Option<u32>,
+    pub unrecorded: Option<u32>,
 }
 
 /// The table. Not to be used by two processes at a time.
@@ -112,7 +112,7 @@ impl Table {
         }
         // Numbers begin with 1.
         let next = u32::try_from(last).ok().and_then(|last| last.checked_add(1));
-        found.unnoted = next.filter(|next| !found.registered.contains_key(next));
+        found.unrecorded = next.filter(|next| !found.registered.contains_key(next));
         Ok((table, found))
     }
 
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn successor_recovers_exactly_the_live_records() {
         let mut table = Table::new().unwrap();
-        assert_eq!(successor(&table).1, Found { unnoted: Some(1), ..Found::default() });
+        assert_eq!(successor(&table).1, Found { unrecorded: Some(1), ..Found::default() });
         for handle in 0..300 {
             table.opened(handle, open(handle + 1000, handle * 2)).unwrap();
         }
@@ -221,7 +221,7 @@ mod tests {
         }
         let (mut next, found) = successor(&table);
         assert_eq!(found.files, (0..10).map(|handle| (handle, open(handle + 1000, handle * 2))).collect());
-        assert_eq!((found.registered, found.unnoted), ([(7, 1000)].into(), Some(9)));
+        assert_eq!((found.registered, found.unrecorded), ([(7, 1000)].into(), Some(9)));
         // The next successor sees the changes, which reuse freed records.
         next.closed(3);
         next.opened(1 << 40, open(5, 6)).unwrap();

@@ -27,7 +27,7 @@ pub enum Refusal {
     #[error("{0}")]
     Busy(String),
     #[error("the hub does not answer: {0}")]
-    Away(String),
+    HubUnreachable(String),
 }
 
 /// A dataset's status in the cluster.

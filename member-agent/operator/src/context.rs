@@ -65,7 +65,7 @@ pub(crate) struct Context {
     /// Recent status writes by uid, which the informer cache may not show yet.
     pub(crate) recent_statuses: Mutex<HashMap<String, (Value, Instant)>>,
     /// Wakes the controller.
-    pub(crate) news: mpsc::Sender<ObjectRef<DynamicObject>>,
+    pub(crate) reconcile_trigger: mpsc::Sender<ObjectRef<DynamicObject>>,
     /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
     /// deregister something in flight.
     pub(crate) registration_lock: tokio::sync::RwLock<()>,

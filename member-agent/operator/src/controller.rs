@@ -168,15 +168,16 @@ impl Context {
             known_as.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
         let (showing, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
         let served = showing.iter().filter(|(_, is_served)| *is_served);
-        let shown_by: Vec<String> = served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
-        let (known, shown_by) = (known_as.as_deref(), shown_by.as_slice());
+        let referencing_datasets: Vec<String> =
+            served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
+        let (known, referencing_datasets) = (known_as.as_deref(), referencing_datasets.as_slice());
         let inputs = Inputs {
             dataset: &dataset,
             runtime,
             choice,
             known_as: known,
             dataset_state,
-            shown_by,
+            referencing_datasets,
             binding: &Binding::Pending,
             now,
         };

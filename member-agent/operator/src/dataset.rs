@@ -97,7 +97,7 @@ pub struct Inputs<'a> {
     pub known_as: Result<&'a str, &'a Refusal>,
     pub dataset_state: Option<&'a DatasetState>,
     /// The Datasets that reference this one, as `NAMESPACE/NAME`.
-    pub shown_by: &'a [String],
+    pub referencing_datasets: &'a [String],
     pub binding: &'a Binding,
     pub now: Timestamp,
 }
@@ -209,7 +209,7 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
 /// Computes the Dataset's status.
 #[must_use]
 pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
-    let Inputs { dataset, runtime, choice, known_as, dataset_state, shown_by, binding, now } = *inputs;
+    let Inputs { dataset, runtime, choice, known_as, dataset_state, referencing_datasets, binding, now } = *inputs;
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
@@ -250,7 +250,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         }
         Err(refusal @ Refusal::Final(_)) => (DatasetPhase::Failed, reported("Refused", refusal.to_string())),
         Err(refusal @ Refusal::Busy(_)) => (DatasetPhase::NotBound, reported("HubBusy", refusal.to_string())),
-        Err(refusal @ Refusal::Away(_)) => (DatasetPhase::NotBound, reported("HubAway", refusal.to_string())),
+        Err(refusal @ Refusal::HubUnreachable(_)) => (DatasetPhase::NotBound, reported("HubAway", refusal.to_string())),
         Ok(_) => match problem {
             Some(problem) if !problem.retrying => {
                 (DatasetPhase::Failed, reported(SOURCE_UNREADABLE, describe(problem)))
@@ -291,7 +291,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
     status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
     status.mounts.clone_from(&dataset.spec.mounts);
-    status.dataset_ref = shown_by.to_vec();
+    status.dataset_ref = referencing_datasets.to_vec();
     status.runtimes = runtime.map(|runtime| BoundRuntime { settings: None, ..runtime.clone() }).into_iter().collect();
     status.engines = engine.into_iter().collect();
     choice.set_condition(&mut status, now);
@@ -356,7 +356,7 @@ pub(crate) mod tests {
             runtime,
             known_as,
             dataset_state,
-            shown_by: &[],
+            referencing_datasets: &[],
             choice: &Choice::Native,
             binding: &Binding::Bound,
             now,
@@ -374,7 +374,7 @@ pub(crate) mod tests {
         foreign.spec.mounts = vec![Mount { mount_point: "ceph://10.0.0.1:6789".into(), ..Mount::default() }];
         let problem = |retrying| Problem { reason: "NotFound".into(), message: "no bucket".into(), retrying };
         let broken = |retrying| DatasetState { problem: Some(problem(retrying)), ..DatasetState::default() };
-        let (away, refused) = (Refusal::Away("gone".into()), Refusal::Final("no".into()));
+        let (away, refused) = (Refusal::HubUnreachable("gone".into()), Refusal::Final("no".into()));
         let runtime = BoundRuntime { kind: Some("AlluxioRuntime".into()), ..BoundRuntime::default() };
         let alluxio = Some(&runtime);
         let stale = |retrying| DatasetState { problem: Some(problem(retrying)), ..ready.clone() };
@@ -405,14 +405,14 @@ pub(crate) mod tests {
         let status_at = |dataset: &Dataset, second| {
             let now = Timestamp::from_second(second).unwrap();
             let dataset_state = Some(&ready);
-            let shown_by = &["a/b".to_owned()];
+            let referencing_datasets = &["a/b".to_owned()];
             let runtime = Some(&BoundRuntime::default());
             status(&Inputs {
                 dataset,
                 runtime,
                 known_as: Ok("set"),
                 dataset_state,
-                shown_by,
+                referencing_datasets,
                 choice: &Choice::Native,
                 binding: &Binding::Bound,
                 now,
@@ -436,14 +436,14 @@ pub(crate) mod tests {
                 runtime,
                 known_as,
                 dataset_state,
-                shown_by: &[],
+                referencing_datasets: &[],
                 choice: &Choice::Native,
                 binding: &Binding::Bound,
                 now: at(now),
             }
             .may_wait()
         };
-        let (runtime, away) = (Some(&runtime), Refusal::Away("gone".into()));
+        let (runtime, away) = (Some(&runtime), Refusal::HubUnreachable("gone".into()));
         assert_eq!(waits(&dataset, runtime, Ok("set"), None, 102), Some(Duration::from_secs(3)));
         assert_eq!(waits(&dataset, runtime, Ok("set"), None, 105), None, "it takes long");
         assert_eq!(waits(&dataset, runtime, Ok("set"), Some(&ready), 102), None, "it is served");

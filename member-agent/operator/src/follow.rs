@@ -145,12 +145,12 @@ pub fn resource(info: &KindInfo) -> ApiResource {
 }
 
 /// Selects the objects that the operator manages.
-fn ours() -> watcher::Config {
+fn managed_selector() -> watcher::Config {
     watcher::Config::default().labels(&format!("{MANAGED_BY}={MANAGER}"))
 }
 
 pub(crate) fn volumes(client: &Client) -> (Informer<PersistentVolume>, ChangeStream<PersistentVolume>) {
-    follow(Api::all(client.clone()), (), ours())
+    follow(Api::all(client.clone()), (), managed_selector())
 }
 
 /// All nodes: their names, labels and taints.
@@ -162,7 +162,7 @@ pub(crate) fn nodes(client: &Client) -> (Informer<Node>, ChangeStream<Node>) {
 }
 
 pub(crate) fn claims(client: &Client) -> (Informer<PersistentVolumeClaim>, ChangeStream<PersistentVolumeClaim>) {
-    follow(Api::all(client.clone()), (), ours())
+    follow(Api::all(client.clone()), (), managed_selector())
 }
 
 /// An object of one of our kinds, by namespace and name.

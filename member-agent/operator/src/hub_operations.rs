@@ -115,7 +115,7 @@ impl Context {
                     idle(&mut next, own.phase(), "Waiting", &message, now());
                     RETRY
                 }
-                Err(refusal @ Refusal::Away(_)) => {
+                Err(refusal @ Refusal::HubUnreachable(_)) => {
                     idle(&mut next, own.phase(), "HubAway", &refusal.to_string(), now());
                     RETRY
                 }

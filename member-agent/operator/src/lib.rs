@@ -156,7 +156,7 @@ async fn run_controllers(
     let runtimes = agent.engines().runtime_kinds().into_iter().filter(|info| is_served(info.kind)).map(watch);
     let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
     let ((volumes, of_volumes), (claims, of_claims)) = (follow::volumes(&client), follow::claims(&client));
-    let (news, waiting) = mpsc::channel(WAITING);
+    let (reconcile_trigger, waiting) = mpsc::channel(WAITING);
     let mut operations = Operations::default();
     let mut operated = |kind: OperationKind, info: &'static KindInfo| {
         let (_, known, touched) = (service == Service::Ours && is_served(info.kind)).then(|| watch(info))?;
@@ -178,7 +178,7 @@ async fn run_controllers(
         operations,
         volumes,
         claims,
-        news,
+        reconcile_trigger,
         dataset_states: Default::default(),
         registrations: Default::default(),
         exporters: Default::default(),

@@ -189,7 +189,7 @@ impl Context {
     /// Enqueues a Dataset.
     pub(crate) async fn wake(&self, (namespace, name): &NamespacedName) {
         // The receiver is gone during shutdown.
-        let _ = self.news.send(reference(&self.kind, namespace, name)).await;
+        let _ = self.reconcile_trigger.send(reference(&self.kind, namespace, name)).await;
     }
 }
 

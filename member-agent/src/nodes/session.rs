@@ -349,7 +349,7 @@ impl Session {
             return None;
         }
         match &self.caller {
-            Caller::Node(name) => concerns(&assignment.work, name, self.scanned).then(|| assignment.clone()),
+            Caller::Node(name) => involves_node(&assignment.work, name, self.scanned).then(|| assignment.clone()),
             Caller::Reader(uid) => reader_assignment(assignment, uid),
             Caller::Exporter(_) => None,
         }
@@ -472,7 +472,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
 }
 
 /// Whether the work involves this node. `scans` is set for the one node that scans common folders.
-fn concerns(work: &Work, node: &str, scans: bool) -> bool {
+fn involves_node(work: &Work, node: &str, scans: bool) -> bool {
     match work.underlying() {
         Work::Cache(_) | Work::Engine(_) => true,
         // Fluid performs the loads of adopted datasets.

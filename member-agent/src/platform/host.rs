@@ -32,7 +32,7 @@ pub enum Error {
     #[error("prepare tier {dir}: unknown medium \"{medium}\"; use MEM, SSD or HDD")]
     Medium { dir: String, medium: String },
     #[error("prepare tier {dir}: two tiers use this directory")]
-    Twice { dir: String },
+    DuplicateDirectory { dir: String },
     #[error("prepare tier {dir}")]
     Directory {
         dir: String,
@@ -65,7 +65,7 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
         std::fs::create_dir_all(dir).map_err(failed)?;
         let dir = dir.canonicalize().map_err(failed)?;
         if tiers.iter().any(|tier| tier.dir == dir) {
-            return Err(Error::Twice { dir: shown() });
+            return Err(Error::DuplicateDirectory { dir: shown() });
         }
         let quota_bytes = match quota_bytes {
             Some(bytes) => *bytes,
@@ -159,6 +159,6 @@ mod tests {
             watermarks: Watermarks::default(),
         };
         assert!(matches!(tiers(&[tier("TAPE")], dir.path()), Err(Error::Medium { .. })));
-        assert!(matches!(tiers(&[tier("MEM"), tier("SSD")], dir.path()), Err(Error::Twice { .. })));
+        assert!(matches!(tiers(&[tier("MEM"), tier("SSD")], dir.path()), Err(Error::DuplicateDirectory { .. })));
     }
 }

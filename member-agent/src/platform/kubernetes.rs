@@ -447,10 +447,10 @@ fn refusal(error: &blocks::Error) -> Refusal {
                     Refusal::Final(message)
                 }
                 Aborted => Refusal::Busy(message),
-                _ => Refusal::Away(message),
+                _ => Refusal::HubUnreachable(message),
             }
         }
-        error => Refusal::Away(chain(error)),
+        error => Refusal::HubUnreachable(chain(error)),
     }
 }
 
@@ -554,8 +554,9 @@ impl Agent for Kubernetes {
     }
 
     fn changes(&self) -> BoxStream<'static, ()> {
-        let (changes, news) = (self.ledger.changes(), self.ledger.news());
-        let updates = futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(news));
+        let (changes, report_changes) = (self.ledger.changes(), self.ledger.report_changes());
+        let updates =
+            futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(report_changes));
         let nodes = WatchStream::from_changes(self.workers.changed()).map(drop);
         let engines = self.engine_pods().map(|pods| WatchStream::from_changes(pods.changes()).boxed());
         futures::stream::select_all([updates.boxed(), nodes.boxed()].into_iter().chain(engines)).boxed()

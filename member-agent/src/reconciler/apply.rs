@@ -53,7 +53,7 @@ impl Runner {
     pub fn running(&self, due: &Due) -> Vec<Running> {
         let tasks: Vec<&Task> = match due {
             Due::All => self.running.values().collect(),
-            Due::These(ids) => ids.iter().filter_map(|id| self.running.get(id)).collect(),
+            Due::Only(ids) => ids.iter().filter_map(|id| self.running.get(id)).collect(),
         };
         tasks.into_iter().map(|task| task.running.clone()).collect()
     }
@@ -89,12 +89,12 @@ impl Runner {
         }
     }
 
-    fn spawn(&mut self, id: String, generation: u64, doing: TaskKind) {
+    fn spawn(&mut self, id: String, generation: u64, task_kind: TaskKind) {
         let (works, cancel) = (self.works.clone(), CancellationToken::new());
-        let running = Running { id: id.clone(), generation, doing, stopping: false };
+        let running = Running { id: id.clone(), generation, task_kind, stopping: false };
         let (token, of, rotation) = (cancel.clone(), id.clone(), self.rotation.clone());
         let task = self.tasks.spawn(async move {
-            match doing {
+            match task_kind {
                 TaskKind::Working => {
                     token.run_until_cancelled(Box::pin(rotation.note(&of))).await;
                     works.work(&of, generation, token).await
@@ -122,15 +122,15 @@ impl Runner {
         };
         let ended = self.assignments.remove(&task).and_then(|id| self.running.remove(&id));
         let Some(Task { running, .. }) = ended else { return Due::All };
-        let due = if running.doing == TaskKind::Cleaning {
+        let due = if running.task_kind == TaskKind::Cleaning {
             // Cleanup may have freed space for caches that did not fit.
             self.ended.retain(|id, _| !id.starts_with("cache/"));
             Due::All
         } else {
-            Due::These(BTreeSet::from([running.id.clone()]))
+            Due::Only(BTreeSet::from([running.id.clone()]))
         };
         if outcome == Outcome::Settled {
-            self.ended.insert(running.id, (running.generation, running.doing));
+            self.ended.insert(running.id, (running.generation, running.task_kind));
         }
         due
     }

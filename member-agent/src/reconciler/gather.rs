@@ -17,7 +17,7 @@ pub enum Due {
     /// All assignments.
     All,
     /// Only these ids, so that the cost of a pass does not grow with idle assignments.
-    These(BTreeSet<String>),
+    Only(BTreeSet<String>),
 }
 
 impl Due {
@@ -26,7 +26,7 @@ impl Due {
     pub fn and(self, more: impl IntoIterator<Item = String>) -> Self {
         match self {
             Self::All => Self::All,
-            Self::These(ids) => Self::These(ids.into_iter().chain(more).collect()),
+            Self::Only(ids) => Self::Only(ids.into_iter().chain(more).collect()),
         }
     }
 }
@@ -36,15 +36,15 @@ impl Due {
 pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
     let entries = match due {
         Due::All => ledger.changed_since(0).entries,
-        Due::These(ids) => ids.iter().filter_map(|id| ledger.entry(id)).collect(),
+        Due::Only(ids) => ids.iter().filter_map(|id| ledger.entry(id)).collect(),
     };
     entries.iter().map(|entry| assigned(entry, ended)).collect()
 }
 
 fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
     let (assignment, report) = (&entry.assignment, entry.last_report.as_deref());
-    let doing = if assignment.unassigned { TaskKind::Cleaning } else { TaskKind::Working };
-    let ended_here = ended.get(&assignment.id) == Some(&(assignment.generation, doing));
+    let task_kind = if assignment.unassigned { TaskKind::Cleaning } else { TaskKind::Working };
+    let ended_here = ended.get(&assignment.id) == Some(&(assignment.generation, task_kind));
     let finished_before = !assignment.unassigned
         && report.is_some_and(|stored| stored.generation == assignment.generation && finished(&stored.report));
     Assigned {

@@ -41,7 +41,7 @@ pub struct Assigned {
 pub struct Running {
     pub id: String,
     pub generation: u64,
-    pub doing: TaskKind,
+    pub task_kind: TaskKind,
     /// Whether the task has been cancelled.
     pub stopping: bool,
 }
@@ -79,7 +79,7 @@ pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
 
 /// The step for an assignment with a running task.
 fn step_with_task(assigned: &Assigned, task: &Running) -> Option<Step> {
-    let stop = match (task.stopping, task.doing) {
+    let stop = match (task.stopping, task.task_kind) {
         (true, _) | (false, TaskKind::Cleaning) => false,
         (false, TaskKind::Working) => assigned.unassigned || task.generation != assigned.generation,
     };
@@ -107,8 +107,8 @@ mod tests {
         Assigned { id: "a".to_owned(), generation, unassigned, needs_cleanup, settled }
     }
 
-    fn running(generation: u64, doing: TaskKind, stopping: bool) -> Running {
-        Running { id: "a".to_owned(), generation, doing, stopping }
+    fn running(generation: u64, task_kind: TaskKind, stopping: bool) -> Running {
+        Running { id: "a".to_owned(), generation, task_kind, stopping }
     }
 
     #[test]
@@ -162,10 +162,10 @@ mod tests {
                     running.iter_mut().filter(|task| task.id == id).for_each(|task| task.stopping = true)
                 }
                 Step::Start { id, generation } => {
-                    running.push(Running { id, generation, doing: TaskKind::Working, stopping: false });
+                    running.push(Running { id, generation, task_kind: TaskKind::Working, stopping: false });
                 }
                 Step::Clean { id, generation } => {
-                    running.push(Running { id, generation, doing: TaskKind::Cleaning, stopping: false });
+                    running.push(Running { id, generation, task_kind: TaskKind::Cleaning, stopping: false });
                 }
                 Step::Forget { id, .. } => assigned.retain(|assigned| assigned.id != id),
             }
@@ -181,7 +181,7 @@ mod tests {
             (0u8..6, 1u64..4, any::<[bool; 2]>()).prop_map(|(id, generation, [cleaning, stopping])| Running {
                 id: id.to_string(),
                 generation,
-                doing: if cleaning { TaskKind::Cleaning } else { TaskKind::Working },
+                task_kind: if cleaning { TaskKind::Cleaning } else { TaskKind::Working },
                 stopping,
             });
         let some = |max| 0..max;
@@ -219,10 +219,10 @@ mod tests {
                 let steps = plan(&assigned, &running);
                 done(&steps, &mut assigned, &mut running);
                 // Tasks that were told to stop end, and clean-ups end with the assignment forgotten.
-                for task in running.iter().filter(|task| task.doing == TaskKind::Cleaning && !task.stopping) {
+                for task in running.iter().filter(|task| task.task_kind == TaskKind::Cleaning && !task.stopping) {
                     assigned.retain(|assigned| !(assigned.unassigned && assigned.id == task.id));
                 }
-                running.retain(|task| !task.stopping && task.doing == TaskKind::Working);
+                running.retain(|task| !task.stopping && task.task_kind == TaskKind::Working);
             }
             let wanted: Vec<_> = assigned.iter().filter(|a| !a.settled).map(|a| (a.id.clone(), a.generation)).collect();
             prop_assert!(assigned.iter().all(|a| !a.unassigned));

@@ -94,7 +94,7 @@ impl Sharing {
             None => Identity::Node { cluster, name: node.name.clone() },
         };
         let channel = self.dialler.channel(&node.address, &identity).ok()?;
-        known.channels.retain(|name, _| self.workers.know(name));
+        known.channels.retain(|name, _| self.workers.has_node(name));
         known.channels.insert(node.name.clone(), (node.address.clone(), channel.clone()));
         Some(channel)
     }

@@ -39,7 +39,7 @@ const OUTBOUND: usize = 64;
 /// Maximum in-flight reports.
 const REPORTS: usize = 32;
 /// Timeout after which an unacknowledged report is resent.
-const REPORT_AGAIN: Duration = Duration::from_secs(30);
+const REPORT_RESEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum concurrent queries: 8 × 1 MiB.
 const MAX_CONCURRENT_QUERIES: usize = 8;
 /// Queries that wait for one of those to end: as many as a hub sends ahead.
@@ -58,7 +58,7 @@ struct Session<'a> {
     /// Whether generations can be compared with those in the ledger.
     same_history: bool,
     /// The hub is recovering from a restore: caches and mounts stay unchanged, and nothing is unassigned.
-    keeping: bool,
+    hub_recovering: bool,
     /// Sequence and send time of in-flight reports, by assignment.
     reports: HashMap<String, (u64, Instant)>,
     heartbeats: u64,
@@ -103,7 +103,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         welcomed: None,
         mentioned: None,
         same_history: true,
-        keeping: false,
+        hub_recovering: false,
         reports: HashMap::new(),
         heartbeats: 0,
         renew_after: None,
@@ -129,7 +129,7 @@ fn profile(report: &AgentReport) -> bytes::Bytes {
 impl Session<'_> {
     async fn run(mut self, channel: Channel, mut received: Streaming<HubMessage>) -> Result<Ended, SessionError> {
         let cancel = self.uplink.cancel.clone();
-        let mut changes = self.uplink.ledger.news();
+        let mut changes = self.uplink.ledger.report_changes();
         let mut profiles = self.uplink.profile.clone();
         let mut beat = tokio::time::interval(HEARTBEAT);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -240,7 +240,7 @@ impl Session<'_> {
             Some(_) if !welcomed => return Err(SessionError::Protocol("the hub did not begin with a welcome")),
             Some(Inbound::Assign(assign)) => self.assign(assign).await?,
             // Defer unassignment until the hub has recovered.
-            Some(Inbound::Withdraw(withdraw)) if self.keeping => {
+            Some(Inbound::Withdraw(withdraw)) if self.hub_recovering => {
                 self.acknowledge(withdraw.id, withdraw.generation, RECOVERY_REFUSAL.to_owned()).await?;
             }
             Some(Inbound::Withdraw(withdraw)) => {
@@ -296,7 +296,7 @@ impl Session<'_> {
             return Err(SessionError::Protocol("the hub is one of the hubs replaced by a restore"));
         }
         self.same_history = epoch == position.epoch;
-        self.keeping = welcome.recovering && !self.same_history;
+        self.hub_recovering = welcome.recovering && !self.same_history;
         if !self.same_history && !welcome.full {
             return Err(SessionError::Protocol("the hub has a different epoch but did not send a full sync"));
         }
@@ -309,7 +309,7 @@ impl Session<'_> {
         self.welcomed = Some(welcome);
         self.uplink.channel.send_replace(Some(channel.clone()));
         tracing::info!(hub = self.address, "session established with the hub");
-        if self.keeping {
+        if self.hub_recovering {
             tracing::warn!(
                 hub = self.address,
                 "the hub was restored: until it has caught up, caches and mounts stay as they are"
@@ -350,7 +350,7 @@ impl Session<'_> {
         };
         let secrets = Secrets(secrets.into_iter().collect());
         let incoming = Assignment { id: id.clone(), generation, work, secrets, unassigned: false };
-        if self.keeping && self.uplink.ledger.assignment(&id).is_some_and(|held| keeps(&held, &incoming)) {
+        if self.hub_recovering && self.uplink.ledger.assignment(&id).is_some_and(|held| keeps(&held, &incoming)) {
             return self.acknowledge(id, generation, RECOVERY_REFUSAL.to_owned()).await;
         }
         if known_bug!(AcknowledgeBeforeLedger) {
@@ -378,7 +378,7 @@ impl Session<'_> {
     }
 
     async fn synced(&mut self, revision: u64) -> Result<(), SessionError> {
-        if self.keeping {
+        if self.hub_recovering {
             // Do not advance the position, so that the next session does a full sync and removes stale assignments.
             return Ok(());
         }
@@ -396,7 +396,7 @@ impl Session<'_> {
             return Ok(());
         }
         let now = Instant::now();
-        self.reports.retain(|_, (_, since)| now.duration_since(*since) < REPORT_AGAIN);
+        self.reports.retain(|_, (_, since)| now.duration_since(*since) < REPORT_RESEND_TIMEOUT);
         let busy: HashSet<String> = self.reports.keys().cloned().collect();
         let capacity = REPORTS.saturating_sub(busy.len());
         if capacity == 0 {

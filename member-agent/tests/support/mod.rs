@@ -137,7 +137,7 @@ impl Hub {
     }
 
     /// Simulates a crash, ending all sessions.
-    pub async fn die(&mut self) {
+    pub async fn crash(&mut self) {
         let server = self.server.take().unwrap();
         server.abort();
         let _ = server.await;

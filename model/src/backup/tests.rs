@@ -109,7 +109,7 @@ impl World {
         })
     }
 
-    fn upkeep(
+    fn maintenance_plan(
         &self,
         assigned: Option<(&str, &crate::desired::RepositoryWork)>,
         report: Option<&RepositoryReport>,
@@ -347,7 +347,8 @@ fn a_repository_is_listed_then_pruned_then_checked_each_once_for_each_request() 
             problems: matches!(work.task, RepositoryTask::Check { .. }).then(|| vec!["gone".to_owned()]),
             problem: None,
         });
-        let next = world.upkeep(held.as_ref().map(|(cluster, work)| (cluster.as_str(), work)), report.as_ref());
+        let next =
+            world.maintenance_plan(held.as_ref().map(|(cluster, work)| (cluster.as_str(), work)), report.as_ref());
         world.repository.status = Some(next.status);
         seen.extend(next.assignment.as_ref().map(|(_, work)| work.task.clone()));
         held = next.assignment;
@@ -370,17 +371,17 @@ fn a_repository_is_listed_then_pruned_then_checked_each_once_for_each_request() 
 #[test]
 fn stale_report_is_ignored_and_failure_sets_the_condition() {
     let mut world = world("file:///r", "b");
-    let (cluster, work) = world.upkeep(None, None).assignment.unwrap();
+    let (cluster, work) = world.maintenance_plan(None, None).assignment.unwrap();
     assert_eq!(cluster, "b");
     let late =
         RepositoryReport { request: "older".into(), found: Some(FoundSnapshots::default()), ..Default::default() };
-    let next = world.upkeep(Some(("b", &work)), Some(&late));
+    let next = world.maintenance_plan(Some(("b", &work)), Some(&late));
     assert_eq!((next.status.list_handled.as_str(), next.assignment.is_some()), ("", true));
     let problem = Problem { reason: "WrongPassword".into(), message: "wrong".into(), retrying: false };
     let failed = RepositoryReport { request: work.request.clone(), problem: Some(problem), ..Default::default() };
-    let next = world.upkeep(Some(("b", &work)), Some(&failed));
+    let next = world.maintenance_plan(Some(("b", &work)), Some(&failed));
     assert_eq!(next.assignment, None, "no retry without a new request");
     assert_eq!(next.status.conditions[0].reason, "WrongPassword");
     world.repository.spec.cluster = "gone".into();
-    assert_eq!(world.upkeep(None, None).status.conditions[0].reason, "NoCluster");
+    assert_eq!(world.maintenance_plan(None, None).status.conditions[0].reason, "NoCluster");
 }

@@ -56,7 +56,7 @@ fn drained_cluster_is_deselected() {
 }
 
 /// A cluster that has been in `state` for `seconds`.
-fn stands(name: &str, state: ClusterState, seconds: i64) -> Cluster {
+fn cluster_in_state(name: &str, state: ClusterState, seconds: i64) -> Cluster {
     let mut cluster = cluster(name, "x", state);
     let since = now().checked_sub(SignedDuration::from_secs(seconds)).unwrap();
     cluster.status.as_mut().unwrap().state_since = Some(since);
@@ -90,8 +90,11 @@ fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
         ("all are gone: all are kept", [(Unreachable, 70), (Unreachable, 70), (Ready, 1)],   "ab",  "abc", None),
     ];
     for (what, states, previous, expected, again) in table {
-        let all: Vec<Cluster> =
-            ["a", "b", "c"].iter().zip(states).map(|(name, (state, for_))| stands(name, state, for_)).collect();
+        let all: Vec<Cluster> = ["a", "b", "c"]
+            .iter()
+            .zip(states)
+            .map(|(name, (state, for_))| cluster_in_state(name, state, for_))
+            .collect();
         let previous: Vec<String> = previous.chars().map(String::from).collect();
         let decision = place(&two, &all, &previous, Some(Failover { after, now: now() }));
         assert_eq!(decision.clusters.concat(), expected, "{what}: {:?}", decision.reasons);
@@ -124,7 +127,7 @@ proptest! {
         let states = [ClusterState::Pending, ClusterState::Ready, ClusterState::Suspect, ClusterState::Unreachable, ClusterState::Leaving];
         let all: Vec<_> = inputs.iter()
             .map(|(name, (cloud, state, since))| {
-                let mut cluster = stands(name, states[usize::from(*state)], *since);
+                let mut cluster = cluster_in_state(name, states[usize::from(*state)], *since);
                 cluster.metadata.labels.insert(CLOUD_LABEL.to_owned(), format!("c{cloud}"));
                 cluster
             })
@@ -145,7 +148,7 @@ proptest! {
     ) {
         let of = [ClusterState::Pending, ClusterState::Ready, ClusterState::Suspect, ClusterState::Unreachable];
         let all: Vec<_> = states.iter().enumerate()
-            .map(|(n, (state, since, _))| stands(&format!("c{n}"), of[*state], *since))
+            .map(|(n, (state, since, _))| cluster_in_state(&format!("c{n}"), of[*state], *since))
             .collect();
         let previous: Vec<String> = states.iter().enumerate()
             .filter(|(_, (.., held))| *held)

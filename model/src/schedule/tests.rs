@@ -50,7 +50,7 @@ impl Fixture {
     }
 
     /// Reconciles once. Returns the time of the run that starts, if any.
-    fn look(&mut self, now: Timestamp, events: &[&str]) -> Option<Timestamp> {
+    fn reconcile(&mut self, now: Timestamp, events: &[&str]) -> Option<Timestamp> {
         let events: Vec<String> = events.iter().map(|&event| event.to_owned()).collect();
         let next = self.decide(now, &events);
         self.status = next.status;
@@ -107,23 +107,23 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
         let mut played = Fixture::new("Cron", &schedule, &Trigger { time_zone, ..Trigger::default() });
         let (mut now, end) = (played.created, played.created + SignedDuration::from_hours(365 * 24));
         let mut due = clockwork.next(now);
-        assert_eq!(played.look(now, &[]), None, "{number}: {schedule}");
+        assert_eq!(played.reconcile(now, &[]), None, "{number}: {schedule}");
         while let Some(time) = due.filter(|due| *due < end) {
             assert_eq!(played.status.runs.as_ref().unwrap().next_schedule_time, Some(time), "{number}: {schedule}");
-            assert_eq!(played.look(time - SignedDuration::from_secs(1), &[]), None, "{number}: {schedule}");
+            assert_eq!(played.reconcile(time - SignedDuration::from_secs(1), &[]), None, "{number}: {schedule}");
             // Leader change: the new leader reconciles minutes later, and the old leader's decision may not have been
             // committed.
             now = time + SignedDuration::from_millis(i64::try_from(dice.roll(600_000)).unwrap());
             if dice.roll(10) == 0 {
                 assert!(played.decide(now, &[]).begin.is_some());
             }
-            assert_eq!(played.look(now, &[]), due, "{number}: {schedule}");
-            assert_eq!(played.look(now, &[]), None, "{number}: {schedule}");
+            assert_eq!(played.reconcile(now, &[]), due, "{number}: {schedule}");
+            assert_eq!(played.reconcile(now, &[]), None, "{number}: {schedule}");
             played.end_all(now);
             due = clockwork.next(time);
             all += 1;
         }
-        assert_eq!(played.look(now, &[]), None, "{number}: {schedule}");
+        assert_eq!(played.reconcile(now, &[]), None, "{number}: {schedule}");
         assert_eq!(played.runs.len(), 10, "the most recent runs are kept");
     }
     assert!(all > 30_000, "{all} runs");
@@ -135,8 +135,8 @@ fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     let started = |policy| {
         let trigger = Trigger { concurrency_policy: Some(policy), ..Trigger::default() };
         let mut played = Fixture::new("Cron", "* * * * *", &trigger);
-        assert!(played.look(minute(0), &[]).is_none());
-        let times = [1, 2, 3].map(|number| played.look(minute(number), &[]).is_some());
+        assert!(played.reconcile(minute(0), &[]).is_none());
+        let times = [1, 2, 3].map(|number| played.reconcile(minute(number), &[]).is_some());
         (played, times)
     };
     let (mut played, times) = started(ConcurrencyPolicy::Forbid);
@@ -144,7 +144,7 @@ fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     assert!(played.status.message.contains("waits for the end of nightly-"), "{}", played.status.message);
     played.end_all(minute(4));
     assert!(
-        played.look(minute(4), &[]).is_some() && played.look(minute(4), &[]).is_none(),
+        played.reconcile(minute(4), &[]).is_some() && played.reconcile(minute(4), &[]).is_none(),
         "missed runs are coalesced into one"
     );
     let (played, times) = started(ConcurrencyPolicy::Allow);
@@ -159,20 +159,20 @@ fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
 fn missed_runs_are_caught_up_at_most_once() {
     let hour = |number: i64| at(999_997_200 + number * 3600 + 30);
     let mut played = Fixture::new("Cron", "0 * * * *", &Trigger::default());
-    assert!(played.look(played.created, &[]).is_none());
-    let made_up = played.look(hour(9), &[]);
+    assert!(played.reconcile(played.created, &[]).is_none());
+    let made_up = played.reconcile(hour(9), &[]);
     assert_eq!(made_up.map(|time| hour(9).duration_since(time).as_secs()), Some(30));
-    assert!(played.look(hour(9), &[]).is_none());
+    assert!(played.reconcile(hour(9), &[]).is_none());
     let strict = Trigger { starting_deadline_seconds: Some(10), ..Trigger::default() };
     let mut played = Fixture::new("Cron", "0 * * * *", &strict);
-    assert!(played.look(played.created, &[]).is_none() && played.look(hour(9), &[]).is_none());
-    assert!(played.look(hour(10) - SignedDuration::from_secs(25), &[]).is_some());
+    assert!(played.reconcile(played.created, &[]).is_none() && played.reconcile(hour(9), &[]).is_none());
+    assert!(played.reconcile(hour(10) - SignedDuration::from_secs(25), &[]).is_some());
     played.end_all(hour(10));
     played.repetition.trigger.suspend = true;
-    assert!(played.look(hour(10), &[]).is_none() && played.look(hour(12), &[]).is_none());
+    assert!(played.reconcile(hour(10), &[]).is_none() && played.reconcile(hour(12), &[]).is_none());
     played.repetition.trigger = Trigger::default();
-    assert!(played.look(hour(13), &[]).is_none(), "runs that were due during the suspension are skipped");
-    assert!(played.look(hour(14), &[]).is_some());
+    assert!(played.reconcile(hour(13), &[]).is_none(), "runs that were due during the suspension are skipped");
+    assert!(played.reconcile(hour(14), &[]).is_some());
 }
 
 #[test]
@@ -180,18 +180,18 @@ fn each_change_triggers_one_run_and_initial_state_none() {
     let rule = crate::kinds::EventRule::default();
     let trigger = Trigger { events: vec![rule.clone(), rule], ..Trigger::default() };
     let mut played = Fixture::new("OnEvent", "", &trigger);
-    assert!(played.look(at(1_000_000_000), &["first", ""]).is_none());
-    assert!(played.look(at(1_000_000_001), &["first", ""]).is_none());
-    assert!(played.look(at(1_000_000_002), &["second", ""]).is_some());
-    assert!(played.look(at(1_000_000_003), &["third", "ended"]).is_none(), "the first run is still active");
+    assert!(played.reconcile(at(1_000_000_000), &["first", ""]).is_none());
+    assert!(played.reconcile(at(1_000_000_001), &["first", ""]).is_none());
+    assert!(played.reconcile(at(1_000_000_002), &["second", ""]).is_some());
+    assert!(played.reconcile(at(1_000_000_003), &["third", "ended"]).is_none(), "the first run is still active");
     played.end_all(at(1_000_000_004));
-    assert!(played.look(at(1_000_000_004), &["third", "ended"]).is_some());
+    assert!(played.reconcile(at(1_000_000_004), &["third", "ended"]).is_some());
     played.end_all(at(1_000_000_005));
     assert!(
-        played.look(at(1_000_000_005), &["third", ""]).is_none(),
+        played.reconcile(at(1_000_000_005), &["third", ""]).is_none(),
         "an event source that disappears triggers no run"
     );
-    assert!(played.look(at(1_000_000_006), &["third", "ended"]).is_none());
+    assert!(played.reconcile(at(1_000_000_006), &["third", "ended"]).is_none());
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn threshold_event_fires_again_only_after_recovery() {
     let mut second = 1_000_000_000;
     let mut runs = |current: &str| {
         second += 1;
-        let begins = played.look(at(second), &[current]).is_some();
+        let begins = played.reconcile(at(second), &[current]).is_some();
         played.end_all(at(second));
         begins
     };
@@ -212,21 +212,21 @@ fn threshold_event_fires_again_only_after_recovery() {
 #[test]
 fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     let mut played = Fixture::new("Cron", "* * * * *", &Trigger::default());
-    played.look(at(1_000_000_000), &[]);
+    played.reconcile(at(1_000_000_000), &[]);
     assert_eq!(played.status.phase, OperationPhase::Pending);
     assert!(played.status.message.starts_with("runs for the first time at 2001-09-09T01:47:00Z"));
-    let started = played.look(at(1_000_000_060), &[]).unwrap();
+    let started = played.reconcile(at(1_000_000_060), &[]).unwrap();
     assert_eq!(played.status.last_schedule_time, Some(started));
     played.end_all(at(1_000_000_070));
-    played.look(at(1_000_000_071), &[]);
+    played.reconcile(at(1_000_000_071), &[]);
     assert_eq!(played.status.phase, OperationPhase::Complete);
     assert_eq!(played.status.last_successful_time, Some(at(1_000_000_070)));
-    played.look(at(1_000_000_120), &[]).unwrap();
+    played.reconcile(at(1_000_000_120), &[]).unwrap();
     played.cancel = true;
-    assert!(played.look(at(1_000_000_200), &[]).is_none());
-    assert!(played.look(at(1_000_000_201), &[]).is_none());
+    assert!(played.reconcile(at(1_000_000_200), &[]).is_none());
+    assert!(played.reconcile(at(1_000_000_201), &[]).is_none());
     assert_eq!(played.status.phase, OperationPhase::Cancelled);
     let before = played.status.clone();
-    played.look(at(1_000_000_300), &[]);
+    played.reconcile(at(1_000_000_300), &[]);
     assert_eq!(played.status, before);
 }

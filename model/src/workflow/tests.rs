@@ -11,18 +11,18 @@ const WHEN: [&str; 3] = ["Complete", "Failed", "Ended"];
 struct Fixture {
     flow: DataFlow,
     operations: BTreeMap<(StepKind, String), Value>,
-    begun: Vec<StepLaunch>,
+    launched: Vec<StepLaunch>,
     second: i64,
 }
 
 impl Fixture {
     fn new(spec: Value) -> Self {
         let flow = DataFlow::new("n", "flow", serde_json::from_value(spec).unwrap());
-        Self { flow, operations: BTreeMap::new(), begun: Vec::new(), second: 0 }
+        Self { flow, operations: BTreeMap::new(), launched: Vec::new(), second: 0 }
     }
 
     /// Reconciles until nothing changes, and returns the phases of the steps.
-    fn go(&mut self) -> Vec<StepPhase> {
+    fn run_until_stable(&mut self) -> Vec<StepPhase> {
         loop {
             let now = Timestamp::from_second(self.second).unwrap();
             let next = step(&Inputs { flow: &self.flow, operations: &self.operations, now });
@@ -35,7 +35,7 @@ impl Fixture {
             if let Some(begin) = next.begin {
                 let known = self.operations.insert((begin.kind, begin.name.clone()), json!({ "phase": "Executing" }));
                 assert_eq!(known, None, "{} was created twice", begin.name);
-                self.begun.push(begin);
+                self.launched.push(begin);
             } else if same {
                 return self.flow.status.as_ref().unwrap().steps.iter().map(|step| step.phase).collect();
             }
@@ -52,7 +52,7 @@ impl Fixture {
     }
 
     fn names(&self) -> Vec<&str> {
-        self.begun.iter().map(|begin| begin.name.as_str()).collect()
+        self.launched.iter().map(|begin| begin.name.as_str()).collect()
     }
 }
 
@@ -74,14 +74,14 @@ fn step_waits_for_all_dependencies_and_uses_their_outputs() {
     } });
     let steps = json!([load("a", json!({})), load("b", json!({})), process]);
     let mut played = Fixture::new(json!({ "parameters": { "word": "was" }, "steps": steps }));
-    assert_eq!(played.go(), [Running, Running, Pending]);
+    assert_eq!(played.run_until_stable(), [Running, Running, Pending]);
     played.ends("flow-a", done());
-    assert_eq!(played.go(), [Complete, Running, Pending]);
+    assert_eq!(played.run_until_stable(), [Complete, Running, Pending]);
     played.ends("flow-b", done());
-    assert_eq!(played.go(), [Complete, Complete, Running]);
-    assert_eq!(played.begun[2].spec["note"], "was loaded of 5");
+    assert_eq!(played.run_until_stable(), [Complete, Complete, Running]);
+    assert_eq!(played.launched[2].spec["note"], "was loaded of 5");
     played.ends("flow-train", done());
-    played.go();
+    played.run_until_stable();
     assert_eq!(played.phase(), OperationPhase::Complete);
     assert_eq!(played.flow.status.as_ref().unwrap().operation.progress.bytes_done, 15);
 }
@@ -97,27 +97,27 @@ fn failed_step_is_retried_then_failure_handlers_run() {
         load("tell", json!({ "dependsOn": ["mend"], "runWhen": "Ended" })),
     ]);
     let mut played = Fixture::new(json!({ "steps": steps }));
-    played.go();
+    played.run_until_stable();
     played.ends("flow-a", failed());
-    assert_eq!(played.go()[0], Running);
+    assert_eq!(played.run_until_stable()[0], Running);
     played.ends("flow-a-2", failed());
-    assert_eq!(played.go()[..3], [Failed, Omitted, Running]);
+    assert_eq!(played.run_until_stable()[..3], [Failed, Omitted, Running]);
     played.ends("flow-mend", done());
-    assert_eq!(played.go()[3], Running);
+    assert_eq!(played.run_until_stable()[3], Running);
     played.ends("flow-tell", done());
-    played.go();
+    played.run_until_stable();
     assert_eq!(played.phase(), OperationPhase::Failed);
     assert_eq!(played.flow.status.as_ref().unwrap().operation.message, "step a: NoSpace: full");
 
     // A new attempt reruns the failed step and its dependents.
     played.flow.spec.attempt = 1;
-    assert_eq!(played.go()[0], Running);
+    assert_eq!(played.run_until_stable()[0], Running);
     played.ends("flow-a-3", done());
-    played.go();
+    played.run_until_stable();
     played.ends("flow-b", done());
-    assert_eq!(played.go(), [Complete, Complete, Skipped, Running]);
+    assert_eq!(played.run_until_stable(), [Complete, Complete, Skipped, Running]);
     played.ends("flow-tell-2", done());
-    played.go();
+    played.run_until_stable();
     assert_eq!(played.phase(), OperationPhase::Complete);
     assert_eq!(played.names(), ["flow-a", "flow-a-2", "flow-mend", "flow-tell", "flow-a-3", "flow-b", "flow-tell-2"]);
 }
@@ -132,23 +132,23 @@ fn steps_are_skipped_timed_out_and_cancelled_with_the_flow() {
         load("c", json!({ "dependsOn": ["b"], "timeoutSeconds": 10 })),
     ]);
     let mut played = Fixture::new(json!({ "steps": steps }));
-    played.go();
+    played.run_until_stable();
     played.ends("flow-a", done());
-    assert_eq!(played.go(), [Complete, Skipped, Running]);
+    assert_eq!(played.run_until_stable(), [Complete, Skipped, Running]);
     played.second = 10;
-    assert_eq!(played.go(), [Complete, Skipped, Failed]);
+    assert_eq!(played.run_until_stable(), [Complete, Skipped, Failed]);
     assert!(played.flow.status.as_ref().unwrap().operation.message.contains("too long"));
 
     let mut stopped =
         Fixture::new(json!({ "steps": [load("a", json!({})), load("b", json!({ "dependsOn": ["a"] }))] }));
-    stopped.go();
+    stopped.run_until_stable();
     stopped.flow.spec.cancel = true;
-    assert_eq!(stopped.go(), [Cancelled, Cancelled]);
+    assert_eq!(stopped.run_until_stable(), [Cancelled, Cancelled]);
     assert_eq!(stopped.phase(), OperationPhase::Cancelled);
 
     let mut planned = Fixture::new(json!({ "dryRun": true, "steps": [load("a", json!({}))] }));
-    planned.go();
-    assert_eq!(planned.begun[0].spec["dryRun"], true);
+    planned.run_until_stable();
+    assert_eq!(planned.launched[0].spec["dryRun"], true);
 }
 
 proptest! {
@@ -165,7 +165,7 @@ proptest! {
         };
         let mut played = Fixture::new(json!({ "steps": (0..8).map(step).collect::<Vec<_>>() }));
         for _ in 0..9 {
-            played.go();
+            played.run_until_stable();
             let ended = |played: &Fixture, name: &str| {
                 played.flow.status.as_ref().unwrap().steps.iter().any(|step| step.name == name && step.phase.has_ended())
             };

@@ -88,7 +88,7 @@ impl CopyOptions {
         let path = &client::with_query(target.path, [("dryRun", "All")]);
         client::open(client, client::Call { method: Method::DELETE, path, content: None, accept: client::JSON })
             .await?;
-        if !self.remove_copies && !ask(&copies).await? {
+        if !self.remove_copies && !confirm_removal(&copies).await? {
             return Ok(());
         }
         let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
@@ -108,7 +108,7 @@ async fn list(client: &Client, sql: &str) -> Result<Vec<Row>> {
 }
 
 /// Whether the user wants the copies removed.
-async fn ask(copies: &[Row]) -> Result<bool> {
+async fn confirm_removal(copies: &[Row]) -> Result<bool> {
     eprintln!("These copies would stay in their Storages:");
     for Row { namespace, dataset, uri, bytes } in copies {
         eprintln!("  {namespace}/{dataset}: {} ({})", output::plain(uri), output::bytes(*bytes));

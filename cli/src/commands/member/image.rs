@@ -82,7 +82,7 @@ fn layer(program: &Path) -> Result<Vec<u8>> {
         add(at, 0o755, content)?;
     }
     add(AUTHORITIES, 0o644, pem::encode_many(&authorities).as_bytes())?;
-    add(sbom::IMAGE_PATH, 0o644, &sbom::bill(&libraries))?;
+    add(sbom::IMAGE_PATH, 0o644, &sbom::build_sbom(&libraries))?;
     layer.into_inner().context("packing the image")
 }
 

@@ -13,7 +13,7 @@ const DOCUMENT: &str = "SPDXRef-DOCUMENT";
 const NO_ASSERTION: &str = "NOASSERTION";
 
 /// Builds the SBOM for the program and these `(path, content)` files. The output is deterministic.
-pub(super) fn bill(files: &[(String, Vec<u8>)]) -> Vec<u8> {
+pub(super) fn build_sbom(files: &[(String, Vec<u8>)]) -> Vec<u8> {
     let package = |id: usize, name: &str| {
         json!({
             "SPDXID": format!("SPDXRef-{id}"), "name": name, "downloadLocation": NO_ASSERTION, "filesAnalyzed": false,
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn sbom_lists_linked_packages_but_no_build_or_test_dependencies() {
         let library = ("lib/libc.so.6".to_owned(), b"content".to_vec());
-        let bill: Value = serde_json::from_slice(&bill(&[library])).unwrap();
+        let bill: Value = serde_json::from_slice(&build_sbom(&[library])).unwrap();
         let names: Vec<_> = bill["packages"].as_array().unwrap().iter().map(|p| p["name"].as_str().unwrap()).collect();
         for linked in ["fluvial", "fluvial-raft", "tokio", "kube", "lib/libc.so.6"] {
             assert!(names.contains(&linked), "{linked}");

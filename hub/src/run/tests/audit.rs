@@ -21,7 +21,7 @@ fn bob() -> Identity {
 }
 
 /// Runs a query and returns its rows.
-async fn ask(hub: &TestHub, sql: &str) -> Vec<Value> {
+async fn query_rows(hub: &TestHub, sql: &str) -> Vec<Value> {
     let body = json!({ "sql": sql });
     let (status, bytes) = hub.rest(Some(&user()), "POST", &format!("{FLEET}/query"), body).await;
     let rows: Value = serde_json::from_slice(&bytes).unwrap();
@@ -33,7 +33,7 @@ async fn ask(hub: &TestHub, sql: &str) -> Vec<Value> {
 async fn audit_log(hub: &TestHub) -> Vec<String> {
     let sql = "SELECT \"user\" || ' ' || verb || ' ' || api_group || ' ' || resource || ' ' || namespace || '/' || name || ' '
         || code AS line FROM audit ORDER BY sequence";
-    ask(hub, sql).await.iter().map(|row| row["line"].as_str().unwrap().to_owned()).collect()
+    query_rows(hub, sql).await.iter().map(|row| row["line"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Waits until a record is there.
@@ -85,14 +85,14 @@ async fn writes_denials_and_secret_reads_are_audited_without_values() {
     }
     let lines = audit_log(&hub).await;
     assert_eq!(lines.len(), 8, "{lines:#?}");
-    let rows = ask(&hub, "SELECT message FROM audit WHERE verb = 'list' AND \"user\" = 'user/ann'").await;
+    let rows = query_rows(&hub, "SELECT message FROM audit WHERE verb = 'list' AND \"user\" = 'user/ann'").await;
     assert_eq!(rows[0]["message"], "as user/bob");
     // A write's entry has its revision and caller.
-    let rows = ask(&hub, "SELECT * FROM audit WHERE verb = 'delete' AND code = 200").await;
+    let rows = query_rows(&hub, "SELECT * FROM audit WHERE verb = 'delete' AND code = 200").await;
     assert_eq!((&rows[0]["groups"], &rows[0]["count"]), (&json!("[\"system:masters\"]"), &json!(1)));
     assert!(rows[0]["address"].as_str().unwrap().starts_with("127.0.0.1:"), "{rows:?}");
     assert_eq!(rows[0]["request"].as_str().unwrap().len(), 16);
-    let whole = json!(ask(&hub, "SELECT * FROM audit").await).to_string();
+    let whole = json!(query_rows(&hub, "SELECT * FROM audit").await).to_string();
     for value in ["hunter2", "aHVudGVyMg"] {
         assert!(!whole.contains(value), "{value}");
     }
@@ -127,9 +127,9 @@ async fn tokens_and_certificates_are_audited_without_secrets() {
         recorded(&hub, &line).await;
     }
     // Consuming the token, its effects and its audit entry share one revision.
-    let rows = ask(&hub, "SELECT message, revision FROM audit WHERE verb = 'consume' AND code = 200").await;
+    let rows = query_rows(&hub, "SELECT message, revision FROM audit WHERE verb = 'consume' AND code = 200").await;
     assert_eq!(rows[0]["message"], "cluster/alpha");
-    let whole = json!(ask(&hub, "SELECT * FROM audit").await).to_string();
+    let whole = json!(query_rows(&hub, "SELECT * FROM audit").await).to_string();
     let secret = token.split('.').nth(2).unwrap();
     assert!(!whole.contains(secret), "the token's secret is in the audit log");
     hub.hub.shutdown().await;
@@ -144,7 +144,7 @@ async fn flood_of_denials_is_coalesced() {
     let executor = hyper_util::rt::TokioExecutor::new();
     let (mut sender, connection) = hyper::client::conn::http2::handshake(executor, io).await.unwrap();
     tokio::spawn(connection);
-    let before = ask(&hub, "SELECT * FROM audit").await.len();
+    let before = query_rows(&hub, "SELECT * FROM audit").await.len();
     let revision = fluvial_raft::Store::revision(hub.hub.store());
     for number in 0..CALLS {
         let uri = format!("https://{}/apis/x/v1/things/{number}", hub.address());
@@ -152,13 +152,16 @@ async fn flood_of_denials_is_coalesced() {
         assert_eq!(sender.send_request(request).await.unwrap().status(), StatusCode::UNAUTHORIZED);
     }
     let counted = async || {
-        let rows =
-            ask(&hub, "SELECT coalesce(sum(count), 0) AS calls, count(*) AS records FROM audit WHERE code = 401").await;
+        let rows = query_rows(
+            &hub,
+            "SELECT coalesce(sum(count), 0) AS calls, count(*) AS records FROM audit WHERE code = 401",
+        )
+        .await;
         (rows[0]["calls"] == CALLS).then(|| rows[0]["records"].as_u64().unwrap())
     };
     let records = eventually("all refusals are counted", counted).await;
     assert!(records <= 32, "{records} records");
-    assert_eq!(ask(&hub, "SELECT * FROM audit").await.len() - before, usize::try_from(records).unwrap());
+    assert_eq!(query_rows(&hub, "SELECT * FROM audit").await.len() - before, usize::try_from(records).unwrap());
     // The revision is unchanged, so no watcher is woken.
     assert_eq!(fluvial_raft::Store::revision(hub.hub.store()), revision);
     hub.hub.shutdown().await;

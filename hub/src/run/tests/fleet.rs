@@ -82,8 +82,8 @@ async fn an_agent_is_served_by_any_hub_and_by_one_at_a_time() {
     let mut other = Agent::connect(one.channel(Some(&cluster("alpha"))), "other", 0, 0).await;
     assert_eq!(other.next().await.unwrap_err().code(), Code::AlreadyExists);
 
-    let heard = || async { one.hub.liveness().time_since_heartbeat("alpha") };
-    eventually("the leader receives the heartbeat", heard).await;
+    let inbound = || async { one.hub.liveness().time_since_heartbeat("alpha") };
+    eventually("the leader receives the heartbeat", inbound).await;
     two.hub.shutdown().await;
     one.hub.shutdown().await;
 }

@@ -23,7 +23,7 @@ async fn state(hub: &TestHub, key: &str) -> Value {
     serde_json::from_slice::<Value>(&body).unwrap()[key].clone()
 }
 
-async fn ask(hub: &TestHub, key: &str, request: Value) -> (StatusCode, String) {
+async fn request_rotation(hub: &TestHub, key: &str, request: Value) -> (StatusCode, String) {
     let (status, body) = hub.rest(Some(&user()), "POST", &format!("{KEYS}/{key}"), request).await;
     (status, String::from_utf8_lossy(&body).into_owned())
 }
@@ -48,7 +48,7 @@ async fn opened(hub: &TestHub, name: &str) -> (StatusCode, Value) {
 }
 
 /// Waits until the agent is told to ask for another certificate.
-async fn told_to_renew(agent: &mut Agent) {
+async fn wait_for_renew_request(agent: &mut Agent) {
     while !matches!(agent.next().await.unwrap(), ToAgent::RenewAfterMs(_)) {}
 }
 
@@ -58,19 +58,19 @@ async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
     register(&hub, "alpha").await;
     let former = hub.authority.spki_pin().to_hex();
     let mut agent = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
-    assert_eq!(ask(&hub, "authority", json!({ "action": "rotate" })).await.0, StatusCode::OK);
+    assert_eq!(request_rotation(&hub, "authority", json!({ "action": "rotate" })).await.0, StatusCode::OK);
     let next = used(&hub, "authority").await;
     assert_ne!(next, former);
-    told_to_renew(&mut agent).await;
+    wait_for_renew_request(&mut agent).await;
     // An agent that connects with a certificate from the old CA is told immediately.
     let mut late = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
-    told_to_renew(&mut late).await;
-    let (status, why) = ask(&hub, "authority", json!({ "action": "finish" })).await;
+    wait_for_renew_request(&mut late).await;
+    let (status, why) = request_rotation(&hub, "authority", json!({ "action": "finish" })).await;
     assert_eq!(status, StatusCode::CONFLICT, "{why}");
     assert!(why.contains("your own certificate is from the CA that is being retired"), "{why}");
     let old = hub.tls(Some(&user()), tls::ALPN_HTTP1);
     let finish = json!({ "action": "finish", "now": true });
-    assert_eq!(ask(&hub, "authority", finish).await.0, StatusCode::OK);
+    assert_eq!(request_rotation(&hub, "authority", finish).await.0, StatusCode::OK);
     let status = loop {
         if let Err(status) = late.next().await {
             break status;
@@ -99,7 +99,7 @@ async fn hub_restored_mid_rotation_continues_the_rotation() {
     let secret = |name: &str| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "stringData": { "v": name } });
     assert_eq!(hub.rest(Some(&user()), "POST", SECRETS, secret("early")).await.0, StatusCode::CREATED);
     for key in ["authority", "secrets"] {
-        assert_eq!(ask(&hub, key, json!({ "action": "rotate" })).await.0, StatusCode::OK);
+        assert_eq!(request_rotation(&hub, key, json!({ "action": "rotate" })).await.0, StatusCode::OK);
     }
     let next = used(&hub, "authority").await;
     used(&hub, "secrets").await;
@@ -125,7 +125,7 @@ async fn hub_restored_mid_rotation_continues_the_rotation() {
         waiting.contains("an administrator has not confirmed yet").then_some(())
     })
     .await;
-    assert_eq!(ask(&new, "authority", json!({ "action": "finish", "now": true })).await.0, StatusCode::OK);
+    assert_eq!(request_rotation(&new, "authority", json!({ "action": "finish", "now": true })).await.0, StatusCode::OK);
     new.authority = DataDirectory::new(new.directory.path()).authority().unwrap();
     until_steady(&new, "authority").await;
     new.hub.shutdown().await;
@@ -158,7 +158,7 @@ async fn invalid_rotation_requests_are_rejected_and_change_nothing() {
             "no rotation of the authority key is under way",
         ),
     ] {
-        let (found, response) = ask(&hub, key, request.clone()).await;
+        let (found, response) = request_rotation(&hub, key, request.clone()).await;
         assert_eq!(found, status, "{request}: {response}");
         assert!(response.contains(why), "{request}: {response}");
     }

@@ -31,25 +31,25 @@ use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 /// A fake agent driven by the test.
 pub(super) struct Agent {
     outbound: mpsc::Sender<v1::AgentMessage>,
-    heard: Streaming<v1::HubMessage>,
+    inbound: Streaming<v1::HubMessage>,
 }
 
 impl Agent {
     /// Opens a session and says hello.
     pub(super) async fn connect(channel: Channel, instance: &str, epoch: u64, cursor: u64) -> Self {
-        Self::connect_knowing(channel, instance, (epoch, cursor), 0).await
+        Self::connect_with_epoch(channel, instance, (epoch, cursor), 0).await
     }
 
     /// Like `connect`, for an agent that has seen hubs of epoch `newest_epoch`.
-    pub(super) async fn connect_knowing(
+    pub(super) async fn connect_with_epoch(
         channel: Channel,
         instance: &str,
         (epoch, cursor): (u64, u64),
         newest_epoch: u64,
     ) -> Self {
         let (outbound, stream) = mpsc::channel(8);
-        let heard = AgentServiceClient::new(channel).session(ReceiverStream::new(stream)).await.unwrap().into_inner();
-        let mut agent = Self { outbound, heard };
+        let inbound = AgentServiceClient::new(channel).session(ReceiverStream::new(stream)).await.unwrap().into_inner();
+        let mut agent = Self { outbound, inbound };
         agent.send(FromAgent::Hello(v1::Hello { epoch, cursor, agent_report: report(instance), newest_epoch })).await;
         agent
     }
@@ -59,10 +59,10 @@ impl Agent {
     }
 
     pub(super) async fn next(&mut self) -> Result<ToAgent, Status> {
-        let heard = tokio::time::timeout(LIMIT, self.heard.message())
+        let inbound = tokio::time::timeout(LIMIT, self.inbound.message())
             .await
             .expect("timed out waiting for a message from the hub");
-        match heard? {
+        match inbound? {
             Some(message) => Ok(message.message.unwrap()),
             None => Err(Status::cancelled("the hub ended the session")),
         }

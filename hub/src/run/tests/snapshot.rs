@@ -187,7 +187,7 @@ async fn agents_see_the_recovery_flag_and_are_refused_by_the_replaced_hub() {
     register(&hub, "alpha").await;
     saved(&hub, &file).await;
     // An agent that has seen the restored hub connects to the old one, which was left running.
-    let mut strayed = Agent::connect_knowing(hub.channel(Some(&cluster("alpha"))), "i", (1, 5), u64::MAX).await;
+    let mut strayed = Agent::connect_with_epoch(hub.channel(Some(&cluster("alpha"))), "i", (1, 5), u64::MAX).await;
     let refused = strayed.next().await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
     assert!(refused.message().contains("replaced by a restore"), "{refused}");

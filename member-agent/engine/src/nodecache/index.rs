@@ -295,11 +295,11 @@ impl Index {
 
     /// Updates an object's last open time.
     pub(super) fn opened(&self, id: &str, now: i64) -> Result<(), EngineError> {
-        let noted = self
+        let checkpointed = self
             .connection
             .prepare_cached("UPDATE objects SET opened = ?2 WHERE id = ?1 AND opened < ?2")
             .and_then(|mut statement| statement.execute(params![id, now]));
-        noted.map(drop).map_err(failed("note opening"))
+        checkpointed.map(drop).map_err(failed("note opening"))
     }
 
     /// A tier's on-demand objects, least recently opened first.

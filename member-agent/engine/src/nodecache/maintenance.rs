@@ -56,7 +56,7 @@ fn round(shared: &Shared) -> Result<(), EngineError> {
 pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
     let open = shared.partials.pending_checkpoints();
     let suspended = shared.store.lock().suspended_without_checkpoint();
-    let files: Vec<&Unfinished> = open.iter().map(|unnoted| &unnoted.file).chain(&suspended).collect();
+    let files: Vec<&Unfinished> = open.iter().map(|uncheckpointed| &uncheckpointed.file).chain(&suspended).collect();
     if files.is_empty() {
         return Ok(());
     }
@@ -65,11 +65,11 @@ pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
         let mut inner = shared.store.lock();
         let synced = |file: &Unfinished| !lost.contains(&file.tier);
         let mut good: Vec<&Unfinished> = Vec::new();
-        for unnoted in &open {
-            if !synced(&unnoted.file) {
-                unnoted.again();
-            } else if unnoted.is_valid() {
-                good.push(&unnoted.file);
+        for uncheckpointed in &open {
+            if !synced(&uncheckpointed.file) {
+                uncheckpointed.retry_checkpoint();
+            } else if uncheckpointed.is_valid() {
+                good.push(&uncheckpointed.file);
             }
         }
         good.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));

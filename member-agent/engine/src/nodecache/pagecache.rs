@@ -28,7 +28,7 @@ pub(super) struct Budget(Arc<Shared>);
 struct Shared {
     room: u64,
     state: Mutex<State>,
-    turn: Condvar,
+    released: Condvar,
 }
 
 struct State {
@@ -47,7 +47,7 @@ impl Budget {
 
     pub(super) fn new(room: u64) -> Self {
         let state = Mutex::new(State { left: room, reading: 0 });
-        Self(Arc::new(Shared { room, state, turn: Condvar::new() }))
+        Self(Arc::new(Shared { room, state, released: Condvar::new() }))
     }
 
     /// The total budget, in bytes.
@@ -60,7 +60,7 @@ impl Budget {
         let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.left = state.left.checked_sub(bytes)?;
         while state.reading >= READERS {
-            state = self.0.turn.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.0.released.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         state.reading += 1;
         Some(Permit(&self.0))
@@ -72,7 +72,7 @@ struct Permit<'a>(&'a Shared);
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner).reading -= 1;
-        self.0.turn.notify_one();
+        self.0.released.notify_one();
     }
 }
 

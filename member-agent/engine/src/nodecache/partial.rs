@@ -49,7 +49,7 @@ pub(super) struct Partial {
     /// The tier and the file's name there.
     place: (String, String),
     /// Set before the file's first checkpoint is written.
-    noted: Arc<AtomicBool>,
+    checkpointed: Arc<AtomicBool>,
     /// Incremented to invalidate pending checkpoints, when the file completes or proves corrupt.
     epoch: AtomicU32,
     parts: Mutex<Parts>,
@@ -62,7 +62,7 @@ pub(super) struct Partial {
 enum Part {
     Missing,
     Claimed,
-    There,
+    Present,
 }
 
 struct Parts {
@@ -70,7 +70,7 @@ struct Parts {
     /// The number of missing parts.
     left: usize,
     /// Parts have arrived since the last checkpoint.
-    unnoted: bool,
+    uncheckpointed: bool,
     /// The file is an object.
     complete: bool,
     /// How often verification has failed.
@@ -112,11 +112,12 @@ impl Partial {
         let mut parts = vec![Part::Missing; count];
         for (at, part) in parts.iter_mut().enumerate() {
             if resumed.as_ref().is_some_and(|resumed| resumed.has(at)) {
-                *part = Part::There;
+                *part = Part::Present;
             }
         }
-        let left = parts.iter().filter(|part| **part != Part::There).count();
-        let parts = Parts { parts, left, unnoted: left < count, complete: false, refused: 0, from, broken: None };
+        let left = parts.iter().filter(|part| **part != Part::Present).count();
+        let parts =
+            Parts { parts, left, uncheckpointed: left < count, complete: false, refused: 0, from, broken: None };
         Self {
             context: Arc::downgrade(context),
             partials: partials.clone(),
@@ -124,7 +125,7 @@ impl Partial {
             origin,
             file: Arc::new(file),
             place: reservation.place(),
-            noted: reservation.noted(),
+            checkpointed: reservation.checkpointed(),
             epoch: AtomicU32::new(0),
             reservation: Mutex::new(Some(reservation)),
             parts: Mutex::new(parts),
@@ -161,16 +162,16 @@ impl Partial {
         }
         let last = index((offset + length).div_ceil(PART_BYTES)).min(parts.parts.len());
         for at in index(offset / PART_BYTES)..last {
-            if parts.parts[at] == Part::There {
+            if parts.parts[at] == Part::Present {
                 parts.parts[at] = Part::Missing;
                 parts.left += 1;
             }
         }
-        parts.unnoted = true;
+        parts.uncheckpointed = true;
         self.epoch.fetch_add(1, Ordering::AcqRel);
         drop(parts);
         // Their checkpoint is no longer valid.
-        if let Some(Err(error)) = self.reservation().as_ref().map(Reservation::disown) {
+        if let Some(Err(error)) = self.reservation().as_ref().map(Reservation::discard_checkpoint) {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
         }
         self.changed.notify_waiters();
@@ -199,7 +200,7 @@ impl Partial {
     /// The current state as an index row.
     fn unfinished(&self, parts: &Parts) -> Unfinished {
         let mut bits = vec![0; parts.parts.len().div_ceil(8)];
-        for (at, _) in parts.parts.iter().enumerate().filter(|(_, part)| **part == Part::There) {
+        for (at, _) in parts.parts.iter().enumerate().filter(|(_, part)| **part == Part::Present) {
             bits[at / 8] |= 1 << (at % 8);
         }
         Unfinished {
@@ -216,7 +217,11 @@ impl Partial {
     fn pending_checkpoints(self: &Arc<Self>) -> Option<PendingCheckpoint> {
         let epoch = self.epoch.load(Ordering::Acquire);
         let mut parts = self.parts();
-        if !std::mem::take(&mut parts.unnoted) || parts.parts.len() < 2 || parts.complete || parts.broken.is_some() {
+        if !std::mem::take(&mut parts.uncheckpointed)
+            || parts.parts.len() < 2
+            || parts.complete
+            || parts.broken.is_some()
+        {
             return None;
         }
         Some(PendingCheckpoint { file: self.unfinished(&parts), epoch, partial: self.clone() })
@@ -280,7 +285,7 @@ impl Partial {
         }
         let within = wanted.start.min(parts.parts.len())..wanted.end.min(parts.parts.len());
         let Some(first) = within.clone().find(|at| parts.parts[*at] == Part::Missing) else {
-            let there = within.into_iter().all(|at| parts.parts[at] == Part::There);
+            let there = within.into_iter().all(|at| parts.parts[at] == Part::Present);
             return if there { Step::Done } else { Step::Wait };
         };
         let max = within.end.min(first + RANGE_PARTS);
@@ -400,7 +405,7 @@ impl Partial {
             Some(digest) => reservation.keep(&digest).map(|()| Some(digest)),
         });
         if matches!(finished, Ok(None))
-            && let Err(error) = reservation.disown()
+            && let Err(error) = reservation.discard_checkpoint()
         {
             // The digest check would detect it again.
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
@@ -431,7 +436,7 @@ impl Partial {
                 parts.from.source_only |= retried;
                 parts.refused += u32::from(!retried);
                 parts.left = parts.parts.len();
-                parts.unnoted = false;
+                parts.uncheckpointed = false;
                 parts.parts.fill(Part::Missing);
                 *self.reservation() = Some(reservation);
             }
@@ -480,10 +485,10 @@ impl Claim {
     fn mark_present(&self) -> bool {
         let mut parts = self.partial.parts();
         for at in self.parts.clone() {
-            if parts.parts[at] != Part::There {
-                parts.parts[at] = Part::There;
+            if parts.parts[at] != Part::Present {
+                parts.parts[at] = Part::Present;
                 parts.left -= 1;
-                parts.unnoted = true;
+                parts.uncheckpointed = true;
             }
         }
         parts.left == 0
@@ -531,13 +536,13 @@ pub(super) struct PendingCheckpoint {
 impl PendingCheckpoint {
     /// Whether the checkpoint is still valid. Call with the index locked; a later invalidation deletes the row.
     pub(super) fn is_valid(&self) -> bool {
-        self.partial.noted.store(true, Ordering::Relaxed);
+        self.partial.checkpointed.store(true, Ordering::Relaxed);
         self.partial.epoch.load(Ordering::Acquire) == self.epoch
     }
 
     /// Schedules a retry of a checkpoint that could not be written.
-    pub(super) fn again(&self) {
-        self.partial.parts().unnoted = true;
+    pub(super) fn retry_checkpoint(&self) {
+        self.partial.parts().uncheckpointed = true;
     }
 }
 
@@ -575,7 +580,7 @@ const SUSPEND_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Partials {
     /// An entry lasts until its download completes or is suspended.
     by_object: Mutex<HashMap<String, Weak<Partial>>>,
-    rested: Condvar,
+    suspend_finished: Condvar,
 }
 
 impl Partials {
@@ -590,8 +595,9 @@ impl Partials {
         create: impl FnOnce() -> Result<Option<Partial>, E>,
     ) -> Result<Option<Arc<Partial>>, E> {
         // A download without holders keeps its reservation until it has been suspended.
-        let rests = |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
-        let waited = self.rested.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, rests);
+        let is_suspending =
+            |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
+        let waited = self.suspend_finished.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, is_suspending);
         let (mut by_object, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if let Some(partial) = by_object.get(object).and_then(Weak::upgrade) {
             return Ok(Some(partial));
@@ -611,7 +617,7 @@ impl Partials {
         let mut by_object = self.by_object();
         if by_object.get(partial.object()).is_some_and(|known| std::ptr::eq(known.as_ptr(), partial)) {
             by_object.remove(partial.object());
-            self.rested.notify_all();
+            self.suspend_finished.notify_all();
         }
     }
 

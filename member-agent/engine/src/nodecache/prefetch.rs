@@ -54,7 +54,7 @@ struct Run {
 
 /// How one file ended.
 enum Ended {
-    There { in_memory: u64, left_out: u64 },
+    Present { in_memory: u64, left_out: u64 },
     NoSpace { path: String },
 }
 
@@ -133,7 +133,7 @@ pub(super) async fn prefetch(
             }
         };
         match ended {
-            Ok(Ended::There { in_memory, left_out }) => {
+            Ok(Ended::Present { in_memory, left_out }) => {
                 done.files_done += 1;
                 done.bytes_done += bytes;
                 done.page_cache_bytes += in_memory;
@@ -198,14 +198,14 @@ impl Run {
             // Opening it also updates its last open time.
             let opened = shared.store.open_object(&object, 0)?;
             let (Some(budget), Some((file, _lease))) = (budget, opened) else {
-                return Ok(Ended::There { in_memory: 0, left_out: 0 });
+                return Ok(Ended::Present { in_memory: 0, left_out: 0 });
             };
             let in_memory = pagecache::prefetch(&file, object.bytes, &budget).map_err(|source| EngineError::Io {
                 op: "read cached file",
                 file: object.id.clone(),
                 source,
             })?;
-            Ok(Ended::There { in_memory, left_out: object.bytes - in_memory })
+            Ok(Ended::Present { in_memory, left_out: object.bytes - in_memory })
         })
         .await
     }

@@ -79,7 +79,7 @@ struct Suspended {
     from: Provenance,
     tier: usize,
     /// Whether its checkpoint is up to date.
-    noted: bool,
+    checkpointed: bool,
 }
 
 /// Protects an open object from eviction.
@@ -415,7 +415,7 @@ fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecD
         match there.filter(|_| wanted && found.len() < MAX_SUSPENDED) {
             Some(tier) => {
                 taken[tier] += file.bytes;
-                found.push_back(Suspended { file, from: Provenance::earlier(), tier, noted: true });
+                found.push_back(Suspended { file, from: Provenance::earlier(), tier, checkpointed: true });
             }
             None => index.forget_unfinished(&file.object, &file.file)?,
         }

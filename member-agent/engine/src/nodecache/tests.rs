@@ -136,12 +136,12 @@ async fn a_fetched_file_counts_against_the_quota_once() {
 
 /// A peer that serves wrong bytes until it is distrusted.
 #[derive(Default)]
-struct Liar {
+struct CorruptPeer {
     distrusted: AtomicBool,
 }
 
 #[async_trait]
-impl Peers for Liar {
+impl Peers for CorruptPeer {
     fn any(&self) -> bool {
         true
     }
@@ -165,7 +165,7 @@ async fn a_late_finisher_does_not_verify_the_next_attempt() {
     for _ in 0..20 {
         let bed = Bed::new(open);
         bed.write("large", &contents, 1);
-        let liar: Arc<dyn Peers> = Arc::new(Liar::default());
+        let liar: Arc<dyn Peers> = Arc::new(CorruptPeer::default());
         let engine = open_among(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)], Some(liar));
         let request = bed.request("set", bed.version(&["large"], true));
         engine.prepare(&request).await.unwrap();
@@ -200,7 +200,7 @@ fn without_maintenance(engine: &NodeCache) {
 }
 
 /// Sets up a file of eight parts: three fetched and checkpointed, and two more only fetched.
-async fn begun(bed: &Bed, engine: &NodeCache, contents: &[u8], digested: bool) -> CacheRequest {
+async fn partial_download(bed: &Bed, engine: &NodeCache, contents: &[u8], digested: bool) -> CacheRequest {
     bed.write("large", contents, 1);
     let request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&["large"], digested)) };
     engine.prepare(&request).await.unwrap();
@@ -220,7 +220,7 @@ async fn a_power_failure_loses_only_parts_without_a_checkpoint() {
         let bed = Bed::new(open);
         let contents: Vec<u8> = (0..8_u8 << 4).flat_map(|number| vec![number + 1; 1 << 16]).collect();
         let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
-        let request = begun(&bed, &engine, &contents, digested).await;
+        let request = partial_download(&bed, &engine, &contents, digested).await;
         drop(engine);
         // Simulate the loss of unsynced data.
         let left = files_below(&bed.engine_directory().join("SSD/unfinished"));
@@ -245,7 +245,7 @@ async fn a_power_failure_loses_only_parts_without_a_checkpoint() {
 async fn a_download_of_another_source_version_is_not_resumed() {
     let bed = Bed::new(open);
     let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
-    let request = begun(&bed, &engine, &[1; 8 << 20], false).await;
+    let request = partial_download(&bed, &engine, &[1; 8 << 20], false).await;
     drop(engine);
     // Same size and time; only the version tag differs.
     bed.remove("large");

@@ -54,7 +54,7 @@ struct Piece {
     contents: OnceCell<Bytes>,
     /// Bytes served to readers.
     served: AtomicU64,
-    _room: OwnedSemaphorePermit,
+    _reservation: OwnedSemaphorePermit,
 }
 
 impl Inner {
@@ -132,7 +132,7 @@ impl Window {
             }
             let Ok(room) = room.clone().try_acquire_owned() else { break };
             let (contents, served) = (OnceCell::new(), AtomicU64::new(0));
-            let piece = Arc::new(Piece { number: wanted, contents, served, _room: room });
+            let piece = Arc::new(Piece { number: wanted, contents, served, _reservation: room });
             self.kept.push(piece.clone());
             self.next = wanted + 1;
             begun.push(piece);

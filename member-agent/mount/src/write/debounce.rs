@@ -43,25 +43,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_are_debounced_with_a_maximum_delay() {
-        let news = Arc::new(WriteNotifier::default());
+        let write_notifier = Arc::new(WriteNotifier::default());
         let started = Instant::now();
-        news.wrote();
-        news.next().await;
+        write_notifier.wrote();
+        write_notifier.next().await;
         assert_eq!(started.elapsed(), QUIET);
-        assert!(timeout(LATEST * 2, news.next()).await.is_err(), "nothing more to report");
+        assert!(timeout(LATEST * 2, write_notifier.next()).await.is_err(), "nothing more to report");
 
         let writer = tokio::spawn({
-            let news = news.clone();
+            let write_notifier = write_notifier.clone();
             async move {
                 loop {
-                    news.wrote();
+                    write_notifier.wrote();
                     tokio::time::sleep(QUIET / 2).await;
                 }
             }
         });
         let started = Instant::now();
         for _ in 0..3 {
-            news.next().await;
+            write_notifier.next().await;
         }
         assert!((LATEST * 3..LATEST * 3 + QUIET).contains(&started.elapsed()), "{:?}", started.elapsed());
         writer.abort();

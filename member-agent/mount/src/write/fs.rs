@@ -70,8 +70,8 @@ fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result
 impl WritableFs {
     /// Creates a file system over these homes that signals writes through `debounce`.
     #[must_use]
-    pub fn new(home: WriteTargets, news: Arc<WriteNotifier>, runtime: Handle) -> Self {
-        let shared = Shared::new(home, news, TRANSFERS);
+    pub fn new(home: WriteTargets, write_notifier: Arc<WriteNotifier>, runtime: Handle) -> Self {
+        let shared = Shared::new(home, write_notifier, TRANSFERS);
         // No request of a writable mount waits for the agent.
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
     }

@@ -42,7 +42,7 @@ pub(super) struct Shared {
     written: Mutex<HashMap<u64, bool>>,
     pub(super) next_handle: AtomicU64,
     pub(super) transfers: Arc<Semaphore>,
-    pub(super) news: Arc<WriteNotifier>,
+    pub(super) write_notifier: Arc<WriteNotifier>,
     notifier: OnceLock<Notifier>,
     forgetting: AtomicBool,
 }
@@ -78,7 +78,7 @@ impl WritableFsProbe {
 type Done<T> = io::Result<T>;
 
 impl Shared {
-    pub(super) fn new(home: WriteTargets, news: Arc<WriteNotifier>, transfers: usize) -> Self {
+    pub(super) fn new(home: WriteTargets, write_notifier: Arc<WriteNotifier>, transfers: usize) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // The kernel keeps 31 bits: the milliseconds of 24 days.
         let generation = u64::try_from(since.as_millis()).unwrap_or_default() & u64::from(u32::MAX >> 1);
@@ -91,7 +91,7 @@ impl Shared {
             written: Mutex::default(),
             next_handle: AtomicU64::new((generation << 32) + 1),
             transfers: Arc::new(Semaphore::new(transfers)),
-            news,
+            write_notifier,
             notifier: OnceLock::new(),
             forgetting: AtomicBool::new(false),
         }
@@ -126,7 +126,7 @@ impl Shared {
     /// Signals a write if the operation succeeded.
     pub(super) fn changed<T>(&self, done: Done<T>) -> Done<T> {
         if done.is_ok() {
-            self.news.wrote();
+            self.write_notifier.wrote();
         }
         done
     }
@@ -220,7 +220,7 @@ impl Shared {
         settle(self.file(ino, fh)?.as_ref())?;
         let wrote = self.written().get_mut(&fh.0).is_some_and(std::mem::take);
         if wrote {
-            self.news.wrote();
+            self.write_notifier.wrote();
         }
         Ok(())
     }
@@ -233,7 +233,7 @@ impl Shared {
             if let Err(error) = file.flush() {
                 tracing::error!(%error, "data written after the last close was not saved to the source");
             }
-            self.news.wrote();
+            self.write_notifier.wrote();
         }
     }
 

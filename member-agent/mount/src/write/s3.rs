@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use crate::write::home::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, Time, WritableBackend, errno, split,
 };
-use crate::write::staged::{Context, Staged, everyone, nanoseconds, system_time};
+use crate::write::staged::{Context, Staged, default_owner, nanoseconds, system_time};
 use crate::write::staging::{Staging, Unfinished};
 
 /// Attribute cache TTL.
@@ -41,7 +41,7 @@ const BUCKET_FILES: u64 = 1 << 40;
 pub struct S3Target {
     context: Arc<Context>,
     open: Mutex<HashMap<RelativePath, Weak<Staged>>>,
-    turns: [Mutex<()>; LOCK_STRIPES],
+    path_locks: [Mutex<()>; LOCK_STRIPES],
     since: SystemTime,
 }
 
@@ -62,7 +62,7 @@ impl S3Target {
                 seen: Cache::new(ATTR_CACHE_CAPACITY),
             }),
             open: Mutex::default(),
-            turns: std::array::from_fn(|_| Mutex::new(())),
+            path_locks: std::array::from_fn(|_| Mutex::new(())),
             since: SystemTime::now(),
         })
     }
@@ -101,7 +101,7 @@ impl S3Target {
         // Lock in sorted order to avoid deadlock.
         numbers.sort_unstable();
         numbers.dedup();
-        numbers.iter().map(|number| self.turns[*number].lock().unwrap_or_else(PoisonError::into_inner)).collect()
+        numbers.iter().map(|number| self.path_locks[*number].lock().unwrap_or_else(PoisonError::into_inner)).collect()
     }
 
     /// Stats a path, bypassing the cache.
@@ -160,7 +160,7 @@ impl S3Target {
             blocks: size.div_ceil(512),
             mode,
             links: if kind == Kind::Directory { 2 } else { 1 },
-            owner: everyone(),
+            owner: default_owner(),
             accessed: modified,
             modified,
             changed: modified,
@@ -375,14 +375,14 @@ impl WritableBackend for S3Target {
         let _guard = self.lock_paths(&[from, to]);
         let staged = self.staged(from).filter(|staged| staged.is_newer());
         let found = if staged.is_some() { self.find(from)? } else { Some(self.stat_uncached(from)?) };
-        let there = self.staged(to).is_some_and(|staged| staged.is_newer()) || self.find(to)?.is_some();
-        if there && !replace {
+        let present_chunks = self.staged(to).is_some_and(|staged| staged.is_newer()) || self.find(to)?.is_some();
+        if present_chunks && !replace {
             return Err(errno(libc::EEXIST));
         }
         if staged.is_none() && found.as_ref().is_some_and(|found| found.entry.is_directory()) {
             return self.rename_directory(from, to);
         }
-        if there && self.find(to)?.is_some_and(|found| found.entry.is_directory()) {
+        if present_chunks && self.find(to)?.is_some_and(|found| found.entry.is_directory()) {
             return Err(errno(libc::EISDIR));
         }
         let size = |found: &Found| if let Entry::File(file) = &found.entry { file.size } else { 0 };

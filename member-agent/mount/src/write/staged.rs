@@ -92,7 +92,7 @@ struct Content {
     /// The base object's ETag, and how many of its bytes remain valid.
     base: Option<(Tag, u64)>,
     /// Chunks that are staged.
-    there: Vec<u64>,
+    present_chunks: Vec<u64>,
     staged_chunks: u64,
     /// Whether the data or, in `dirty_metadata`, the metadata has changes to upload.
     dirty: bool,
@@ -117,22 +117,22 @@ impl Drop for Staged {
 impl Content {
     fn has(&self, chunk: u64) -> bool {
         let word = usize::try_from(chunk / 64).unwrap_or(usize::MAX);
-        self.there.get(word).is_some_and(|bits| bits & (1 << (chunk % 64)) != 0)
+        self.present_chunks.get(word).is_some_and(|bits| bits & (1 << (chunk % 64)) != 0)
     }
 
     fn note(&mut self, chunk: u64) {
         let word = usize::try_from(chunk / 64).unwrap_or(usize::MAX);
-        if self.there.len() <= word {
-            self.there.resize(word + 1, 0);
+        if self.present_chunks.len() <= word {
+            self.present_chunks.resize(word + 1, 0);
         }
-        self.there[word] |= 1 << (chunk % 64);
+        self.present_chunks[word] |= 1 << (chunk % 64);
         self.staged_chunks += 1;
     }
 
     fn forget_from(&mut self, chunk: u64, staging: &Staging) {
-        for later in chunk..self.there.len() as u64 * 64 {
+        for later in chunk..self.present_chunks.len() as u64 * 64 {
             if self.has(later) {
-                self.there[usize::try_from(later / 64).unwrap_or(usize::MAX)] &= !(1 << (later % 64));
+                self.present_chunks[usize::try_from(later / 64).unwrap_or(usize::MAX)] &= !(1 << (later % 64));
                 self.staged_chunks -= 1;
                 staging.give(CHUNK_BYTES);
             }
@@ -186,7 +186,7 @@ impl Staged {
             mode: entry.mode,
             modified,
             base,
-            there: Vec::new(),
+            present_chunks: Vec::new(),
             staged_chunks: 0,
             dirty: false,
             dirty_metadata: false,
@@ -426,7 +426,7 @@ impl Staged {
 }
 
 /// The owner reported for all entries, since buckets store none.
-pub(super) fn everyone() -> (u32, u32) {
+pub(super) fn default_owner() -> (u32, u32) {
     (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw())
 }
 
@@ -441,7 +441,7 @@ impl OpenFile for Staged {
             blocks: content.size.div_ceil(512),
             mode: content.mode,
             links: u32::from(!content.gone),
-            owner: everyone(),
+            owner: default_owner(),
             accessed: content.modified,
             modified: content.modified,
             changed: content.modified,

@@ -20,7 +20,7 @@ pub(super) fn of(kind: &Kind) -> Value {
     if kind.info.group == DATA_GROUP
         && let Some(status) = schema.pointer_mut("/properties/status")
     {
-        loosen(status);
+        preserve_unknown_status(status);
     }
     schema
 }
@@ -53,7 +53,7 @@ fn structural(schema: &mut Value) {
 }
 
 /// Disables validation and pruning for the status of Fluid's kinds, which Fluid's controllers may write.
-fn loosen(schema: &mut Value) {
+fn preserve_unknown_status(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     for rule in ["enum", "required", "minimum", "minLength", "minItems"] {
         fields.remove(rule);
@@ -61,5 +61,5 @@ fn loosen(schema: &mut Value) {
     if fields.contains_key("properties") {
         fields.insert("x-kubernetes-preserve-unknown-fields".into(), json!(true));
     }
-    children(fields).into_iter().for_each(loosen);
+    children(fields).into_iter().for_each(preserve_unknown_status);
 }

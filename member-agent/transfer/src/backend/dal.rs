@@ -13,7 +13,7 @@ use super::http::{COMPLETE_LIMIT, body_limit, changes, client, innermost, retrie
 use crate::TransferError;
 
 /// Maximum length of a server message quoted in an error.
-const MAX_WORD: usize = 200;
+const MAX_QUOTED_MESSAGE: usize = 200;
 /// The error message for names with leading or trailing whitespace.
 const WHITE_SPACE: &str = "a name that begins or ends with white space is not allowed in this kind of store";
 /// Error codes for rejected credentials, from Azure, OSS and both GCS APIs.
@@ -122,7 +122,7 @@ impl Dal {
         }
         let cause = std::error::Error::source(error).map(innermost);
         let mut why = cause.unwrap_or_else(|| error.message().to_owned());
-        why.truncate(why.floor_char_boundary(MAX_WORD));
+        why.truncate(why.floor_char_boundary(MAX_QUOTED_MESSAGE));
         match error.kind() {
             ErrorKind::NotFound => TransferError::NotFound { op, backend, path },
             // A name node of HDFS that is not the active one, or not yet.

@@ -176,7 +176,7 @@ impl Objects {
         let same = |there: &File| (there.size, there.mtime_ns, there.mode) == (file.size, file.mtime_ns, file.mode);
         match &found.entry {
             Entry::File(there) if same(there) => Ok(found.tag),
-            _ => Err(self.not_there("complete", path)),
+            _ => Err(self.not_found_error("complete", path)),
         }
     }
 
@@ -226,7 +226,7 @@ impl Objects {
         self.uploads.lock().unwrap_or_else(PoisonError::into_inner).remove(upload)
     }
 
-    fn not_there(&self, op: &'static str, path: &RelativePath) -> TransferError {
+    fn not_found_error(&self, op: &'static str, path: &RelativePath) -> TransferError {
         TransferError::NotFound { op, backend: self.dal.name.clone(), path: path.to_string() }
     }
 }
@@ -265,7 +265,7 @@ impl StorageBackend for Objects {
     async fn probe(&self, access: Access) -> Result<(), TransferError> {
         match access {
             Access::Read if self.is_empty().await? && !self.prefix.is_empty() => {
-                Err(self.not_there("probe", &RelativePath::root()))
+                Err(self.not_found_error("probe", &RelativePath::root()))
             }
             Access::Read => Ok(()),
             Access::Write => {
@@ -298,7 +298,7 @@ impl StorageBackend for Objects {
                 }
             }
         }
-        if any || self.prefix.is_empty() { Ok(()) } else { Err(self.not_there("list", &RelativePath::root())) }
+        if any || self.prefix.is_empty() { Ok(()) } else { Err(self.not_found_error("list", &RelativePath::root())) }
     }
 
     fn take_skipped(&self) -> Skipped {
@@ -408,10 +408,10 @@ impl StorageBackend for Objects {
         offset: u64,
         data: Bytes,
     ) -> Result<String, TransferError> {
-        let upload = self.upload(upload).ok_or_else(|| self.not_there("write", path))?;
+        let upload = self.upload(upload).ok_or_else(|| self.not_found_error("write", path))?;
         let mut upload = upload.lock().await;
         let length = data.len() as u64;
-        let taken = upload.taken.ok_or_else(|| self.not_there("write", path))?;
+        let taken = upload.taken.ok_or_else(|| self.not_found_error("write", path))?;
         if offset != taken {
             let what =
                 format!("part {number} of {path} arrived at byte {offset}; the next part must start at byte {taken}");
@@ -431,9 +431,9 @@ impl StorageBackend for Objects {
         file: &File,
         _: &[String],
     ) -> Result<Tag, TransferError> {
-        let entry = self.upload(upload).ok_or_else(|| self.not_there("complete", path))?;
+        let entry = self.upload(upload).ok_or_else(|| self.not_found_error("complete", path))?;
         let mut entry = entry.lock().await;
-        let taken = entry.taken.ok_or_else(|| self.not_there("complete", path))?;
+        let taken = entry.taken.ok_or_else(|| self.not_found_error("complete", path))?;
         if taken != file.size {
             let what = format!("{path} has {} bytes, of which {taken} were received", file.size);
             return Err(TransferError::BadJob { what });

@@ -80,7 +80,7 @@ pub(super) async fn copy_entry(
     let backend = shared.sources[row.mount].backend.clone();
     let part_size_of = |size| part_size(shared.part_size, shared.target.part_limits(), size);
     if let (Entry::File(_), None) = (&row.entry, &earlier)
-        && (shared.reuse_unchanged(&row, &*backend).await? || shared.inside(&row, &*backend).await?)
+        && (shared.reuse_unchanged(&row, &*backend).await? || shared.try_server_side_copy(&row, &*backend).await?)
     {
         return Ok(());
     }
@@ -245,7 +245,11 @@ impl Shared {
     }
 
     /// Tries a server-side copy, which needs store support and a digest in the manifest.
-    async fn inside(self: &Arc<Self>, row: &Listed, backend: &dyn StorageBackend) -> Result<bool, TransferError> {
+    async fn try_server_side_copy(
+        self: &Arc<Self>,
+        row: &Listed,
+        backend: &dyn StorageBackend,
+    ) -> Result<bool, TransferError> {
         if !backend.is::<S3Backend>() || !self.target.is::<S3Backend>() {
             return Ok(false);
         }

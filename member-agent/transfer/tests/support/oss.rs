@@ -165,7 +165,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn told(object: &Object, answer: Answer) -> Answer {
+fn with_object_headers(object: &Object, answer: Answer) -> Answer {
     let answer =
         answer.with("etag", format!("\"{}\"", object.etag)).with("last-modified", "Tue, 14 Nov 2023 22:13:20 GMT");
     object.metadata.iter().fold(answer, |answer, (name, value)| answer.with(&format!("{METADATA}{name}"), value))
@@ -206,7 +206,7 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
                     return error("412 Precondition Failed", "PreconditionFailed");
                 }
                 match request.range(object.data.len()) {
-                    Ok(range) => told(object, Answer::bytes(&object.data, range)),
+                    Ok(range) => with_object_headers(object, Answer::bytes(&object.data, range)),
                     Err(()) => error("416 Requested Range Not Satisfiable", "InvalidRange"),
                 }
             }

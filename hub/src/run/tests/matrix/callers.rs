@@ -22,7 +22,7 @@ use crate::run::tests::fixture::{LIMIT, TestHub, cluster, user};
 
 /// A test identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Who {
+pub(super) enum TestIdentity {
     /// Without a certificate.
     Nobody,
     /// An administrator from a foreign CA with the same name.
@@ -32,7 +32,7 @@ pub(super) enum Who {
     /// The agent of a cluster that was removed.
     Revoked,
     /// A user without rights.
-    Stranger,
+    UserWithoutRights,
     Administrator,
     /// The agent of the cluster `alpha`.
     Agent,
@@ -46,13 +46,13 @@ pub(super) enum Who {
     RemovedHub,
 }
 
-impl Who {
+impl TestIdentity {
     pub(super) const ALL: [Self; 11] = [
         Self::Nobody,
         Self::Foreign,
         Self::Expired,
         Self::Revoked,
-        Self::Stranger,
+        Self::UserWithoutRights,
         Self::Administrator,
         Self::Agent,
         Self::OtherAgent,
@@ -62,7 +62,7 @@ impl Who {
     ];
 
     /// Whether the TLS handshake fails for this identity.
-    pub(super) fn is_cut(self) -> bool {
+    pub(super) fn fails_handshake(self) -> bool {
         matches!(self, Self::Foreign | Self::Expired)
     }
 
@@ -70,7 +70,7 @@ impl Who {
         Some(match self {
             Self::Nobody => return None,
             Self::Foreign | Self::Expired | Self::Administrator => user(),
-            Self::Stranger => Identity::User { name: "bob".to_owned(), groups: vec!["team".to_owned()] },
+            Self::UserWithoutRights => Identity::User { name: "bob".to_owned(), groups: vec!["team".to_owned()] },
             Self::Revoked => cluster("gone"),
             Self::Agent => cluster("alpha"),
             Self::OtherAgent => cluster("beta"),
@@ -85,7 +85,7 @@ impl Who {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The connection was refused.
-    Cut,
+    ConnectionRefused,
     Answer {
         status: StatusCode,
         /// The gRPC status, from the headers or trailers.
@@ -96,7 +96,7 @@ pub(super) enum Outcome {
 /// A hub, and connections to it as any identity.
 pub(super) struct Callers {
     pub(super) hub: TestHub,
-    tls: HashMap<Who, Arc<ClientConfig>>,
+    tls: HashMap<TestIdentity, Arc<ClientConfig>>,
 }
 
 impl Callers {
@@ -107,8 +107,8 @@ impl Callers {
             let object = Cluster::new("", name, Default::default());
             hub.put(&object.key(), serde_json::to_vec(&object).unwrap()).await;
         }
-        let tls = Who::ALL.into_iter().map(|who| (who, tls_of(&hub, who))).collect();
-        for who in [Who::Revoked, Who::RemovedHub] {
+        let tls = TestIdentity::ALL.into_iter().map(|who| (who, tls_of(&hub, who))).collect();
+        for who in [TestIdentity::Revoked, TestIdentity::RemovedHub] {
             let key = revocation_key(&who.identity().unwrap());
             hub.put(&key, Revocation { before: Timestamp::now() }.to_bytes()).await;
         }
@@ -116,7 +116,7 @@ impl Callers {
     }
 
     /// A connection as `who`, which may end at any time.
-    pub(super) async fn connect(&self, who: Who) -> Option<SendRequest<Body>> {
+    pub(super) async fn connect(&self, who: TestIdentity) -> Option<SendRequest<Body>> {
         let stream = dial(&self.hub.address(), self.tls[&who].clone()).await.ok()?;
         let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.ok()?;
         // Ends with the sender.
@@ -128,7 +128,7 @@ impl Callers {
     pub(super) async fn call(
         &self,
         sender: &mut Option<SendRequest<Body>>,
-        who: Who,
+        who: TestIdentity,
         (method, path): (&str, &str),
         headers: &[(&str, &str)],
         body: &[u8],
@@ -136,7 +136,7 @@ impl Callers {
         if sender.as_ref().is_none_or(|sender| sender.is_closed()) {
             *sender = self.connect(who).await;
         }
-        let Some(open) = sender else { return Outcome::Cut };
+        let Some(open) = sender else { return Outcome::ConnectionRefused };
         let mut request = Request::builder().method(method).uri(format!("https://{}{path}", self.hub.address()));
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -154,7 +154,7 @@ impl Callers {
         };
         let answer = tokio::time::timeout(LIMIT, answered).await;
         let Ok(response) = answer.unwrap_or_else(|_| panic!("no response to {method} {path} as {who:?}")) else {
-            return Outcome::Cut;
+            return Outcome::ConnectionRefused;
         };
         let (head, body) = response.into_parts();
         let code = |headers: &HeaderMap| headers.get("grpc-status").map(|value| value.to_str().unwrap().to_owned());
@@ -167,13 +167,13 @@ impl Callers {
     }
 }
 
-fn tls_of(hub: &TestHub, who: Who) -> Arc<ClientConfig> {
+fn tls_of(hub: &TestHub, who: TestIdentity) -> Arc<ClientConfig> {
     const DAY: Duration = Duration::from_secs(24 * 3600);
     let Some(identity) = who.identity() else { return hub.tls(None, ALPN_H2) };
     let stranger = Authority::generate(TrustDomain::new("fluvial.test").unwrap(), Timestamp::now()).unwrap();
-    let authority = if who == Who::Foreign { &stranger } else { &hub.authority };
+    let authority = if who == TestIdentity::Foreign { &stranger } else { &hub.authority };
     // No earlier than the authority, which is dated back by a minute.
-    let (ago, life) = if who == Who::Expired { (40, Duration::from_secs(20)) } else { (0, DAY) };
+    let (ago, life) = if who == TestIdentity::Expired { (40, Duration::from_secs(20)) } else { (0, DAY) };
     let ago = SignedDuration::from_secs(ago);
     let (key, roots) = (KeyPair::generate().unwrap(), hub.authority.cert_pem());
     let at = Timestamp::now().checked_sub(ago).unwrap();

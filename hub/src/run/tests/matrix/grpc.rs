@@ -4,18 +4,25 @@ use axum::http::StatusCode;
 use fluvial_proto::METHODS;
 use tonic::Code;
 
-use super::callers::{Callers, Outcome, Who};
+use super::callers::{Callers, Outcome, TestIdentity};
 
 /// The identities allowed to make a call; all others are denied.
-const ANYONE: &[Who] =
-    &[Who::Nobody, Who::Stranger, Who::Administrator, Who::Agent, Who::OtherAgent, Who::Node, Who::Hub];
-const AGENTS: &[Who] = &[Who::Agent, Who::OtherAgent];
-const NODES: &[Who] = &[Who::Node];
-const HUBS: &[Who] = &[Who::Hub];
-const NONE: &[Who] = &[];
+const ANYONE: &[TestIdentity] = &[
+    TestIdentity::Nobody,
+    TestIdentity::UserWithoutRights,
+    TestIdentity::Administrator,
+    TestIdentity::Agent,
+    TestIdentity::OtherAgent,
+    TestIdentity::Node,
+    TestIdentity::Hub,
+];
+const AGENTS: &[TestIdentity] = &[TestIdentity::Agent, TestIdentity::OtherAgent];
+const NODES: &[TestIdentity] = &[TestIdentity::Node];
+const HUBS: &[TestIdentity] = &[TestIdentity::Hub];
+const NONE: &[TestIdentity] = &[];
 
 /// Method, allowed identities, and the service's own response.
-const LINES: &[(&str, &[Who], Code)] = &[
+const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("JoinService/Join", ANYONE, Code::InvalidArgument),
     ("AgentService/Session", AGENTS, Code::InvalidArgument),
     ("AgentService/Renew", AGENTS, Code::InvalidArgument),
@@ -69,20 +76,20 @@ async fn every_grpc_method_admits_only_its_allowed_callers() {
     let callers = Callers::new().await;
     let cluster_id = callers.hub.hub.record().cluster_id.clone();
     let mut wrong = Vec::new();
-    for who in Who::ALL {
+    for who in TestIdentity::ALL {
         let mut connection = None;
         for (method, open_to, answer) in LINES {
-            let expected = if who.is_cut() {
-                Outcome::Cut
+            let expected = if who.fails_handshake() {
+                Outcome::ConnectionRefused
             } else {
                 let code = match who {
                     _ if open_to.contains(&who) => *answer,
-                    Who::Nobody => Code::Unauthenticated,
+                    TestIdentity::Nobody => Code::Unauthenticated,
                     _ => Code::PermissionDenied,
                 };
                 Outcome::Answer { status: StatusCode::OK, grpc: Some((code as i32).to_string()) }
             };
-            let from = if who == Who::RemovedHub { "9" } else { "1" };
+            let from = if who == TestIdentity::RemovedHub { "9" } else { "1" };
             let headers = [
                 ("content-type", "application/grpc"),
                 ("te", "trailers"),

@@ -22,7 +22,7 @@ use crate::run::tests::session::{Agent, assign, put_secret, register};
 
 /// Collects the encoded messages by id until the agent is synced to `at`. Omits `Synced`, which carries the global
 /// revision.
-async fn told(agent: &mut Agent, at: u64) -> BTreeMap<String, Vec<u8>> {
+async fn messages_until_synced(agent: &mut Agent, at: u64) -> BTreeMap<String, Vec<u8>> {
     let mut received = BTreeMap::new();
     loop {
         match agent.next().await.unwrap() {
@@ -62,7 +62,7 @@ async fn agent_receives_identical_bytes_regardless_of_other_clusters() {
     let channel = hub.channel(Some(&cluster("alpha")));
     let mut agent = Agent::connect(channel.clone(), "i", 0, 0).await;
     agent.welcome().await;
-    let alone = told(&mut agent, at).await;
+    let alone = messages_until_synced(&mut agent, at).await;
     assert_eq!(alone.len(), 1);
 
     let other = hub.channel(Some(&cluster("beta")));
@@ -70,13 +70,13 @@ async fn agent_receives_identical_bytes_regardless_of_other_clusters() {
     neighbour.welcome().await;
     let last = beta(&hub).await;
     // The open session receives none of it, not even the Secret.
-    assert_eq!(told(&mut agent, last).await, BTreeMap::new());
+    assert_eq!(messages_until_synced(&mut agent, last).await, BTreeMap::new());
     drop(agent);
     // Nor does a new session, from cursor 0 or from beta's cursor.
     for (cursor, expected) in [(0, &alone), (last, &BTreeMap::new())] {
         let mut again = Agent::connect(channel.clone(), "i", u64::from(cursor > 0), cursor).await;
         assert_eq!(again.welcome().await.full, cursor == 0);
-        assert_eq!(told(&mut again, last).await, *expected, "from {cursor}");
+        assert_eq!(messages_until_synced(&mut again, last).await, *expected, "from {cursor}");
     }
     for bytes in alone.values() {
         assert!(!bytes.windows(4).any(|window| window == b"beta"));
@@ -93,7 +93,7 @@ async fn another_clusters_cursor_leaks_nothing() {
     hub.delete(&assignment_key("alpha", &id)).await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("beta"))), "j", 1, before).await;
     assert!(!agent.welcome().await.full);
-    let received = told(&mut agent, last).await;
+    let received = messages_until_synced(&mut agent, last).await;
     let work: Vec<v1::Assign> = received.values().map(|bytes| v1::Assign::decode(bytes.as_slice()).unwrap()).collect();
     assert_eq!(work.len(), 3);
     for assign in work {

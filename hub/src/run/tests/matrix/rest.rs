@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use fluvial_model::kinds::KINDS;
 use fluvial_model::resource::Scope;
 
-use super::callers::{Callers, Outcome, Who};
+use super::callers::{Callers, Outcome, TestIdentity};
 use crate::{api, hooks, views};
 
 /// Who may call a route.
@@ -241,19 +241,21 @@ fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static 
 }
 
 /// The expected outcome for `who`.
-fn expected(who: Who, open: Open, administrator: u16) -> Outcome {
+fn expected(who: TestIdentity, open: Open, administrator: u16) -> Outcome {
     let code = match (who, open) {
-        (Who::Foreign | Who::Expired, _) => return Outcome::Cut,
+        (TestIdentity::Foreign | TestIdentity::Expired, _) => return Outcome::ConnectionRefused,
         // A revoked identity is only ever told that it is revoked.
-        (Who::Revoked | Who::RemovedHub, _) => 403,
-        (_, Open::Anyone | Open::Hook) | (Who::Administrator, _) | (Who::Stranger, Open::Users) => administrator,
-        (Who::Nobody, _) => 401,
+        (TestIdentity::Revoked | TestIdentity::RemovedHub, _) => 403,
+        (_, Open::Anyone | Open::Hook)
+        | (TestIdentity::Administrator, _)
+        | (TestIdentity::UserWithoutRights, Open::Users) => administrator,
+        (TestIdentity::Nobody, _) => 401,
         _ => 403,
     };
     Outcome::Answer { status: StatusCode::from_u16(code).unwrap(), grpc: None }
 }
 
-async fn check(callers: &Callers, who: Who, calls: &[(&str, String, Open, u16)], wrong: &mut Vec<String>) {
+async fn check(callers: &Callers, who: TestIdentity, calls: &[(&str, String, Open, u16)], wrong: &mut Vec<String>) {
     let mut connection = None;
     for (method, path, open, administrator) in calls {
         let media_type = if *method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
@@ -278,9 +280,9 @@ async fn every_kind_and_route_admits_only_its_allowed_callers() {
         all.extend(calls(kind, *writer));
     }
     let mut wrong = Vec::new();
-    for who in Who::ALL {
+    for who in TestIdentity::ALL {
         // Identities that fail the handshake never send a path.
-        let calls = if who.is_cut() { &all[..1] } else { &all[..] };
+        let calls = if who.fails_handshake() { &all[..1] } else { &all[..] };
         check(&callers, who, calls, &mut wrong).await;
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

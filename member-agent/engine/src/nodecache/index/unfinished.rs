@@ -57,11 +57,11 @@ impl Index {
     }
 
     /// Durably deletes the checkpoint of a corrupt file.
-    pub(in super::super) fn disown_unfinished(&mut self, object: &str) -> Result<(), EngineError> {
-        let disown = |connection: &mut rusqlite::Connection| {
+    pub(in super::super) fn delete_checkpoint(&mut self, object: &str) -> Result<(), EngineError> {
+        let discard_checkpoint = |connection: &mut rusqlite::Connection| {
             connection.execute("DELETE FROM unfinished WHERE object = ?1", [object]).map(drop)
         };
-        self.synced_transaction(disown).map_err(failed("discard wrong contents"))
+        self.synced_transaction(discard_checkpoint).map_err(failed("discard wrong contents"))
     }
 
     /// Whether any dataset has the object in its version.

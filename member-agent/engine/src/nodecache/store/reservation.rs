@@ -28,7 +28,7 @@ pub(in crate::nodecache) struct Reservation {
     object: String,
     name: String,
     /// Whether the index may have a checkpoint of the file.
-    noted: Arc<AtomicBool>,
+    checkpointed: Arc<AtomicBool>,
     /// The download is suspended and keeps its reservation.
     is_suspended: bool,
 }
@@ -67,7 +67,7 @@ impl Store {
             bytes,
             object: object.to_owned(),
             name: format!("{}-{number}", self.run),
-            noted: Arc::default(),
+            checkpointed: Arc::default(),
             is_suspended: false,
         }))
     }
@@ -212,7 +212,7 @@ impl Reservation {
             bytes: file.bytes,
             object: file.object.clone(),
             name: file.file.clone(),
-            noted: Arc::new(AtomicBool::new(true)),
+            checkpointed: Arc::new(AtomicBool::new(true)),
             is_suspended: false,
         }
     }
@@ -227,8 +227,8 @@ impl Reservation {
     }
 
     /// The flag to set before the file's first checkpoint is written.
-    pub(in crate::nodecache) fn noted(&self) -> Arc<AtomicBool> {
-        self.noted.clone()
+    pub(in crate::nodecache) fn checkpointed(&self) -> Arc<AtomicBool> {
+        self.checkpointed.clone()
     }
 
     /// Creates the partial file, entirely sparse.
@@ -279,9 +279,9 @@ impl Reservation {
     }
 
     /// Durably deletes the checkpoint of a corrupt file.
-    pub(in crate::nodecache) fn disown(&self) -> Result<(), EngineError> {
-        if self.noted.load(Ordering::Relaxed) {
-            self.store.lock().index.disown_unfinished(&self.object)
+    pub(in crate::nodecache) fn discard_checkpoint(&self) -> Result<(), EngineError> {
+        if self.checkpointed.load(Ordering::Relaxed) {
+            self.store.lock().index.delete_checkpoint(&self.object)
         } else {
             Ok(())
         }
@@ -310,6 +310,6 @@ impl Drop for Reservation {
         let mut inner = store.lock();
         inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
         // A completed file has already been moved away.
-        inner.remove_unfinished(&store, self.tier, &self.object, &self.name, self.noted.load(Ordering::Relaxed));
+        inner.remove_unfinished(&store, self.tier, &self.object, &self.name, self.checkpointed.load(Ordering::Relaxed));
     }
 }

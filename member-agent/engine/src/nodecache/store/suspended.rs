@@ -13,7 +13,7 @@ impl Inner {
     /// Suspends a download, keeping its reservation.
     pub(super) fn suspend(&mut self, store: &Store, file: Unfinished, from: Provenance, tier: usize) {
         self.wake_and_discard(store, &file.object);
-        self.suspended.push_back(Suspended { file, from, tier, noted: false });
+        self.suspended.push_back(Suspended { file, from, tier, checkpointed: false });
         if self.suspended.len() > MAX_SUSPENDED {
             self.discard_oldest(store);
         }
@@ -71,8 +71,15 @@ impl Inner {
     }
 
     /// Deletes a partial file. If that fails, it is removed as an orphan at the next start.
-    pub(super) fn remove_unfinished(&mut self, store: &Store, tier: usize, object: &str, name: &str, noted: bool) {
-        if noted && let Err(error) = self.index.forget_unfinished(object, name) {
+    pub(super) fn remove_unfinished(
+        &mut self,
+        store: &Store,
+        tier: usize,
+        object: &str,
+        name: &str,
+        checkpointed: bool,
+    ) {
+        if checkpointed && let Err(error) = self.index.forget_unfinished(object, name) {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard a partial file");
         }
         let file = store.tiers[tier].dir.join(UNFINISHED).join(name);
@@ -85,13 +92,17 @@ impl Inner {
 
     /// Suspended downloads that need a checkpoint.
     pub(in crate::nodecache) fn suspended_without_checkpoint(&self) -> Vec<Unfinished> {
-        self.suspended.iter().filter(|suspended| !suspended.noted).map(|suspended| suspended.file.clone()).collect()
+        self.suspended
+            .iter()
+            .filter(|suspended| !suspended.checkpointed)
+            .map(|suspended| suspended.file.clone())
+            .collect()
     }
 
     /// Marks a download as checkpointed, if it is still suspended.
     pub(in crate::nodecache) fn mark_checkpointed(&mut self, file: &Unfinished) -> bool {
         let Some(suspended) = self.suspended.iter_mut().find(|suspended| suspended.file == *file) else { return false };
-        suspended.noted = true;
+        suspended.checkpointed = true;
         true
     }
 }
