@@ -2,16 +2,16 @@
 //!
 //! Both can be rotated online, as decided by [`fluvial_model::rotation`]. The rotation record is stored at
 //! [`rotation_key`]. Private keys are never in the store: a hub fetches missing ones over its peer connections. Each
-//! hub watches the records ([`follow`]), saves the keys in its data directory, and reports which it holds and uses at
-//! [`holding_key`]. The leader advances the rotation and re-encrypts Secrets ([`lead`]).
+//! hub watches the records ([`follower`]), saves the keys in its data directory, and reports which it holds and uses at
+//! [`holding_key`]. The leader advances the rotation and re-encrypts Secrets ([`leader`]).
 //!
 //! Invariants: a key is on disk before it is used, and is deleted only after a linearizable read shows that no rotation
 //! needs it.
 //!
 //! Deliberately absent: the private keys of users and agents.
 
-pub mod follow;
-pub mod lead;
+pub mod follower;
+pub mod leader;
 pub mod own_certificate;
 
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 //! Invariants: a data directory belongs to one hub forever; several hubs may run in one process;
 //! [`RunningHub::shutdown`] stops everything in dependency order.
 
-mod contact;
+mod join_fleet;
 mod kubeconfig;
 mod log_limits;
 mod members;
@@ -43,8 +43,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-pub use contact::{JoinOptions, join};
 pub use fluvial_raft::Failure;
+pub use join_fleet::{JoinOptions, join};
 pub use kubeconfig::{admin_kubeconfig, by_certificate, kubeconfig};
 pub use setup::{InitOptions, InitReport, init};
 pub use store::HubStore;
@@ -63,8 +63,8 @@ use crate::enrol::{Issuer, Joins, NodeCalls};
 use crate::error::RunError;
 use crate::hooks;
 use crate::keys::Keys;
-use crate::keys::follow::Follower;
-use crate::keys::lead::lead;
+use crate::keys::follower::Follower;
+use crate::keys::leader::lead;
 use crate::keys::own_certificate::OwnCertificate;
 use crate::liveness::Liveness;
 use crate::metrics::RequestMetrics;

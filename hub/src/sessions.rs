@@ -1,9 +1,9 @@
 //! ④⑦ Agent sessions: sending assignments and receiving reports.
 //!
-//! A session is one agent's stream. The agent identifies itself ([`claim`]), receives missing and changed assignments
-//! ([`feed`], with Secrets watched by [`secrets`]) and its rate allocations ([`rates`]), and sends reports
-//! ([`reports`]). [`drive`] is the event loop; [`registry`] routes requests to this hub's sessions; [`hubs`] lets other
-//! hubs send them too.
+//! A session is one agent's stream. The agent identifies itself ([`agent_identity`]), receives missing and changed
+//! assignments ([`feed`], with Secrets watched by [`secrets`]) and its rate allocations ([`rates`]), and sends reports
+//! ([`reports`]). [`event_loop`] runs it; [`registry`] routes requests to this hub's sessions; [`hubs`] lets other hubs
+//! send them too.
 //!
 //! Invariants: the certificate determines the cluster; only one agent instance per cluster is active; the send queue
 //! holds ids, so a slow agent costs no extra memory and gets the latest state; a report is acknowledged only once
@@ -11,9 +11,9 @@
 //!
 //! Deliberately absent: planning (the planner) and liveness decisions (`model::liveness`).
 
-mod claim;
+mod agent_identity;
 mod context;
-mod drive;
+mod event_loop;
 mod feed;
 mod grpc_status;
 pub mod hubs;
@@ -173,7 +173,7 @@ impl AgentService for Sessions {
         let authority = verified.and_then(|verified| verified.authority);
         let (outbound, messages) = mpsc::channel(OUTBOUND);
         // The reply starts at once: an agent may wait for it before it says hello.
-        let session = drive::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
+        let session = event_loop::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
         self.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(ReceiverStream::new(messages).map(unboxed as fn(Outgoing) -> _)))
     }

@@ -18,8 +18,8 @@ use std::time::Duration;
 use fluvial_engine::Engine;
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::job;
-use fluvial_mount::claim;
 use fluvial_mount::device::{self, FS_TYPE};
+use fluvial_mount::lock_file;
 use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
 use fluvial_mount::write::spec::StagingSpec;
 use tokio::process::Command;
@@ -158,7 +158,7 @@ impl Mounts {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
             _ => {}
         }
-        claim::remove_stale(data_dir);
+        lock_file::remove_stale(data_dir);
         let (_directory, path) = socket_in(data_dir).map_err(failed)?;
         let listener = UnixSeqpacketListener::bind(path).map_err(failed)?;
         let shared = Shared {
@@ -247,7 +247,7 @@ impl Mounts {
                 return entry.state.clone();
             }
             // Switching between read-only and writable needs a new mount at the same path.
-            claim::release(&self.shared.data_dir, &desired.id);
+            lock_file::release(&self.shared.data_dir, &desired.id);
             entry.slot.remove_mount();
             entry.cancel.cancel();
         }
@@ -293,7 +293,7 @@ impl Mounts {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        claim::release(&self.shared.data_dir, id);
+        lock_file::release(&self.shared.data_dir, id);
         // A non-empty directory records a killed process's unfinished upload, which the next process aborts.
         let _ = std::fs::remove_dir(self.staging(id).directory);
         // The mount point stays in place; if it was created for the mount, it is empty.
@@ -413,7 +413,7 @@ impl MountSupervisor {
     async fn await_reconnect(&self, slot: &mut watch::Receiver<SlotState>) {
         let late = tokio::time::Instant::now() + RECONNECT_GRACE;
         while slot.borrow().process.is_none() {
-            let problem = match claim::is_served(&self.shared.data_dir, &self.slot.id) {
+            let problem = match lock_file::is_served(&self.shared.data_dir, &self.slot.id) {
                 Ok(false) => return,
                 Ok(true) => "its process is running, but has not reconnected to the agent".to_owned(),
                 Err(error) => format!("cannot check whether its process is running: {error}"),

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use fluvial_model::causes::chain;
 use fluvial_model::desired::ProcessWork;
 use fluvial_model::report::{Problem, ProcessPhase, ProcessReport};
-use fluvial_mount::claim::is_locked;
+use fluvial_mount::lock_file::is_locked;
 use nix::unistd::User;
 
 use self::job_spec::JobSpec;

@@ -1,22 +1,22 @@
 //! ④ ⑦ The uplink: maintains one session with a hub for the agent's lifetime.
 //!
 //! It dials out and rotates through the hubs on failure, with exponential backoff and full jitter to avoid a thundering
-//! herd. [`session`] runs one session, [`ask`] answers hub queries, [`renew`] renews the certificate, and [`backoff`]
-//! computes the backoff.
+//! herd. [`session`] runs one session, [`queries`] answers hub queries, [`renew`] renews the certificate, and
+//! [`backoff`] computes the backoff.
 //!
 //! Invariants: an assignment is acknowledged only once it is in the ledger; a report is resent until it is stored; a
 //! rejected certificate slows reconnects but stops no work. Deliberately absent: acting on assignments.
 
-mod ask;
 pub mod backoff;
 mod context;
-mod home;
+mod node_calls;
 mod outcome;
+mod queries;
 mod rejoin;
 mod renew;
 mod session;
 
-pub use self::ask::Logs;
+pub use self::queries::Logs;
 
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ impl Uplink {
         let cancel = self.cancel.clone();
         let address = tokio::select! {
             () = cancel.cancelled() => return Ok(Ended::Stop),
-            address = home::member(self) => address?,
+            address = node_calls::member(self) => address?,
         };
         session::hold(self, &address).await
     }

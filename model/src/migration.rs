@@ -26,7 +26,7 @@ use crate::report::{MigratePhase, MigrateReport, Problem, Version};
 use crate::route::{self, Route};
 use crate::uri::Uri;
 
-pub mod outside;
+pub mod external;
 
 /// The default number of parallel streams for migrations and restores.
 pub const DEFAULT_STREAMS: u32 = 16;
@@ -124,7 +124,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
         return fail(status, "DatasetNotFound", "the dataset does not exist".to_owned());
     };
     let target_name = inputs.operation.target().unwrap_or_default();
-    let outside = match outside::place(inputs.operation, dataset) {
+    let outside = match external::place(inputs.operation, dataset) {
         Ok(outside) => outside,
         Err(why) => return fail(status, "NotWritable", why),
     };
@@ -146,13 +146,13 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     {
         return plan_without_copy(inputs, status, &known.homes, home);
     }
-    let arrives = outside::source(inputs.operation);
+    let arrives = external::source(inputs.operation);
     // The size of an external source is unknown until it is read.
     let (bytes, files) = if arrives.is_some() { (0, 0) } else { (known.total_bytes, known.files) };
     let sources = arrives.map_or_else(|| route::sources(dataset, inputs.storages), |source| vec![source]);
     let route = match outside {
         None => route::choose(&sources, target, inputs.clusters),
-        Some(_) => outside::route(&sources, target, inputs.clusters),
+        Some(_) => external::route(&sources, target, inputs.clusters),
     };
     let route = match route {
         Ok(route) => route,

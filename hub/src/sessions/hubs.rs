@@ -15,7 +15,7 @@ use fluvial_raft::Consistency;
 use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};
 
-use super::claim::TAKEOVER;
+use super::agent_identity::TAKEOVER;
 use super::context::SessionContext;
 use super::grpc_status::store_status;
 use super::{AskError, block_status, origin};

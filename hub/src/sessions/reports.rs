@@ -23,7 +23,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::claim;
+use super::agent_identity;
 use super::context::{Outgoing, SessionContext};
 
 /// How often progress alone is written.
@@ -110,7 +110,7 @@ impl Writer<'_> {
             }
             let agent = self.inbox.waiting().agent.take();
             if let Some(report) = agent
-                && let Err(status) = Box::pin(claim::update(self.context, self.cluster, &report)).await
+                && let Err(status) = Box::pin(agent_identity::update(self.context, self.cluster, &report)).await
             {
                 if matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Aborted) {
                     self.inbox.waiting().agent.get_or_insert(report);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::state::ViewsState;
 use crate::audit::Origin;
-use crate::keys::{KeyError, act, lead, stored};
+use crate::keys::{KeyError, act, leader, stored};
 use crate::status::ApiError;
 
 /// Maximum request size.
@@ -56,7 +56,7 @@ pub(super) async fn show(State(state): State<ViewsState>) -> Result<Response, Ap
 }
 
 async fn described(state: &ViewsState, key: SharedKey) -> Result<Value, ApiError> {
-    let Some(survey) = lead::rotation_status(&state.objects, key, state.issuer.clock.now()).await? else {
+    let Some(survey) = leader::rotation_status(&state.objects, key, state.issuer.clock.now()).await? else {
         let id = state.issuer.keys.in_use(key).map_err(|error| internal(&error))?;
         return Ok(json!({ "phase": "Steady", "inUse": id }));
     };
@@ -100,11 +100,11 @@ pub(super) async fn change(
         Action::Finish => {
             finish(&state, key, request.now, &extensions).await?;
             let when = if request.now { Finish::Now } else { Finish::WhenSettled };
-            let asked = lead::request_finish(&objects, key, when).await;
+            let asked = leader::request_finish(&objects, key, when).await;
             asked.map_err(failed)?.then_some(()).ok_or_else(none)?;
         }
         Action::Undo => {
-            let undone = lead::undo(&objects, key).await;
+            let undone = leader::undo(&objects, key).await;
             undone.map_err(failed)?.then_some(()).ok_or_else(none)?;
         }
     }

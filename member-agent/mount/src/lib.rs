@@ -16,7 +16,7 @@
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
 //! | `raw` | mount | the two `unsafe` calls |
 //! | [`process`] | mount | the process as a whole |
-//! | [`claim`] | both | lock files: which mounts have a live process |
+//! | [`lock_file`] | both | lock files: which mounts have a live process |
 //! | [`client`] | mount | asks the agent for contents |
 //! | [`wire`] | both | the messages between the two, with attached file descriptors |
 //! | [`serve`] | agent | answers from the engine |
@@ -26,12 +26,12 @@
 //! inode uses passthrough and daemon reads at the same time. Deliberately absent: other engines' own mounts, deciding
 //! what is mounted where (the hub).
 
-pub mod claim;
 pub mod client;
 pub mod device;
 pub mod files;
 pub mod fs;
 mod interrupt;
+pub mod lock_file;
 mod opens;
 mod passthrough;
 pub mod process;

@@ -22,10 +22,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
-use crate::claim::MountLock;
 use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
 use crate::fs::{DatasetFs, Kernel, Mode, Probe};
+use crate::lock_file::MountLock;
 use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::agent::{Agent, DatasetState, NamespacedName};
 use crate::dataset::{Binding, MANAGER};
 use crate::error::Error;
-use crate::follow::Informer;
+use crate::informer::Informer;
 use crate::service::Service;
 
 /// Datasets reconciled concurrently.

@@ -32,7 +32,7 @@ use crate::context::{
 use crate::dataset::{self, Binding, FROM_HUB, Inputs, is_from_hub};
 use crate::engine_choice::Choice;
 use crate::error::Error;
-use crate::follow::{ChangeStream, reference};
+use crate::informer::{ChangeStream, reference};
 use crate::runtime::{self, Runtime};
 use crate::service::Service;
 use crate::shared;

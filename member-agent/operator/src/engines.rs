@@ -36,7 +36,7 @@ use self::plan::Changes;
 use self::render::{DATASET_UID, Renderer, Source};
 use crate::context::apply_params;
 use crate::error::ignore_stale;
-use crate::follow::{Informer, follow, resource};
+use crate::informer::{Informer, follow, resource};
 
 /// How long the agent's start waits for the first listings.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);

@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::agent::{NamespacedName, Refusal};
 use crate::context::{CONCURRENCY, Context, RETRY, now, waits};
 use crate::error::Error;
-use crate::follow::{ChangeStream, Informer, resource};
+use crate::informer::{ChangeStream, Informer, resource};
 use crate::operations::dependency_state;
 
 /// Status poll interval.

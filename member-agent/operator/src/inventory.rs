@@ -20,8 +20,8 @@ use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, claimed_by, delete};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
-use crate::follow::{debounce, reference};
 use crate::hub_operations;
+use crate::informer::{debounce, reference};
 use crate::service::Service;
 
 /// The cluster's Datasets, and the hub names of its operations.

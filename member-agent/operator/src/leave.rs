@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::context::delete;
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
-use crate::follow::resource;
+use crate::informer::resource;
 use crate::owners::set_owner;
 use crate::service::Service;
 use crate::{claims, webhook};

@@ -1,7 +1,7 @@
 //! ⑤ The agent's Kubernetes controllers.
 //!
 //! [`crd`] generates the CRDs. [`run`] starts the controllers, which reach the agent through [`agent`] and the API server
-//! through a [`client()`] with timeouts; `follow` has their informers.
+//! through a [`client()`] with timeouts; `informer` has their informer caches.
 //!
 //! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them. `runtime`
 //! writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and `claims` runs
@@ -24,8 +24,8 @@ pub mod engine_choice;
 pub mod engines;
 mod error;
 mod events;
-mod follow;
 mod hub_operations;
+mod informer;
 mod inventory;
 pub mod jobs;
 mod leave;
@@ -59,12 +59,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use self::agent::Agent;
 use self::context::{Context, Operations};
 use self::controller::Triggers;
-use self::follow::Informer;
+use self::informer::Informer;
 
 pub use self::client::{choose_proxy, client};
 pub use self::context::apply_params;
 pub use self::error::Error as ObjectError;
-pub use self::follow::resource;
+pub use self::informer::resource;
 pub use self::leave::{RemainingObjects, leave};
 pub use self::service::Service;
 
@@ -149,13 +149,13 @@ async fn run_controllers(
     let watch = |info| {
         let kind = resource(info);
         let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
-        let (store, touched) = follow::follow(api, kind.clone(), watcher::Config::default());
+        let (store, touched) = informer::follow(api, kind.clone(), watcher::Config::default());
         (kind, store, touched)
     };
     let (kind, datasets, touched) = watch(&Dataset::INFO);
     let runtimes = agent.engines().runtime_kinds().into_iter().filter(|info| is_served(info.kind)).map(watch);
     let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
-    let ((volumes, of_volumes), (claims, of_claims)) = (follow::volumes(&client), follow::claims(&client));
+    let ((volumes, of_volumes), (claims, of_claims)) = (informer::volumes(&client), informer::claims(&client));
     let (reconcile_trigger, waiting) = mpsc::channel(WAITING);
     let mut operations = Operations::default();
     let mut operated = |kind: OperationKind, info: &'static KindInfo| {
@@ -197,7 +197,7 @@ async fn run_controllers(
         processes::run(context.clone(), of_processes),
         async {
             if service == Service::Ours {
-                let (nodes, of_nodes) = follow::nodes(&client);
+                let (nodes, of_nodes) = informer::nodes(&client);
                 tokio::join!(
                     machines::follow(context.clone(), nodes.clone(), of_nodes),
                     owners::report_unused_runtimes(context.clone()),

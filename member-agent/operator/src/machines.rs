@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::follow::{ChangeStream, Informer, debounce};
+use crate::informer::{ChangeStream, Informer, debounce};
 use crate::node_selector::{Labels, TERMS, selects};
 
 /// Debounce delay.

@@ -10,7 +10,7 @@ use kube::runtime::controller::Action;
 
 use crate::context::{Context, delete, now};
 use crate::error::Error;
-use crate::follow::{Informer, reference, resource};
+use crate::informer::{Informer, reference, resource};
 
 /// When an operation that has ended is to be deleted.
 pub(crate) fn expires(operation: &impl Operation) -> Option<Timestamp> {

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::context::{Context, RETRY, now};
 use crate::dataset::{FROM_HUB, is_dataset, readiness};
 use crate::error::Error;
-use crate::follow::reference;
+use crate::informer::reference;
 
 /// Replaces the Dataset among the owners of an object, unless the object has changed since it was read.
 pub(crate) async fn set_owner(

@@ -22,7 +22,7 @@ use serde_json::json;
 use crate::context::{CONCURRENCY, Context, RETRY, apply_params, now, waits};
 use crate::dataset::FROM_HUB;
 use crate::error::Error;
-use crate::follow::{ChangeStream, Informer, resource};
+use crate::informer::{ChangeStream, Informer, resource};
 use crate::jobs::{ended, job, job_name, result as pod_result, without_image};
 use crate::operations::dependency_state;
 

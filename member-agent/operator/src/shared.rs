@@ -17,7 +17,7 @@ use crate::agent::NamespacedName;
 use crate::context::{Context, DatasetReference, check_again, now, read};
 use crate::dataset::{self, Binding, ENGINE_NOT_READY, SERVED, SOURCE_UNREADABLE, readiness};
 use crate::error::Error;
-use crate::follow::reference;
+use crate::informer::reference;
 
 const SCHEME: &str = "dataset://";
 

@@ -40,7 +40,7 @@ use self::sidecar::ServedBy;
 use crate::context::{Context, apply_params};
 use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::error::Error;
-use crate::follow::Informer;
+use crate::informer::Informer;
 use crate::node_selector::Labels;
 
 /// The name of the MutatingWebhookConfiguration.

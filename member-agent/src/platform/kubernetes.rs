@@ -20,7 +20,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::desired::{Endpoint, Work};
 use fluvial_model::engines::EngineWork;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
-use fluvial_model::migration::outside;
+use fluvial_model::migration::external;
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::{HubOperation as _, OperationRegistration};
 use fluvial_model::report::{Problem, Report};
@@ -409,7 +409,7 @@ impl Kubernetes {
             migrate.restrict_to(&self.cluster);
             let into = migrate.spec.to.dataset.as_ref();
             let mut into = filled.iter().filter(|dataset| into.is_some_and(|into| into.name == dataset.metadata.name));
-            outside::ends(&migrate).any(|end| end == *place) || into.any(|it| mount_endpoints(it).iter().any(has_it))
+            external::ends(&migrate).any(|end| end == *place) || into.any(|it| mount_endpoints(it).iter().any(has_it))
         };
         Ok(self.all(namespace).await?.into_iter().any(names_it))
     }

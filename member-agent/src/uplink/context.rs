@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-use super::ask::Logs;
+use super::queries::Logs;
 use crate::denied::Denials;
 use crate::dial::Dialler;
 use crate::identity::{AgentFile, DataDir};

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use tonic::transport::Channel;
 
 use super::context::Uplink;
-use super::home;
+use super::node_calls;
 use super::outcome::RenewalError;
 use crate::identity;
 
@@ -53,7 +53,7 @@ pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(
             let answer = tokio::time::timeout(REPLY_TIMEOUT, Box::pin(call)).await;
             answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("no answer in time")))
         }
-        None => Box::pin(home::renew(uplink, csr)).await,
+        None => Box::pin(node_calls::renew(uplink, csr)).await,
     };
     let answer = answer.map_err(|status| RenewalError::Hub(Box::new(status)))?;
 

@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 
 use super::context::{Uplink, UplinkState};
 use super::outcome::{Ended, SessionError};
-use super::{ask, renew};
+use super::{queries, renew};
 use crate::connect;
 use crate::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
 
@@ -254,7 +254,7 @@ impl Session<'_> {
             Some(Inbound::Rates(rates)) => self.uplink.rates.receive(rates),
             Some(Inbound::Synced(synced)) => self.synced(synced.revision).await?,
             Some(Inbound::Ask(question)) if self.queued_asks.len() >= MAX_QUEUED_QUERIES => {
-                self.send(Outbound::Reply(ask::busy(&question))).await?
+                self.send(Outbound::Reply(queries::busy(&question))).await?
             }
             Some(Inbound::Ask(question)) => {
                 self.queued_asks.push_back(question);
@@ -277,7 +277,12 @@ impl Session<'_> {
             && let Some(question) = self.queued_asks.pop_front()
         {
             let process = self.uplink.profile.borrow().process.clone();
-            self.asks.spawn(ask::answer(question, process.into(), self.uplink.logs.clone(), self.uplink.files.clone()));
+            self.asks.spawn(queries::answer(
+                question,
+                process.into(),
+                self.uplink.logs.clone(),
+                self.uplink.files.clone(),
+            ));
         }
     }
 

@@ -225,10 +225,10 @@ fn import_writes_to_the_mount_that_contains_the_path() {
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("theirs"))));
     assert_eq!((next.status.operation.phase, next.cut_over), (OperationPhase::Complete, None));
     world.operation.status = Some(next.status);
-    let listed = outside::arrived(&world.operation, OperationPhase::Executing, &world.dataset).unwrap();
+    let listed = external::arrived(&world.operation, OperationPhase::Executing, &world.dataset).unwrap();
     assert!(listed.source_changes > listed.listed_changes, "the sources are rescanned");
     assert_eq!(
-        outside::arrived(&world.operation, OperationPhase::Complete, &world.dataset),
+        external::arrived(&world.operation, OperationPhase::Complete, &world.dataset),
         None,
         "the rescan is triggered only once"
     );

@@ -9,8 +9,8 @@
 //! always available, for tests and benchmarks of real hubs.
 //!
 //! [`runner`] starts one process per seed, which runs a [`world`]. [`invariants`] checks each step of the store,
-//! [`judge`] the client histories, and [`promises`] and [`agreement`] the sessions. [`assignments`] replaces the planner and
-//! [`agent`] the reconciler.
+//! [`consistency`] the client histories, and [`promises`] and [`agreement`] the sessions. [`assignments`] replaces the
+//! planner and [`agent`] the reconciler.
 #![allow(clippy::expect_used, clippy::panic, reason = "the simulation panics with a reason when it cannot continue")]
 
 #[cfg(debug_assertions)]
@@ -24,6 +24,8 @@ pub mod clients;
 #[cfg(debug_assertions)]
 pub mod command;
 #[cfg(debug_assertions)]
+pub mod consistency;
+#[cfg(debug_assertions)]
 pub mod disk;
 #[cfg(debug_assertions)]
 mod faults;
@@ -36,8 +38,6 @@ pub mod history;
 pub mod host;
 #[cfg(debug_assertions)]
 pub mod invariants;
-#[cfg(debug_assertions)]
-pub mod judge;
 #[cfg(debug_assertions)]
 pub mod machine;
 #[cfg(debug_assertions)]

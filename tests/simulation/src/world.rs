@@ -22,12 +22,12 @@ use tokio::task::JoinHandle;
 use crate::agent::Agent;
 use crate::assignments::Assigner;
 use crate::clients::{self, Client, ask};
+use crate::consistency;
 use crate::disk::{self, Disk};
 use crate::figures::Figures;
 use crate::fleet::Fleet;
 use crate::host::Host;
 use crate::invariants::Invariants;
-use crate::judge;
 use crate::machine::Machine;
 use crate::network::{self, Network};
 use crate::plan::Plan;
@@ -205,7 +205,7 @@ pub fn run(options: Options, disk: Disk) -> Outcome {
         figures: figures.clone(),
     };
     let ended = world.live();
-    let fault = ended.and_then(|()| judge::judge(&world.shared.records())).err();
+    let fault = ended.and_then(|()| consistency::judge(&world.shared.records())).err();
     figures.add("virtual milliseconds", world.now);
     figures.add("elections", world.within.invariants.borrow().elections);
     let idle = fault.is_none().then(|| idle(&figures)).flatten();

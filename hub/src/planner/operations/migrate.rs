@@ -4,7 +4,7 @@ use fluvial_model::bandwidth;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
-use fluvial_model::migration::{self, Inputs, outside};
+use fluvial_model::migration::{self, Inputs, external};
 use jiff::Timestamp;
 
 use super::dependencies;
@@ -48,7 +48,7 @@ impl Handler for DataMigrate {
             status.directories = cut_over.version.totals.directories;
             status.total_bytes = cut_over.version.totals.bytes;
             plan.change.put(context, &dataset, Some(revision))?;
-        } else if let Some(status) = outside::arrived(&plan.operation, self.phase(), &dataset) {
+        } else if let Some(status) = external::arrived(&plan.operation, self.phase(), &dataset) {
             dataset.status = Some(status);
             plan.change.put(context, &dataset, Some(revision))?;
         }

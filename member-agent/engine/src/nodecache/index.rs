@@ -18,8 +18,8 @@ use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use super::config::PART_BYTES;
 use crate::engine::{CacheRequest, EngineError};
 
-mod below;
 mod orders;
+mod subtree;
 mod unfinished;
 
 /// The schema version. A cache with another version is discarded, since everything can be fetched again.

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::context::{Context, apply_params, delete, now};
 use crate::error::Error;
-use crate::follow::{reference, resource};
+use crate::informer::{reference, resource};
 
 /// The resolution of schedules. A pass with nothing to do reads only the informer caches.
 const TICK: Duration = Duration::from_secs(1);

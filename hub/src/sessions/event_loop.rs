@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use super::claim;
+use super::agent_identity;
 use super::context::{Outgoing, SessionContext};
 use super::feed::{Feed, Queue};
 use super::grpc_status::{object_status, store_status};
@@ -127,8 +127,8 @@ impl Session {
         }
         let recovering = recovery::in_progress(&self.context.objects).await.map_err(|error| store_status(&error))?;
         let recovering = recovering.is_some();
-        Box::pin(claim::claim(&self.context, &self.cluster, &report)).await?;
-        Box::pin(claim::check_single_process(&self.context, &self.cluster, &report)).await?;
+        Box::pin(agent_identity::claim(&self.context, &self.cluster, &report)).await?;
+        Box::pin(agent_identity::check_single_process(&self.context, &self.cluster, &report)).await?;
         // Subscribe before reading, so that a concurrent change is seen twice rather than missed.
         let secrets = self.context.secrets.subscribe();
         let entry = self.context.registry.enter(&self.cluster, &report.instance);
