@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Reconnect delay.
 const REST: Duration = Duration::from_millis(100);
 /// Delay between a client's calls.
-const PAUSE: Duration = Duration::from_millis(5);
+const PAUSE: Duration = Duration::from_millis(25);
 const THROTTLED_PAUSE: Duration = Duration::from_millis(150);
 /// A longer gap between acknowledged writes counts as an outage, since nine clients write continuously.
 const OUTAGE: Duration = Duration::from_millis(300);

@@ -74,7 +74,7 @@ pub fn agree(federation: &Federation) {
 
 /// The registers as one hub has them.
 fn registers(federation: &Federation, hub: usize) -> Result<String, String> {
-    let list = federation.on(hub, &["get", "links", "-o", "json"])?;
+    let list = federation.read_on(hub, "/apis/fluvial.io/v1alpha1/links")?;
     let list: Value = serde_json::from_str(&list).map_err(|error| error.to_string())?;
     let items = list["items"].as_array().into_iter().flatten();
     Ok(items.map(|item| format!("{} {}\n", item["metadata"], item["spec"])).collect())
@@ -121,7 +121,7 @@ pub fn answers(federation: &Federation, hub: usize) -> bool {
 /// # Errors
 /// The error output, if the hub is not ready.
 pub fn ready(federation: &Federation, hub: usize) -> Result<String, String> {
-    federation.on(hub, &["--request-timeout=2s", "get", "--raw", "/readyz"])
+    federation.read_on(hub, "/readyz")
 }
 
 /// Waits until `witness` reports a leader other than `old`, and returns it.
@@ -137,7 +137,7 @@ pub fn wait_for_new_leader(federation: &Federation, witness: usize, old: usize) 
 #[track_caller]
 pub fn follows(federation: &Federation, hub: usize) {
     wait_for(DEADLINE, "the hub to become a follower", || {
-        if answers(federation, hub) { Ok(()) } else { Err(federation.last_log_lines(&format!("hub-{hub}"))) }
+        federation.serves(hub).map_err(|error| (error, federation.last_log_lines(&format!("hub-{hub}"))))
     });
 }
 

@@ -15,14 +15,20 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::bed::{bed_bin, fluvial_bin, free_port};
+use crate::connection::CALL_LIMIT;
 use crate::disk::Disk;
 use crate::network::Network;
+use crate::polling;
 use crate::wait::wait_for;
 
 pub use crate::output::stdout_of;
 
 /// How long an election, a start, a join or a small operation may take on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(60);
+/// The API path that lists the hubs.
+pub const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
+/// The timeout of one poll of a hub, which may be paused or partitioned.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How the hub's API is reached.
 #[derive(Debug, Clone)]
@@ -165,10 +171,18 @@ impl Api {
 
     /// Gets an object, if it exists.
     pub fn get(&self, kind: &str, name: &str) -> Option<Value> {
-        crate::polling::get(&self.kubeconfig, kind, name).unwrap_or_else(|_| {
+        polling::get(&self.kubeconfig, kind, name).unwrap_or_else(|_| {
             let found = self.kubectl(&["get", kind, name, "-o", "json"]).ok()?;
             Some(serde_json::from_str(&found).expect("kubectl should print JSON"))
         })
+    }
+
+    /// Reads a path of the API. Use it for polling: it needs much less CPU than `kubectl`.
+    ///
+    /// # Errors
+    /// The response's status and body, or why there was no response.
+    pub fn read(&self, path: &str) -> Result<String, String> {
+        polling::read(&self.kubeconfig, None, path, CALL_LIMIT)
     }
 
     /// Waits until a part of an object (a JSON pointer) satisfies `good`, and returns the object.
@@ -380,7 +394,7 @@ impl Federation {
     pub fn make_hub(&mut self, number: usize) {
         self.set_up_hub(number);
         self.run_hub(number);
-        wait_for(DEADLINE, "the hub to respond", || self.on(number, &["get", "namespace", "default"]).map(|_| ()));
+        wait_for(DEADLINE, "the hub to respond", || self.serves(number));
     }
 
     /// Joins another hub, with the next number, without starting it.
@@ -419,8 +433,7 @@ impl Federation {
     #[track_caller]
     pub fn until_voters(&self, witness: usize, voters: usize) {
         wait_for(DEADLINE, "the hubs to become voters", || {
-            let members =
-                self.on(witness, &["--request-timeout=5s", "get", "--raw", "/apis/fluvial.io/v1alpha1/hubs"])?;
+            let members = self.read_on(witness, HUBS)?;
             let (all, of_them) = (members.matches("\"role\"").count(), members.matches("\"voter\"").count());
             if (all, of_them) == (voters, voters) { Ok(()) } else { Err(members) }
         });
@@ -483,6 +496,22 @@ impl Federation {
         self.api.kubectl(&[&["--server", &self.urls[hub - 1]], arguments].concat())
     }
 
+    /// Like [`Api::read`], from one hub.
+    ///
+    /// # Errors
+    /// The response's status and body, or why there was no response within two seconds.
+    pub fn read_on(&self, hub: usize, path: &str) -> Result<String, String> {
+        polling::read(&self.api.kubeconfig, Some(&self.urls[hub - 1]), path, POLL_TIMEOUT)
+    }
+
+    /// Makes one linearizable read from a hub.
+    ///
+    /// # Errors
+    /// As [`Federation::read_on`].
+    pub fn serves(&self, hub: usize) -> Result<(), String> {
+        self.read_on(hub, "/api/v1/namespaces/default").map(drop)
+    }
+
     /// The number of the hub that leads.
     #[track_caller]
     pub fn leader(&self) -> usize {
@@ -497,7 +526,7 @@ impl Federation {
     /// # Errors
     /// If it knows no leader, or does not respond within two seconds.
     pub fn leader_seen_by(&self, witness: usize) -> Result<usize, String> {
-        let hubs = self.on(witness, &["--request-timeout=2s", "get", "--raw", "/apis/fluvial.io/v1alpha1/hubs"])?;
+        let hubs = self.read_on(witness, HUBS)?;
         let hubs: Value = serde_json::from_str(&hubs).map_err(|error| error.to_string())?;
         let leader = hubs["items"].as_array().into_iter().flatten().find(|hub| hub["leader"] == true);
         let address = leader.and_then(|hub| hub["address"].as_str()).ok_or("nobody leads")?;

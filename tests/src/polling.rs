@@ -1,6 +1,7 @@
 //! Reads objects over HTTPS, for tests that poll. Starting `kubectl` for each poll costs more CPU than the servers use.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use fluvial_model::resource::Scope;
 use http::{Method, StatusCode};
 use serde_json::Value;
 
-use crate::connection::{Call, Connection, Protocol, kubeconfig_tls};
+use crate::connection::{CALL_LIMIT, Call, Connection, Protocol, Reply, kubeconfig_tls};
 
 /// The path of a kind's objects, in the namespace `default` if it has namespaces.
 fn collection(kind: &str) -> Option<String> {
@@ -29,20 +30,40 @@ fn collection(kind: &str) -> Option<String> {
     Some(format!("/{root}/{version}{namespace}/{plural}"))
 }
 
+/// Sends a GET to `server`, or else to the kubeconfig's server.
+fn request(kubeconfig: &Path, server: Option<&str>, path: String, deadline: Duration) -> Result<Reply> {
+    let config: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(kubeconfig)?)?;
+    let server = server.or(config["clusters"][0]["cluster"]["server"].as_str()).context("no server")?;
+    let tls = kubeconfig_tls(kubeconfig)?;
+    let exchange = async {
+        let mut connection = Connection::open(server.trim_start_matches("https://"), &tls, Protocol::Http1).await?;
+        connection.call(Call { method: Method::GET, path, content_type: "application/json", body: Bytes::new() }).await
+    };
+    let run = || -> Result<Reply> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { tokio::time::timeout(deadline, exchange).await })?
+    };
+    // The caller may be an async test, and runtimes cannot be nested.
+    std::thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// The body of a successful response to a GET, like `kubectl get --raw` without its retries.
+///
+/// # Errors
+/// The response's status and body, or why there was no response within `deadline`.
+pub(crate) fn read(kubeconfig: &Path, server: Option<&str>, path: &str, deadline: Duration) -> Result<String, String> {
+    let reply = request(kubeconfig, server, path.to_owned(), deadline).map_err(|error| format!("{error:#}"))?;
+    let body = String::from_utf8_lossy(&reply.body).into_owned();
+    if reply.status == StatusCode::OK { Ok(body) } else { Err(format!("{}: {body}", reply.status)) }
+}
+
 /// The object, or `None` if the server says that it does not exist.
 ///
 /// # Errors
 /// For any other answer, an unknown kind, or a kubeconfig without a client certificate.
 pub(crate) fn get(kubeconfig: &Path, kind: &str, name: &str) -> Result<Option<Value>> {
-    ensure!(tokio::runtime::Handle::try_current().is_err(), "runtimes cannot be nested");
     let path = format!("{}/{name}", collection(kind).context("unknown kind")?);
-    let config: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(kubeconfig)?)?;
-    let server = config["clusters"][0]["cluster"]["server"].as_str().context("no server")?;
-    let tls = kubeconfig_tls(kubeconfig)?;
-    let reply = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let mut connection = Connection::open(server.trim_start_matches("https://"), &tls, Protocol::Http1).await?;
-        connection.call(Call { method: Method::GET, path, content_type: "application/json", body: Bytes::new() }).await
-    })?;
+    let reply = request(kubeconfig, None, path, CALL_LIMIT)?;
     if reply.status == StatusCode::NOT_FOUND {
         return Ok(None);
     }

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Probes that spawn a program are expensive, so sleep up to this multiple of the probe's duration.
 const PROBE_BACKOFF_FACTOR: u32 = 4;
+/// A long wait polls less often: it also sleeps for at least this fraction of the time that it has waited.
+const ELAPSED_DIVISOR: u32 = 8;
 /// Maximum poll interval.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -22,17 +24,17 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[track_caller]
 pub fn wait_for<T, S: Debug>(deadline: Duration, what: &str, mut probe: impl FnMut() -> Result<T, S>) -> T {
     let started = Instant::now();
-    let mut looks = 0;
+    let mut polls = 0;
     loop {
-        looks += 1;
-        let looked = Instant::now();
+        polls += 1;
+        let polled = Instant::now();
         let state = match probe() {
             Ok(reached) => return reached,
             Err(state) => state,
         };
         assert!(started.elapsed() < deadline, "waited {deadline:?} for {what}; last state: {state:?}");
-        let rest = looked.elapsed() * PROBE_BACKOFF_FACTOR.min(looks);
-        std::thread::sleep(rest.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
+        let pause = (polled.elapsed() * PROBE_BACKOFF_FACTOR.min(polls)).max(started.elapsed() / ELAPSED_DIVISOR);
+        std::thread::sleep(pause.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 
@@ -74,12 +76,12 @@ mod tests {
 
     #[test]
     fn wait_returns_the_value_once_the_condition_holds() {
-        let mut looks = 0;
+        let mut polls = 0;
         let value = wait_for(Duration::from_secs(10), "the third poll", || {
-            looks += 1;
-            if looks == 3 { Ok("reached") } else { Err(looks) }
+            polls += 1;
+            if polls == 3 { Ok("reached") } else { Err(polls) }
         });
-        assert_eq!((value, looks), ("reached", 3));
+        assert_eq!((value, polls), ("reached", 3));
     }
 
     #[test]

@@ -40,7 +40,7 @@ fn forge(federation: &mut Federation, sql: &str, reseal: bool) {
         fs::write(path.with_extension("seal"), seal.to_string()).unwrap();
     }
     federation.run_hub(1);
-    wait_for(DEADLINE, "the hub to respond", || federation.on(1, &["get", "namespace", "default"]).map(|_| ()));
+    wait_for(DEADLINE, "the hub to respond", || federation.serves(1));
 }
 
 #[test]

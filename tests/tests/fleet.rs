@@ -69,7 +69,7 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
         new => Ok(new),
     });
     federation.run_hub(leader);
-    wait_for(DEADLINE, "the killed hub to respond", || federation.on(leader, &["get", "namespace", "default"]));
+    wait_for(DEADLINE, "the killed hub to respond", || federation.serves(leader));
 
     federation.run_member("a");
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fluvial_tests::clients::Clients;
 use fluvial_tests::faults::{follows, more, other_than, under_fault, under_fault_at, wait_for_new_leader};
-use fluvial_tests::federation::{DEADLINE, Federation};
+use fluvial_tests::federation::{DEADLINE, Federation, HUBS};
 use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
@@ -101,7 +101,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
 
 /// Whether `witness` reports a change of voters in progress.
 fn changing(federation: &Federation, witness: usize) -> Result<bool, String> {
-    let hubs = federation.on(witness, &["--request-timeout=2s", "get", "--raw", "/apis/fluvial.io/v1alpha1/hubs"])?;
+    let hubs = federation.read_on(witness, HUBS)?;
     let hubs: Value = serde_json::from_str(&hubs).map_err(|error| error.to_string())?;
     hubs["changing"].as_bool().ok_or_else(|| hubs.to_string())
 }

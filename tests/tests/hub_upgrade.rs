@@ -1,10 +1,8 @@
 //! Graceful rolling restarts of hubs, as in an upgrade, while clients write, read and watch.
 
 use fluvial_tests::clients::Clients;
-use fluvial_tests::federation::{Api, DEADLINE, Federation};
+use fluvial_tests::federation::{Api, DEADLINE, Federation, HUBS};
 use fluvial_tests::wait::wait_for;
-
-const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
 
 /// Waits for `more` further acknowledged writes.
 #[track_caller]
@@ -33,7 +31,7 @@ fn rolling_restart_under_load_loses_nothing() {
         assert!(!log.contains("no other hub took over"), "{log}");
         wait_for_writes(&clients, 50);
         federation.run_hub(hub);
-        wait_for(DEADLINE, "the hub to come back", || federation.on(hub, &["get", "namespace", "default"]));
+        wait_for(DEADLINE, "the hub to come back", || federation.serves(hub));
         wait_for_writes(&clients, 50);
     }
     let outcome = clients.judge();

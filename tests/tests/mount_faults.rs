@@ -264,12 +264,12 @@ fn memory_of_64_readers(size: u64, capacity: &str) {
             let path = &path;
             scope.spawn(move || {
                 let file = File::open(path).unwrap();
-                let mut buffer = vec![0; 1 << 20];
+                let (mut buffer, zeros) = (vec![0; 1 << 20], vec![0; 1 << 20]);
                 for piece in 0..24 {
                     file.read_exact_at(&mut buffer, mark + (piece << 20)).unwrap();
                     let (first, rest) = if piece == 0 { buffer.split_at(8) } else { buffer.split_at(0) };
                     assert!(first.is_empty() || first == mark.to_le_bytes(), "at {mark}");
-                    assert!(rest.iter().all(|byte| *byte == 0), "at {mark}, piece {piece}");
+                    assert!(rest == &zeros[..rest.len()], "at {mark}, piece {piece}");
                 }
             });
         }

@@ -20,7 +20,7 @@ use fluvial_tests::wait::wait_for;
 #[track_caller]
 fn wait_for_mount_status(api: &Api, what: &str, good: impl Fn(&serde_json::Value) -> bool) -> serde_json::Value {
     wait_for(DEADLINE, what, || {
-        let all = api.kubectl(&["get", "datasetmounts", "-o", "json"])?;
+        let all = api.read("/apis/fluvial.io/v1alpha1/namespaces/default/datasetmounts")?;
         let all: serde_json::Value = serde_json::from_str(&all).map_err(|error| error.to_string())?;
         let status = all["items"][0]["status"].clone();
         if good(&status) { Ok(status) } else { Err(status.to_string()) }

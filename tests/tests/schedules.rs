@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 /// The example schedule from `deploy/examples`.
 const EXAMPLE: &str = include_str!("../../deploy/examples/schedules.yaml");
+const LOADS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/dataloads";
 /// The interval between runs in the test.
 const SECONDS: i64 = 10;
 
@@ -32,7 +33,7 @@ fn runs(loads: &str, of: &str) -> Vec<(String, String)> {
 #[track_caller]
 fn complete(api: &Api, of: &str, count: usize) -> Vec<String> {
     wait_for(DEADLINE, "its runs", || {
-        let runs = runs(&api.kubectl(&["get", "dataloads", "-o", "json"])?, of);
+        let runs = runs(&api.read(LOADS)?, of);
         let all = runs.len() == count && runs.iter().all(|(_, phase)| phase == "Complete");
         if all { Ok(runs.into_iter().map(|(name, _)| name).collect()) } else { Err(format!("{runs:?}")) }
     })
@@ -49,7 +50,7 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     federation.api.apply(&example).unwrap();
     let pointer = "/status/runs/nextScheduleTime";
     federation.api.wait_until("dataload", "licenses-often", pointer, |time| time.is_string());
-    let listed = |federation: &Federation, hub: usize| federation.on(hub, &["get", "dataloads", "-o", "json"]);
+    let listed = |federation: &Federation, hub: usize| federation.read_on(hub, LOADS);
     let mut leader = federation.leader();
     for early in [300, 0, 100] {
         let now = Timestamp::now().as_millisecond();

@@ -79,7 +79,7 @@ impl Cluster {
         cluster.until_it_answers();
         cluster.run_controllers();
         wait_for(DEADLINE, "the controllers to be running", || {
-            let output = cluster.kubectl(&["get", "serviceaccount", "default"]);
+            let output = cluster.read("/api/v1/namespaces/default/serviceaccounts/default");
             output.map_err(|error| [error, cluster.log("kube-controller-manager")].join("\n"))
         });
         cluster
@@ -151,7 +151,7 @@ impl Cluster {
     #[track_caller]
     fn until_it_answers(&self) {
         wait_for(DEADLINE, "the API server to be ready", || {
-            let output = self.kubectl(&["get", "--raw", "/readyz"]);
+            let output = self.read("/readyz");
             output.map_err(|error| [error, self.log("kube-apiserver"), self.log("etcd")].join("\n"))
         });
     }

@@ -42,7 +42,7 @@ impl Cluster {
     #[track_caller]
     pub fn until_read_again(&self, pod: &str, expected: &str, logs: impl Fn() -> String) {
         let reads = || {
-            let output = self.kubectl(&["logs", pod])?;
+            let output = self.read(&format!("/api/v1/namespaces/default/pods/{pod}/log?container=main"))?;
             assert!(output.lines().all(|line| line == expected), "{pod}: {output}\n{}", logs());
             Ok::<_, String>(output.lines().count())
         };
