@@ -11,6 +11,7 @@
 //! | [`homes`] | combines several homes, each at its path |
 //! | [`nodes`] | the inode table |
 //! | [`fs`], `handlers` | FUSE request dispatch and handlers |
+//! | `read_order` | keeps a directory's readahead in order |
 //! | [`debounce`] | debounced write notifications |
 //! | [`spec`] | validates and opens the configured homes |
 //!
@@ -26,6 +27,7 @@ mod handlers;
 pub mod home;
 pub mod homes;
 pub mod nodes;
+mod read_order;
 pub mod s3;
 pub mod spec;
 pub mod staged;

@@ -23,6 +23,7 @@ use crate::files::read_file;
 use crate::write::home::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, Time, WritableBackend, errno, split,
 };
+use crate::write::read_order::ReadOrder;
 
 const SET_GROUP_ID: u32 = 0o2000;
 
@@ -205,7 +206,7 @@ impl WritableBackend for Directory {
         give(fchown(&file, user, group))?;
         fchmod(&file, Mode::from_bits_truncate(attrs.mode))?;
         let append = if how.append { Some(Open::appending(&file)?) } else { None };
-        Ok(Arc::new(Open { file: file.into(), append }))
+        Ok(Arc::new(Open { file: file.into(), append, reads: ReadOrder::default() }))
     }
 
     fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
@@ -308,6 +309,7 @@ struct Open {
     file: File,
     /// An `O_APPEND` descriptor for the same file. Writeback of mapped pages has fixed offsets and uses `file`.
     append: Option<File>,
+    reads: ReadOrder,
 }
 
 impl Open {
@@ -322,7 +324,7 @@ impl Open {
             Some(Kind::Link) | None => return Err(errno(libc::ENOENT)),
         }
         let append = if how.append { Some(Self::appending(&file)?) } else { None };
-        Ok(Self { file: file.into(), append })
+        Ok(Self { file: file.into(), append, reads: ReadOrder::default() })
     }
 
     fn appending(file: &OwnedFd) -> io::Result<File> {
@@ -336,7 +338,7 @@ impl OpenFile for Open {
     }
 
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {
-        read_file(&self.file, offset, length)
+        self.reads.run(offset..offset.saturating_add(length.into()), || read_file(&self.file, offset, length))
     }
 
     fn write(&self, offset: u64, data: &[u8], append: bool) -> io::Result<()> {

@@ -1,0 +1,57 @@
+//! Keeps consecutive reads of an open file in order.
+//!
+//! The kernel sends the next readahead before the last one is answered. Forwarded in parallel, the two look like seeks,
+//! and a streaming client such as Alluxio's starts a new stream for each. Other reads still run in parallel.
+
+use std::ops::Range;
+use std::sync::{Condvar, Mutex, PoisonError};
+
+/// The reads of one open file that are waiting or running.
+#[derive(Default)]
+pub(super) struct ReadOrder {
+    in_flight: Mutex<Vec<Range<u64>>>,
+    finished: Condvar,
+}
+
+impl ReadOrder {
+    /// Runs `read` once no read in flight ends where `range` starts.
+    pub(super) fn run<T>(&self, range: Range<u64>, read: impl FnOnce() -> T) -> T {
+        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        in_flight.push(range.clone());
+        let precedes = |other: &Range<u64>| other.end == range.start && !other.is_empty();
+        drop(self.finished.wait_while(in_flight, |all| all.iter().any(precedes)));
+
+        let result = read();
+
+        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(index) = in_flight.iter().position(|other| *other == range) {
+            in_flight.swap_remove(index);
+        }
+        self.finished.notify_all();
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_waits_for_its_predecessor_but_not_for_other_reads() {
+        let (order, done) = (ReadOrder::default(), Mutex::new(Vec::new()));
+        let read = |range: Range<u64>| order.run(range.clone(), || done.lock().unwrap().push(range.start));
+        std::thread::scope(|scope| {
+            order.run(0..10, || {
+                let next = scope.spawn(|| read(10..20));
+                while order.in_flight.lock().unwrap().len() < 2 && !next.is_finished() {
+                    std::thread::yield_now();
+                }
+                read(50..60);
+                read(70..70);
+                done.lock().unwrap().push(0);
+            });
+        });
+        assert_eq!(*done.lock().unwrap(), [50, 70, 0, 10]);
+        assert!(order.in_flight.lock().unwrap().is_empty());
+    }
+}
