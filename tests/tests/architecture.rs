@@ -5,7 +5,8 @@
 //! pure functions, so a test can show that they catch a forbidden dependency.
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
-use fluvial_tests::bed::repo_root;
+use fluvial_tests::bed::{cargo, repo_root};
+use fluvial_tests::federation::stdout_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -265,6 +266,27 @@ fn the_model_stays_pure() {
         .map(|(name, brings)| format!("fluvial-model → {name}: brings {brings} into the pure core"))
         .collect();
     assert_eq!(faults, Vec::<String>::new());
+}
+
+/// The features of each crate that is built with `package`, by name and version.
+fn features_in_build_of(package: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let mut tree = cargo();
+    tree.args(["tree", "--frozen", "--edges=normal,build", "--prefix=none", "--format={p}|{f}", "--package", package]);
+    let mut features = BTreeMap::<String, BTreeSet<String>>::new();
+    for line in stdout_of(tree.current_dir(repo_root()).output().unwrap()).unwrap().lines() {
+        let (name, enabled) = line.trim_end_matches(" (*)").split_once('|').unwrap();
+        features.entry(name.to_owned()).or_default().insert(enabled.to_owned());
+    }
+    features
+}
+
+#[test]
+fn benchmarks_build_dependencies_with_the_features_of_the_program() {
+    let (program, benchmarks) = (features_in_build_of("fluvial"), features_in_build_of("fluvial-tests"));
+    assert!(program.len() > 300, "{program:?}");
+    for (name, features) in &program {
+        assert_eq!(benchmarks.get(name).unwrap_or(features), features, "{name} and its dependents are built twice");
+    }
 }
 
 #[test]
