@@ -32,7 +32,8 @@ struct Contender {
 
 /// Runs the benchmark.
 pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
-    let plan = Plan::of(size);
+    // Alluxio needs tens of milliseconds for each small file.
+    let plan = Plan { small_files: 500, ..Plan::of(size) };
     let folder = tempfile::Builder::new().prefix("bench-engines-").tempdir()?;
     let source = folder.path().join("source");
     make(&source, &plan)?;

@@ -29,8 +29,8 @@ const READERS: usize = 4;
 
 /// The benchmark's parameters.
 pub(crate) struct Plan {
-    large_bytes: usize,
-    small_files: usize,
+    pub(crate) large_bytes: usize,
+    pub(crate) small_files: usize,
     pub(crate) rounds: usize,
     pub(crate) fio_seconds: u32,
 }
