@@ -2,7 +2,7 @@
 
 BENCH_SIZE is `full` (1 GiB files and 10,000 images) or `small`. Every reader's result must equal the local one.
 "Cold" is a new fleet with empty caches for each measurement. Each reader has read one other file before, so signing in
-and connecting are not timed. The readers of a comparison alternate, after one untimed round that warms the page cache.
+and connecting are not timed. The readers take turns going first, after one untimed round that warms the page cache.
 Images are read and checksummed but not decoded, which would hide the differences.
 """
 
@@ -26,9 +26,9 @@ from support import Files, minio, s3fs
 import fluvial
 
 FILE_BYTES, IMAGES = {"small": (64 << 20, 1000), "full": (1 << 30, 10_000)}[os.environ.get("BENCH_SIZE", "full")]
-ROUNDS = int(os.environ.get("BENCH_ROUNDS", "3"))
-# Warm reads are short, so they vary more.
-WARM_ROUNDS = 3 * ROUNDS
+ROUNDS = int(os.environ.get("BENCH_ROUNDS", "4"))
+# Warm reads and Parquet columns take under a second, so they vary more.
+SHORT_ROUNDS = 3 * ROUNDS
 IMAGE_BYTES, COLUMNS, ROW_GROUPS = 100_000, 32, 8
 NAMES = [f"images/{number % 10}/{number}.jpg" for number in range(IMAGES)]
 
@@ -113,18 +113,24 @@ def main(work, options):
     s3fs(options).put(str(work / "data"), "bucket/data", recursive=True, batch_size=8)
     expected = {workload: workload(Local(work / "data")) for workload in (parquet, images, model)}
 
-    def measure(workload, prepare):
-        with prepare() as reader:
-            reader.read("readme")
-            started = time.perf_counter()
-            result = workload(reader)
-            elapsed = time.perf_counter() - started
+    def measure(workload, reader):
+        reader.read("readme")
+        started = time.perf_counter()
+        result = workload(reader)
+        elapsed = time.perf_counter() - started
         assert result == expected[workload], f"{workload.__name__} read wrong data"
         return elapsed
 
+    def measure_both(workload, ours, peer, order):
+        with ours() as mine, peer() as theirs:
+            # Starting a fleet takes seconds, in which this process's memory goes cold. Neither reader pays for that.
+            parquet(Local(work / "data"))
+            return [measure(workload, reader) for reader in (mine, theirs)[::order]][::order]
+
     def compare(case, rounds, ours, peer_name, peer):
         for workload in expected:
-            pairs = [(measure(workload, ours), measure(workload, peer)) for _ in range(1 + rounds)]
+            count = SHORT_ROUNDS if workload is parquet else rounds
+            pairs = [measure_both(workload, ours, peer, order=(-1) ** number) for number in range(1 + count)]
             mine, theirs = map(statistics.median, zip(*pairs[1:], strict=True))
             cells = f"{mine:.3f} s | {theirs:.3f} s ({peer_name}) | {theirs / mine:.2f}"
             print(f"| {case}-{workload.__name__} | {cells} |", flush=True)
@@ -133,7 +139,7 @@ def main(work, options):
     compare("cold", ROUNDS, lambda: registered(options), "s3fs", lambda: nullcontext(S3fs(options)))
     with registered(options) as warm:
         warm.dataset.preload(page_cache=True).run().wait()
-        against_local = WARM_ROUNDS, lambda: nullcontext(warm), "local", lambda: nullcontext(Local(work / "data"))
+        against_local = SHORT_ROUNDS, lambda: nullcontext(warm), "local", lambda: nullcontext(Local(work / "data"))
         compare("cached", *against_local)
         if os.geteuid() == 0:
             with warm.dataset.mount(work / "mount"):
