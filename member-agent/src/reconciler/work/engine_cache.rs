@@ -19,6 +19,8 @@ use crate::engines::prefetch::{Pass, Prefetch};
 
 /// How long an engine may take to write what was read to its cache.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a load may read its files before it gives up.
+const MAX_READ_PASSES: usize = 8;
 
 impl WorkContext {
     /// Reports this node's part of an engine's cache until cancelled. A placed dataset is loaded first.
@@ -107,13 +109,18 @@ impl WorkContext {
             return Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() });
         }
         let cached = |state: &State| state.usage.as_ref().map_or(needed, |usage| usage.cached_bytes);
-        // An engine may skip caching when its disk is slower than the source, so a second pass reads what is missing.
-        for counted in [progress, &watch::Sender::default()] {
-            prefetch.run(Pass::Read, counted).await?;
+        // An engine may skip caching when its disk is slower than the source, so read again while the cache grows.
+        let (uncounted, mut before) = (watch::Sender::default(), None);
+        for pass in 0..MAX_READ_PASSES {
+            prefetch.run(Pass::Read, if pass == 0 { progress } else { &uncounted }).await?;
             // With several workers, some of this part may be cached by another.
             let is_complete = attachment.state.wait_for(|state| shares > 1 || cached(state) >= needed);
             if tokio::time::timeout(SETTLE_TIMEOUT, is_complete).await.is_ok() {
                 return Ok(progress.borrow().clone());
+            }
+            let now = cached(&attachment.state.borrow());
+            if before.replace(now).is_some_and(|before| now <= before) {
+                break;
             }
         }
         let [cached, needed] = [cached(&attachment.state.borrow()), needed].map(human_bytes);
