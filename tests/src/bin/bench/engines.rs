@@ -32,8 +32,9 @@ struct Contender {
 
 /// Runs the benchmark.
 pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
-    // Alluxio needs tens of milliseconds for each small file.
-    let plan = Plan { small_files: 500, ..Plan::of(size) };
+    // A round takes four minutes, most of them in Alluxio.
+    let rounds = if matches!(size, Size::Small) { 1 } else { 5 };
+    let plan = Plan { small_files: 500, rounds, ..Plan::of(size) };
     let folder = tempfile::Builder::new().prefix("bench-engines-").tempdir()?;
     let source = folder.path().join("source");
     make(&source, &plan)?;
