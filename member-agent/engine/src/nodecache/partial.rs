@@ -21,6 +21,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::Digest;
+use fluvial_model::share::range_end;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::blocking::blocking;
@@ -288,7 +289,8 @@ impl Partial {
             let there = within.into_iter().all(|at| parts.parts[at] == Part::Present);
             return if there { Step::Done } else { Step::Wait };
         };
-        let max = within.end.min(first + RANGE_PARTS);
+        let same_owner = usize::try_from(range_end(first as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
+        let max = within.end.min(first + RANGE_PARTS).min(same_owner);
         let end = (first..max).find(|at| parts.parts[*at] != Part::Missing).unwrap_or(max);
         parts.parts[first..end].fill(Part::Claimed);
         Step::Fetch(Claim { partial: self.clone(), parts: first..end })

@@ -173,6 +173,46 @@ async fn a_late_finisher_does_not_verify_the_next_attempt() {
     }
 }
 
+/// Peers that own nothing, and record the offset and length of each request.
+#[derive(Default)]
+struct RecordingPeers {
+    requests: Mutex<Vec<(u64, u64)>>,
+}
+
+#[async_trait]
+impl Peers for RecordingPeers {
+    fn any(&self) -> bool {
+        true
+    }
+
+    async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
+        self.requests.lock().unwrap().push((range.offset, range.length));
+        None
+    }
+
+    fn distrust(&self, node: &str) {
+        panic!("{node} has sent nothing");
+    }
+}
+
+#[tokio::test]
+async fn a_read_across_two_owners_ranges_asks_each_for_its_own_part() {
+    let boundary = fluvial_model::share::RANGE_BYTES;
+    let bed = Bed::new(open);
+    bed.write("large", &vec![1; usize::try_from(boundary + 4 * PART_BYTES).unwrap()], 1);
+    let peers = Arc::new(RecordingPeers::default());
+    let engine = open_among(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)], Some(peers.clone()));
+    let request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&["large"], false)) };
+    engine.prepare(&request).await.unwrap();
+    let open = engine.open("uid-set", request.root, &RelativePath::parse("large").unwrap()).await.unwrap();
+    let Contents::Filling(_, filling) = &open.contents else { panic!("the file should still be incomplete") };
+
+    filling.fill(boundary - 2 * PART_BYTES, 5 * PART_BYTES).await.unwrap();
+
+    let expected = [(boundary - 2 * PART_BYTES, 2 * PART_BYTES), (boundary, 3 * PART_BYTES)];
+    assert_eq!(*peers.requests.lock().unwrap(), expected);
+}
+
 #[tokio::test]
 async fn a_corrupt_unsynced_file_is_detected_by_its_digest() {
     let bed = Bed::new(open);
