@@ -27,8 +27,6 @@ import fluvial
 
 FILE_BYTES, IMAGES = {"small": (64 << 20, 1000), "full": (1 << 30, 10_000)}[os.environ.get("BENCH_SIZE", "full")]
 ROUNDS = int(os.environ.get("BENCH_ROUNDS", "4"))
-# Warm reads and Parquet columns take under a second, so they vary more.
-SHORT_ROUNDS = 3 * ROUNDS
 IMAGE_BYTES, COLUMNS, ROW_GROUPS = 100_000, 32, 8
 NAMES = [f"images/{number % 10}/{number}.jpg" for number in range(IMAGES)]
 
@@ -127,19 +125,21 @@ def main(work, options):
             parquet(Local(work / "data"))
             return [measure(workload, reader) for reader in (mine, theirs)[::order]][::order]
 
-    def compare(case, rounds, ours, peer_name, peer):
-        for workload in expected:
-            count = SHORT_ROUNDS if workload is parquet else rounds
-            pairs = [measure_both(workload, ours, peer, order=(-1) ** number) for number in range(1 + count)]
+    def compare(case, factors, ours, peer_name, peer):
+        """Shorter workloads vary more, so they get a multiple of the rounds."""
+        for workload, factor in zip(expected, factors, strict=True):
+            pairs = [measure_both(workload, ours, peer, order=(-1) ** number) for number in range(1 + factor * ROUNDS)]
             mine, theirs = map(statistics.median, zip(*pairs[1:], strict=True))
             cells = f"{mine:.3f} s | {theirs:.3f} s ({peer_name}) | {theirs / mine:.2f}"
             print(f"| {case}-{workload.__name__} | {cells} |", flush=True)
 
     print("| Case | Fluvial | Peer | Ratio |\n|---|---|---|---|")
-    compare("cold", ROUNDS, lambda: registered(options), "s3fs", lambda: nullcontext(S3fs(options)))
+    compare("cold", (3, 1, 1), lambda: registered(options), "s3fs", lambda: nullcontext(S3fs(options)))
     with registered(options) as warm:
         warm.dataset.preload(page_cache=True).run().wait()
-        against_local = SHORT_ROUNDS, lambda: nullcontext(warm), "local", lambda: nullcontext(Local(work / "data"))
+        # Or the kernel would write the new cache to disk during the first cases.
+        os.sync()
+        against_local = (25, 12, 10), lambda: nullcontext(warm), "local", lambda: nullcontext(Local(work / "data"))
         compare("cached", *against_local)
         if os.geteuid() == 0:
             with warm.dataset.mount(work / "mount"):

@@ -3,11 +3,14 @@ import io
 import mmap
 import os
 import random
+import threading
 from pathlib import Path
 
 import fsspec
 import numpy as np
 import pandas as pd
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from support import Files, needs_root, optional, s3fs, until
 
@@ -135,6 +138,42 @@ def test_two_columns_do_not_fetch_the_whole_file(fleet, bucket, proxy, monkeypat
     frame = pd.read_parquet(bucket.url("table.parquet"), columns=["c3", "c17"], storage_options=options)
     assert frame.equals(FRAME[["c3", "c17"]])
     assert proxy.received < bucket.fs.size(bucket.url("table.parquet")) / 6
+
+
+@pytest.mark.parametrize("dictionary", [False, True])
+def test_parquet_columns_are_prefetched_and_nothing_else(dictionary):
+    table = pa.table(dict(zip("abcdef", np.random.default_rng(0).random((6, 80_000)), strict=True)))
+    pq.write_table(table, stored := io.BytesIO(), row_group_size=10_000, use_dictionary=dictionary)
+    data = stored.getvalue()
+
+    def fetches(row_groups, columns):
+        requests = []
+
+        def fetch(start, end):
+            requests.append((start, end, threading.current_thread().name.startswith("fluvial-prefetch")))
+            return data[start:end]
+
+        with RemoteFile(len(data), fetch, lambda *_: False) as file:
+            parquet = pq.ParquetFile(file, pre_buffer=True)
+            for group in row_groups:
+                expected = table.select(columns).slice(group * 10_000, 10_000)
+                assert parquet.read_row_group(group, columns).equals(expected)
+        chunks = [request for request in requests if request[1] < len(data)]
+        assert len({chunk[:2] for chunk in chunks}) == len(chunks)
+        return len(chunks), sum(chunk[2] for chunk in chunks)
+
+    # Adjacent columns are one request. The first two row groups show the pattern.
+    assert fetches(range(8), ["a", "c", "d"]) == (16, 12)
+    assert fetches([1, 3, 5], ["b", "e"]) == (6, 0)
+
+
+@pytest.mark.parametrize("end", [b"", b"\xff\xff\xff\xffPAR1", b"\x40\0\0\0PAR1"])
+def test_other_files_are_not_mistaken_for_parquet(end):
+    data = LARGE + end
+    file = RemoteFile(len(data), lambda start, end: data[start:end], lambda *_: False)
+    for start in range(2 << 20, 0, -300_000):
+        file.seek(start)
+        assert bytes(file.read_buffer(100_000)) + file.read(9) == data[start : start + 100_009]
 
 
 def test_a_rescan_shows_at_once(dataset, source):

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .._util import require
+from .parquet import ColumnPrefetcher
 
 MIN_READAHEAD = 64 << 10
 MAX_READAHEAD = 16 << 20
@@ -14,22 +15,27 @@ MAX_READAHEAD = 16 << 20
 MIN_UNBUFFERED = 1 << 20
 
 
-def _read_buffer(file: "LocalFile | RemoteFile", size: int) -> Any:
-    """PyArrow prefers this method to `read`. Its pool reuses memory, where new `bytes` fault in every page."""
-    if size < MIN_UNBUFFERED:
-        return file.read(size)
-    buffer = require("pyarrow", "arrow").allocate_buffer(min(size, file.size))
-    return buffer.slice(0, file.readinto(buffer))
+def _allocate(size: int) -> Any:
+    """PyArrow's pool reuses memory, where new `bytes` fault in every page."""
+    return require("pyarrow", "arrow").allocate_buffer(size)
 
 
 class LocalFile(io.BufferedReader):
-    """A file in a mount or a cache, with the `size` that users of fsspec expect."""
+    """A file in a mount or a cache, with the `size` that users of fsspec expect.
 
-    read_buffer = _read_buffer
+    It has no `__fspath__`: PyArrow would open that path and call `posix_fadvise`, so a mount would read it twice.
+    """
 
     @property
     def size(self) -> int:
         return os.fstat(self.fileno()).st_size
+
+    def read_buffer(self, size: int) -> Any:
+        """PyArrow prefers this method to `read`."""
+        if size < MIN_UNBUFFERED:
+            return self.read(size)
+        buffer = _allocate(min(size, self.size))
+        return buffer.slice(0, self.readinto(buffer))
 
 
 class RemoteFile(io.BufferedIOBase):
@@ -40,7 +46,6 @@ class RemoteFile(io.BufferedIOBase):
     """
 
     mode = "rb"
-    read_buffer = _read_buffer
 
     def __init__(
         self, size: int, fetch: Callable[[int, int], bytes], fetch_into: Callable[[int, memoryview], bool]
@@ -49,6 +54,7 @@ class RemoteFile(io.BufferedIOBase):
         self.size, self._fetch, self._fetch_into = size, fetch, fetch_into
         self._position = self._buffer_start = self._sequential = 0
         self._buffer = b""
+        self._columns: ColumnPrefetcher | None = None
 
     def readable(self) -> bool:
         return True
@@ -78,6 +84,22 @@ class RemoteFile(io.BufferedIOBase):
         self._position += len(view)
         return len(view)
 
+    def read_buffer(self, size: int) -> Any:
+        """PyArrow prefers this method to `read`."""
+        start, end = self._position, min(self._position + size, self.size)
+        is_sequential = 0 <= start - self._buffer_start <= len(self._buffer) and size < MIN_UNBUFFERED
+        if end - start < MIN_READAHEAD or is_sequential or self.closed:
+            return self.read(size)
+        self._columns = self._columns or ColumnPrefetcher(self.size)
+        data = self._columns.read((start, end), self._fetch_buffer)
+        # A small read that follows is sequential, and starts the readahead.
+        self._buffer, self._buffer_start, self._position = b"", end, end
+        return data
+
+    def _fetch_buffer(self, start: int, end: int) -> Any:
+        buffer = _allocate(end - start)
+        return buffer if self._fetch_into(start, memoryview(buffer).cast("B")) else self._fetch(start, end)
+
     def read1(self, size: int = -1) -> bytes:
         size = MIN_READAHEAD if size < 0 else size
         offset = self._fill(size)
@@ -92,6 +114,8 @@ class RemoteFile(io.BufferedIOBase):
 
     def close(self) -> None:
         self._buffer = b""
+        if self._columns:
+            self._columns.close()
         super().close()
 
     def _fill(self, wanted: int) -> int:
