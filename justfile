@@ -1,8 +1,8 @@
-# The chores of the checkout. `just` lists them. Only `fix` changes files.
+# Development tasks. `just` lists them. Only `fix` changes files.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
-# Programs of the test bed come before whatever else the machine has (tests/bed/install).
+# Programs of the test bed come first on PATH (tests/bed/install).
 export PATH := `tests/bed/install --print-path` + ":" + env("PATH")
 
 [private]
@@ -24,7 +24,7 @@ check:
 test:
     ./test
 
-# Format, and apply what clippy can mend by itself.
+# Format, and apply the linters' automatic fixes.
 fix:
     tests/bed/install ruff protoc
     ruff check --fix .
@@ -33,25 +33,32 @@ fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# All tests of hubs under faults, once for each seed, with their figures. FLUVIAL_KILLS=N for more of each fault.
+# Run the hub fault injection tests once per seed, and tabulate the results. FLUVIAL_KILLS=N for more of each fault.
 faults *SEEDS:
     tests/bed/install tests
     cargo run -p fluvial-tests --bin faults -- {{SEEDS}}
+
+# Spark and DuckDB on an agent's S3 endpoint. CI leaves them out because they download over 1 GB. Needs micromamba.
+s3-clients:
+    tests/bed/install python-sdk duckdb spark
+    cargo build --locked -p fluvial
+    FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/debug/fluvial PYTHONPATH=sdk/python/src \
+      python-sdk -m pytest -p no:cacheprovider -m '' sdk/python/tests/test_s3_clients.py
 
 # Licences, bans, sources and, unlike CI, known vulnerabilities (needs the network).
 deny:
     tests/bed/install cargo-deny
     cargo deny --workspace --locked check
 
-# The main job end to end on real input.
+# Run the demo.
 demo *ARGS:
     cargo run --profile quick -- demo {{ARGS}}
 
-# What users install, into target/release-files: an archive, a wheel, an image, the chart. `--program FILE` packs that one.
+# Build the archive, wheel, image and chart into target/release-files. `--program FILE` packs an existing binary.
 release *ARGS:
     deploy/release.py {{ARGS}}
 
-# One parser with inputs that nobody meant, for longer than the tests do: a test of tests/tests/fuzz.rs.
+# Fuzz one parser for longer than CI does. TARGET is a test in tests/tests/fuzz.rs.
 fuzz TARGET SECONDS='600':
     FLUVIAL_FUZZ_SECONDS={{SECONDS}} cargo test --release --locked -p fluvial-tests --test system -- --exact --nocapture fuzz::{{TARGET}}
 
@@ -61,7 +68,7 @@ cluster:
     cargo build --locked -p fluvial -p fluvial-tests --bin fluvial --bin cluster
     target/debug/cluster
 
-# Install what the benchmarks of an area compare with; of all, if none is given.
+# Install the peers for one area's benchmarks, or for all.
 bench-setup AREA='all':
     case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; python) tests/bed/install minio python-sdk ;; bind|place) tests/bed/install kubernetes ;; *) tests/bed/install benches ;; esac
 
@@ -72,7 +79,7 @@ bench AREA: (bench-setup AREA)
       FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/release/fluvial PYTHONPATH=sdk/python/src python-sdk sdk/python/tests/bench.py; \
     else cargo run --release -p fluvial-tests --bin bench -- {{AREA}}; fi
 
-# Simulate hubs and agents: seeds to run again, `--minutes 30` for fresh ones, `SEED --trace` for the whole story.
+# Simulate hubs and agents: give seeds to replay, `--minutes 30` for random ones, or `SEED --trace` for a full trace.
 simulate *ARGS:
     cargo run --profile simulation -p fluvial-simulation --bin simulate -- {{ARGS}}
 
@@ -80,6 +87,6 @@ simulate *ARGS:
 simulate-bugs *ARGS:
     cargo run --profile simulation -p fluvial-simulation --bin simulate -- bugs {{ARGS}}
 
-# So many members with one hub and with three: their memory, a change to all, all hubs killed, a tenth that flaps.
+# Benchmark N members on one hub and on three: memory, change propagation, a full restart and flapping members.
 fleet N="10000" *ARGS:
     cargo run --release -p fluvial-tests --bin bench -- fleet {{N}} {{ARGS}}
