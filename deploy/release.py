@@ -3,19 +3,20 @@
 
     deploy/release.py [--program FILE] [--out FOLDER]
 
-Without --program it builds one with the profile `dist`, which takes long. It needs cargo and Python 3.11 or newer.
+Without --program it builds one with `cargo build --release`, which takes long. It needs cargo and Python 3.11 or newer.
 The program needs glibc (the version is in the wheel's name) and libgcc where it runs; the image has both.
 """
 
 import argparse
 import base64
+import gzip
 import hashlib
 import io
 import json
+import os
 import platform
 import re
 import runpy
-import shutil
 import subprocess
 import sys
 import tarfile
@@ -32,7 +33,7 @@ LICENCE_FILES = re.compile(r"^(licen[cs]e|copying|notice|copyright|unlicense)", 
 
 def build() -> Path:
     """Builds the program as it is shipped."""
-    command = ["cargo", "build", "--locked", "--profile", "dist", "--package", "fluvial", "--message-format", "json"]
+    command = ["cargo", "build", "--locked", "--release", "--package", "fluvial", "--message-format", "json"]
     lines = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
     programs = [str(message["executable"]) for message in map(json.loads, lines) if message.get("executable")]
     return Path(programs[-1])
@@ -67,7 +68,7 @@ def bill_of(image: Path) -> dict[str, object]:
 
 
 def licences(bill: dict[str, object]) -> str:
-    """The texts of the licences of all that is linked, each once, under the names of the packages that have it."""
+    """The licence texts of all linked packages, each once, under the names of the packages that use it."""
     metadata = json.loads(
         subprocess.run(
             ["cargo", "metadata", "--locked", "--format-version", "1"], cwd=ROOT, check=True, stdout=subprocess.PIPE
@@ -93,11 +94,20 @@ def licences(bill: dict[str, object]) -> str:
     return f"\n{'-' * 80}\n\n".join(parts)
 
 
-def add_to_tar(archive: tarfile.TarFile, name: str, content: bytes, mode: int = 0o644) -> None:
-    """Adds a file of nobody in particular, made at no time, so that the same content makes the same archive."""
-    header = tarfile.TarInfo(name)
-    header.size, header.mode = len(content), mode
-    archive.addfile(header, io.BytesIO(content))
+def write_tarball(path: Path, files: Iterable[tuple[str, bytes, int]], level: int) -> None:
+    """Writes names, contents and modes without owners or timestamps, so that the same files give the same bytes."""
+    with gzip.GzipFile(path, "wb", level, mtime=0) as compressed, tarfile.open(fileobj=compressed, mode="w") as archive:
+        for name, content, mode in files:
+            header = tarfile.TarInfo(name)
+            header.size, header.mode = len(content), mode
+            archive.addfile(header, io.BytesIO(content))
+
+
+def chart_files() -> list[tuple[str, bytes, int]]:
+    """The chart's files, with symbolic links followed."""
+    chart = ROOT / "deploy/chart"
+    files = sorted(Path(folder, name) for folder, _, names in os.walk(chart, followlinks=True) for name in names)
+    return [(f"fluvial/{file.relative_to(chart).as_posix()}", file.read_bytes(), 0o644) for file in files]
 
 
 def sdk_metadata(version: str) -> tuple[str, str]:
@@ -157,21 +167,26 @@ def wheel(
 def main() -> None:
     """Packs everything and prints what was made."""
     arguments = argparse.ArgumentParser(description="Packs the program as users install it.")
-    arguments.add_argument("--program", type=Path, help="pack this program; else one is built")
-    arguments.add_argument("--out", type=Path, default=ROOT / "target/release-files", help="a folder, made anew")
+    arguments.add_argument("--program", type=Path, help="pack this binary instead of building one")
+    arguments.add_argument("--out", type=Path, default=ROOT / "target/release-files", help="the output folder")
     arguments.add_argument("--compression", type=int, choices=range(10), default=6, help="the deflate level")
     given = arguments.parse_args()
     file: Path = (given.program or build()).resolve()
     out: Path = given.out
-    shutil.rmtree(out, ignore_errors=True)
-    out.mkdir(parents=True)
+    out.mkdir(parents=True, exist_ok=True)
 
     version = subprocess.run([file, "--version"], check=True, stdout=subprocess.PIPE, text=True).stdout.split()[1]
     machine = platform.machine()
     program = file.read_bytes()
     name = f"fluvial-{version}-linux-{machine}"
+    major, minor = oldest_glibc(program)
+    tag = f"py3-none-manylinux_{major}_{minor}_{machine}"
+    image, tarball = out / f"{name}-image.tar", out / f"{name}.tar.gz"
+    wheel_file, chart = out / f"fluvial-{version}-{tag}.whl", out / f"fluvial-chart-{version}.tgz"
+    made = [image, tarball, wheel_file, chart]
+    for path in made:
+        path.unlink(missing_ok=True)
 
-    image = out / f"{name}-image.tar"
     subprocess.run([file, "member", "image", image, "--image", f"fluvial:{version}"], check=True, stdout=sys.stderr)
     bill = bill_of(image)
     documents = [
@@ -179,17 +194,12 @@ def main() -> None:
         ("THIRD-PARTY-LICENSES.txt", licences(bill).encode()),
         (BILL, json.dumps(bill, indent=1).encode()),
     ]
-    with tarfile.open(out / f"{name}.tar.gz", "w:gz", compresslevel=given.compression) as archive:
-        add_to_tar(archive, f"{name}/fluvial", program, 0o755)
-        for document, content in [*documents, ("README.md", (ROOT / "README.md").read_bytes())]:
-            add_to_tar(archive, f"{name}/{document}", content)
-    major, minor = oldest_glibc(program)
-    tag = f"py3-none-manylinux_{major}_{minor}_{machine}"
-    wheel(out / f"fluvial-{version}-{tag}.whl", version, tag, program, documents, given.compression)
-    with tarfile.open(out / f"fluvial-chart-{version}.tgz", "w:gz", dereference=True) as archive:
-        archive.add(ROOT / "deploy/chart", "fluvial")
+    texts = [*documents, ("README.md", (ROOT / "README.md").read_bytes())]
+    packed = [(f"{name}/fluvial", program, 0o755), *((f"{name}/{text}", content, 0o644) for text, content in texts)]
+    write_tarball(tarball, packed, given.compression)
+    wheel(wheel_file, version, tag, program, documents, given.compression)
+    write_tarball(chart, chart_files(), given.compression)
 
-    made = sorted(out.iterdir())
     sums = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in made]
     (out / "SHA256SUMS").write_text("".join(sums), encoding="utf-8")
     for path in made:

@@ -40,7 +40,9 @@ fn unpack_image(image: &Path, root: &Path) {
 fn released_binary_runs_the_demo_without_rust() {
     let folder = tempfile::tempdir().unwrap();
     let (program, files) = (folder.path().join("fluvial"), folder.path().join("files"));
-    // Most of a debug build is debug info.
+    fs::create_dir(&files).unwrap();
+    fs::write(files.join("unrelated"), "").unwrap();
+    // Much of a debug build is symbols.
     stdout_of(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
     stdout_of(
         Command::new(repo_root().join("deploy/release.py"))
@@ -50,8 +52,12 @@ fn released_binary_runs_the_demo_without_rust() {
             .arg(&files),
     );
     stdout_of(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&files));
+    assert!(files.join("unrelated").exists(), "other files in the output folder should be kept");
 
     let archive = find(&files, ".tar.gz");
+    for compressed in [&archive, &find(&files, ".tgz")] {
+        assert_eq!(fs::read(compressed).unwrap()[4..8], [0; 4], "{compressed:?} has a time in its gzip header");
+    }
     stdout_of(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(folder.path()));
     let unpacked = folder.path().join(archive.file_name().unwrap().to_str().unwrap().trim_end_matches(".tar.gz"));
     let bill: Value = serde_json::from_reader(File::open(unpacked.join("fluvial.spdx.json")).unwrap()).unwrap();
