@@ -1,4 +1,4 @@
-//! Records the packages linked into the binary, for the SBOM of its container image.
+//! Records the packages linked into the binary, for the SBOM of its container image, and sets a linker flag.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -9,6 +9,10 @@ use std::process::Command;
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=../Cargo.lock");
     println!("cargo:rerun-if-changed=Cargo.toml");
+    if env::var("PROFILE")? == "debug" && env::var("CARGO_CFG_TARGET_ENV")? == "gnu" {
+        // A debug binary would have 450,000 relocations, which slow down linking it and every start.
+        println!("cargo:rustc-link-arg-bins=-no-pie");
+    }
     let mut tree = Command::new(env::var("CARGO")?);
     // Proc macros and their dependencies are not linked. The rest is already downloaded, so this works offline.
     tree.args(["tree", "--package=fluvial", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}\t{l}"]);
