@@ -33,7 +33,7 @@ use crate::subject;
 pub const AUTHORITY_LIFETIME: SignedDuration = SignedDuration::from_hours(10 * 365 * 24);
 /// How far before the present a certificate starts to be valid, for peers whose clock is behind.
 pub const BACKDATE: SignedDuration = SignedDuration::from_secs(60);
-/// Default life of hub and cluster leaves.
+/// Default lifetime of hub and cluster leaves.
 pub const LEAF_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// Maximum extra SANs in a hub's certificate: listen addresses, host names and a few aliases.
 pub const EXTRA_NAMES_MAX: usize = 64;
@@ -72,7 +72,7 @@ pub enum Error {
     Time { now: Timestamp },
 }
 
-/// A name besides the identity under which a hub is reached.
+/// A DNS name or IP address of a hub, in addition to its identity.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum SubjectAltName {
     /// A host name, lower case.
@@ -82,7 +82,7 @@ pub enum SubjectAltName {
 }
 
 impl SubjectAltName {
-    /// Takes a host part of an address: an IP address if it reads as one (with or without brackets), else a DNS name.
+    /// Parses the host part of an address: an IP address if it is one (with or without brackets), else a DNS name.
     pub fn from_host(host: &str) -> Self {
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
         bare.parse().map_or_else(|_| Self::Dns(host.to_ascii_lowercase()), Self::Ip)
@@ -284,7 +284,7 @@ impl Authority {
         }
         self.check_valid(now)?;
         let not_before = backdated(now)?;
-        // A lifetime beyond the range of time is certainly beyond the authority's end.
+        // A lifetime that overflows certainly exceeds the CA's expiry.
         let wanted = SignedDuration::try_from(lifetime).ok().and_then(|life| now.checked_add(life).ok());
         let not_after =
             whole_second(wanted.map_or(self.not_after, |end| end.min(self.not_after))).ok_or(Error::Time { now })?;

@@ -1,8 +1,8 @@
 //! Keys and certificates on disk.
 //!
-//! Invariant: a reader sees the old file or the new one, whole, also after a power cut: the text goes to a temporary
-//! file in the same directory, is synced, renamed over the target, and the directory is synced. Secret files are
-//! readable only by their owner from the moment they exist.
+//! Invariant: a reader sees the old file or the new one, whole, even after a power failure: the text goes to a
+//! temporary file in the same directory, is synced, renamed over the target, and the directory is synced. Secret files
+//! are readable only by their owner from the moment they exist.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -67,7 +67,8 @@ pub fn read_public(path: &Path) -> Result<String, Error> {
     fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
 
-/// Creates a directory that only its owner may enter. Missing parents get the usual mode, and an existing directory keeps its own.
+/// Creates a directory accessible only to its owner. Missing parents get the usual mode, and an existing directory
+/// keeps its own.
 ///
 /// # Errors
 /// If it cannot be created.

@@ -28,8 +28,8 @@ use crate::pin::SpkiPin;
 
 /// Longest trust domain, as SPIFFE limits it.
 const TRUST_DOMAIN_MAX: usize = 255;
-/// Longest cluster or user name: a DNS label. With its prefix it may exceed no certificate field that we write
-/// (`CN` is limited to 64 characters, see [`Identity::common_name`]).
+/// Longest cluster or user name: a DNS label. `CN` is limited to 64 characters, so a long name is written without its
+/// prefix (see [`Identity::common_name`]).
 const NAME_MAX: usize = 63;
 /// X.509's upper bound for a common name.
 const COMMON_NAME_MAX: usize = 64;
@@ -198,8 +198,8 @@ impl Identity {
         }
     }
 
-    /// The identity without groups: `hub/7`, `cluster/a`, `cluster/a/node/n`, `cluster/a/reader/u`, `cluster/a/claims/n`, `user/ann`. Unique
-    /// within a trust domain.
+    /// The identity without groups: `hub/7`, `cluster/a`, `cluster/a/node/n`, `cluster/a/reader/u`,
+    /// `cluster/a/claims/n`, `user/ann`. Unique within a trust domain.
     pub fn path(&self) -> String {
         match self {
             Self::Hub { id } => format!("hub/{id}"),
@@ -217,7 +217,7 @@ impl Identity {
     }
 
     /// The common name of the subject. X.509 limits it to 64 characters, so a cluster's name stands alone when a
-    /// prefix would exceed that; the URI, not this name, is what decides.
+    /// prefix would exceed that; the URI, not this name, determines the identity.
     pub fn common_name(&self) -> String {
         let prefixed = |prefix: &str, name: &str| match prefix.len() + name.len() {
             ..=COMMON_NAME_MAX => format!("{prefix}{name}"),
@@ -244,8 +244,8 @@ impl Identity {
         }
     }
 
-    /// Whether a hub renews this identity's certificate after it has expired. Hubs issue their own, pods join again, and a
-    /// user's certificate is meant to end.
+    /// Whether a hub renews this identity's certificate after it has expired. Hubs issue their own, pods join again,
+    /// and a user's certificate is meant to expire.
     pub fn has_grace_period(&self) -> bool {
         matches!(self, Self::Cluster { .. } | Self::Node { .. })
     }
@@ -258,7 +258,7 @@ impl Identity {
         }
     }
 
-    /// Parses a SPIFFE URI; a user parsed so has no groups.
+    /// Parses a SPIFFE URI; a parsed user has no groups.
     ///
     /// # Errors
     /// Anything but exactly one of the six forms in exactly this trust domain.

@@ -32,7 +32,7 @@ impl KeyPair {
     /// Makes a new ECDSA P-256 key.
     ///
     /// # Errors
-    /// [`Error::Generate`] if the operating system has no random bytes to give.
+    /// [`Error::Generate`] if the operating system cannot supply random bytes.
     pub fn generate() -> Result<Self, Error> {
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|_| Error::Generate)?;
         Ok(Self(Zeroizing::new(pair)))

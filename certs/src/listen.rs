@@ -1,8 +1,8 @@
 //! The TLS listener that hubs and agents share: handshake, authentication, revocation.
 //!
 //! A connection passes, in order: the limits on all and on unauthenticated connections ([`unauthenticated`]), the TLS
-//! handshake ([`accept`]), and identity extraction. Its requests then go to a [`RequestHandler`], which authorizes and serves
-//! them.
+//! handshake ([`accept`]), and identity extraction. Its requests then go to a [`RequestHandler`], which authorizes and
+//! serves them.
 //!
 //! Invariants: a connection closes when its certificate expires, and within a second of its revocation; every task that
 //! a connection started ends with the server.

@@ -24,7 +24,7 @@ impl SpkiPin {
         Self(Sha256::digest(spki).into())
     }
 
-    /// The pin of a certificate's key, or `None` if the bytes are no certificate.
+    /// The pin of a certificate's key, or `None` if the bytes are not a certificate.
     pub fn of_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         Some(Self::of_spki(certificate.public_key().raw))
@@ -41,7 +41,7 @@ impl SpkiPin {
         if hex::encode(bytes) == text { Ok(Self(bytes)) } else { Err(Error) }
     }
 
-    /// The digits alone.
+    /// The hex digits without the prefix.
     pub fn to_hex(self) -> String {
         hex::encode(self.0)
     }

@@ -68,8 +68,8 @@ pub fn server_config(bundle: &Bundle) -> Result<ServerConfig, Error> {
     server_config_with(bundle, None)
 }
 
-/// As [`server_config`]; expired agents and nodes of the trust domain `renews` also complete the handshake. The listener
-/// never treats those as authenticated ([`crate::listen::Peer::expired`]).
+/// As [`server_config`]; expired agents and nodes of the trust domain `renews` also complete the handshake. The
+/// listener never treats those as authenticated ([`crate::listen::Peer::expired`]).
 pub(crate) fn server_config_with(bundle: &Bundle, renews: Option<&TrustDomain>) -> Result<ServerConfig, Error> {
     let provider = provider();
     let roots = Arc::new(root_store(bundle.roots())?);
@@ -235,8 +235,8 @@ macro_rules! signatures_of_provider {
     };
 }
 
-/// Verifies an expired certificate of an agent or a node as of its last valid second. Issuer, purpose and possession of the
-/// key are checked as for any other. The grace period is checked per request, where a refusal can give its reason.
+/// Verifies an expired certificate of an agent or a node as of its last valid second. Issuer, purpose and possession of
+/// the key are checked as for any other. The grace period is checked per request, where a refusal can give its reason.
 #[derive(Debug)]
 struct AllowExpired {
     strict: Arc<dyn ClientCertVerifier>,

@@ -22,9 +22,9 @@ use crate::pin::SpkiPin;
 
 /// How long after first use the same key may retry, in case the reply was lost.
 pub const REISSUE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
-/// Default life of a token.
+/// Default lifetime of a token.
 pub const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
-/// Longest life of a token.
+/// Maximum lifetime of a token.
 pub const TOKEN_LIFETIME_MAX: SignedDuration = SignedDuration::from_hours(24);
 /// Random bytes that [`JoinToken::mint`] takes: 8 for the id, 32 for the secret.
 pub const MINT_BYTES: usize = ID_BYTES + SECRET_BYTES;
@@ -212,7 +212,7 @@ pub fn verdict(
         return Err(Refusal::OtherPurpose { allowed: record.purpose.clone(), requested: requested.clone() });
     }
     if let Some(first) = &record.used {
-        // A lost reply may be asked for again even when the token has expired in the meantime.
+        // A retry after a lost reply is allowed even if the token has since expired.
         let again = first.key_hash == csr_key_hash && now.duration_since(first.at) <= REISSUE_WINDOW;
         return if again { Ok(Verdict::Reissue) } else { Err(Refusal::Used { at: first.at }) };
     }

@@ -1,5 +1,5 @@
-//! Bearer tokens of users: `fluvialu.<id>.<secret>`, a public id by which the hub finds its record and 32 secret bytes in
-//! base64url. The hub stores [`UserSecret::secret_hash`] alone; 256 random bits need no slow hash.
+//! Bearer tokens of users: `fluvialu.<id>.<secret>`, a public id by which the hub finds its record and 32 secret bytes
+//! in base64url. The hub stores [`UserSecret::secret_hash`] alone; 256 random bits need no slow hash.
 //!
 //! Deliberately absent: the owner and the expiry, which are in the hub's record.
 

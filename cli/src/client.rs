@@ -105,14 +105,14 @@ fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
     match named.or_else(|| home.map(|home| home.join(DEFAULT_KUBECONFIG))) {
         Some(path) if path.exists() => Ok(path),
         Some(path) => bail!(
-            "there is no kubeconfig at {}: give --kubeconfig, or start a local fleet with `fluvial up --detach`",
+            "there is no kubeconfig at {}: pass --kubeconfig, or start a local fleet with `fluvial up --detach`",
             path.display()
         ),
         None => bail!("the home directory is unknown: pass --kubeconfig"),
     }
 }
 
-/// Where the kubeconfig is that [`connect`] would use.
+/// The path of the kubeconfig that [`connect`] would use.
 ///
 /// # Errors
 /// If there is none.
@@ -120,7 +120,7 @@ pub(crate) fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
     settings(named, std::env::var_os("HOME").map(PathBuf::from))
 }
 
-/// Connects as the kubeconfig says.
+/// Connects to the hub that the kubeconfig names.
 ///
 /// # Errors
 /// If there is none, or it cannot be used.
@@ -159,7 +159,7 @@ pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> 
     Ok(client)
 }
 
-/// The innermost cause, which says what happened.
+/// The root cause of an error.
 fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
@@ -228,8 +228,8 @@ impl Call<'_> {
     fn pause(&self, failure: &Failure, attempt: u32) -> Option<Duration> {
         let Failure::Refused(status) = failure else { return None };
         let again = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
-        let asked = status.details.as_ref().map_or(0, |details| u64::from(details.retry_after_seconds));
-        let pause = Duration::from_millis(100 << attempt.min(5)).max(Duration::from_secs(asked));
+        let retry_after = status.details.as_ref().map_or(0, |details| u64::from(details.retry_after_seconds));
+        let pause = Duration::from_millis(100 << attempt.min(5)).max(Duration::from_secs(retry_after));
         again.then(|| pause.min(MAX_PAUSE))
     }
 }
@@ -327,7 +327,7 @@ pub(crate) fn with_query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a st
     }
 }
 
-/// Writes a file that only its owner may read, for it holds a key.
+/// Writes a file that only its owner may read, because it contains a key.
 ///
 /// # Errors
 /// If it cannot be written.

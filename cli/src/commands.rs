@@ -43,10 +43,10 @@ pub(crate) mod watch;
 use anyhow::{Context as _, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Becomes ready at SIGINT or SIGTERM, from the moment of this call.
+/// Resolves on the first SIGINT or SIGTERM after this call.
 ///
 /// # Errors
-/// If the signals cannot be listened for.
+/// If the signal handlers cannot be installed.
 pub(crate) fn shutdown_signal() -> Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("listening for SIGINT")?;

@@ -98,7 +98,7 @@ impl Federation {
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
         let existing = hub_count(&data_dir);
         let desired = count.unwrap_or(existing.max(1));
-        ensure!((1..=MAX_HUBS).contains(&desired), "--hubs {desired}: must be 1 to {MAX_HUBS}, best 1 or 3");
+        ensure!((1..=MAX_HUBS).contains(&desired), "--hubs {desired}: must be 1 to {MAX_HUBS}, ideally 1 or 3");
         ensure!(
             desired >= existing,
             "--hubs {desired}: {} holds {existing} hubs, all of them voters: specify at least {existing}",
@@ -181,7 +181,7 @@ impl Federation {
 
     /// Starts the member `name`, which joins first if the folder does not hold it yet.
     ///
-    /// A cluster that was removed from the hub stays removed: this says so and does not run it.
+    /// A cluster that was removed from the hub stays removed: this prints a warning and does not start it.
     ///
     /// # Errors
     /// If it cannot join, start or reach a hub in time.
@@ -235,12 +235,12 @@ impl Federation {
             Ok(_) => bail!("member \"{name}\" ended while it was starting"),
             Err(_) => {
                 agent.shutdown().await;
-                bail!("member \"{name}\" reached no hub within {MEMBER_READY:?}")
+                bail!("member \"{name}\" did not connect within {MEMBER_READY:?}")
             }
         }
     }
 
-    /// Waits until the hub has seen the member too, so that work can be given to it.
+    /// Waits until the hub has seen the member too, so that it can be assigned work.
     async fn until_ready(&self, name: &str) -> Result<()> {
         let ready = |cluster: Option<Cluster>| Ok(cluster.filter(|c| c.state() == ClusterState::Ready).map(|_| ()));
         objects::until(&self.client, "", name, MEMBER_READY, "registration of the member with the hub", ready).await

@@ -53,7 +53,7 @@ enum Command {
     /// Join a machine or a Kubernetes cluster to the fleet, and run its agent.
     #[command(subcommand)]
     Member(member::Command),
-    /// Add, run and remove further machines of a cluster.
+    /// Add, run and remove additional machines of a cluster.
     #[command(subcommand)]
     Node(node::Command),
     /// Manage join tokens.

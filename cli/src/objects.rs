@@ -47,17 +47,17 @@ pub(crate) async fn list<R: Resource>(client: &Client, namespace: &str) -> Resul
     items.map(R::from_value).collect::<Result<_, _>>().with_context(|| format!("reading the {}", R::INFO.plural))
 }
 
-/// Polls an object until `judge` returns a value, for at most `limit`.
+/// Polls an object until `evaluate` returns a value, for at most `limit`.
 ///
 /// # Errors
-/// The error from `judge`, or a timeout that names `what`.
+/// The error from `evaluate`, or a timeout that names `what`.
 pub(crate) async fn until<R: Resource, T>(
     client: &Client,
     namespace: &str,
     name: &str,
     limit: Duration,
     what: &str,
-    mut judge: impl FnMut(Option<R>) -> Result<Option<T>>,
+    mut evaluate: impl FnMut(Option<R>) -> Result<Option<T>>,
 ) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
@@ -65,7 +65,7 @@ pub(crate) async fn until<R: Resource, T>(
             Err(error)
                 if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::is_transient) => {}
             object => {
-                if let Some(found) = judge(object?)? {
+                if let Some(found) = evaluate(object?)? {
                     return Ok(found);
                 }
             }

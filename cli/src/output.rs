@@ -76,7 +76,7 @@ impl CreateOutput {
         self.form.is_some()
     }
 
-    /// Prints `line`, or the object if that is asked for.
+    /// Prints `line`, or the object if requested.
     ///
     /// # Errors
     /// See [`write()`].
@@ -192,7 +192,7 @@ pub(crate) fn size(count: u64) -> String {
     bytes(count).replace(' ', "")
 }
 
-/// A share, rounded down; `-` of nothing.
+/// A percentage, rounded down; `-` if `whole` is zero.
 pub(crate) fn percent(part: u64, whole: u64) -> String {
     (u128::from(part) * 100).checked_div(whole.into()).map_or_else(|| "-".to_owned(), |share| format!("{share}%"))
 }

@@ -52,7 +52,7 @@ pub(crate) async fn interruptible<T>(object: &str, work: impl Future<Output = Re
     }
 }
 
-/// Why the sources of a dataset have not been listed, if the hub knows. Mounts and operations wait for that listing.
+/// Why a dataset's sources have not been listed, if known. Mounts and operations wait for that listing.
 pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str) -> Option<String> {
     let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
     let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;

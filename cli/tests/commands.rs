@@ -323,7 +323,7 @@ fn datasets_placements_and_migrations_are_created_as_they_are_written() {
         ])
     );
     let unread = bed.run(&["dataset", "ls", "d"]).unwrap_err();
-    assert!(unread.contains("was not scanned yet"), "{unread}");
+    assert!(unread.contains("has not been scanned yet"), "{unread}");
     let wait = bed.run(&["dataset", "create", "w", "--mount", "/data", "--wait", "--timeout", "1s"]).unwrap_err();
     assert!(wait.contains("dataset \"w\" was not scanned within 1s: waiting for a Ready cluster"), "{wait}");
 

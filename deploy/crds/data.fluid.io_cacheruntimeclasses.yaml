@@ -10676,7 +10676,7 @@ spec:
               type: object
               properties:
                 name:
-                  description: The operation kinds that `runAfter` can refer to.
+                  description: The operation kinds that Fluid defines.
                   type: string
                   enum:
                   - DataLoad

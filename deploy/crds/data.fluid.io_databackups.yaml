@@ -97,7 +97,7 @@ spec:
                             apiVersion:
                               type: string
                             kind:
-                              description: The operation kinds that `runAfter` can refer to.
+                              description: The operation kinds that Fluid defines.
                               type: string
                               enum:
                               - DataLoad
@@ -197,7 +197,7 @@ spec:
                     - DataBackup
                     - DataMigrate
                     - DataProcess
-                    description: The operation kinds that `runAfter` can refer to.
+                    description: The operation kinds that Fluid defines.
                   name:
                     type: string
                   namespace:
@@ -218,7 +218,7 @@ spec:
                             - DataBackup
                             - DataMigrate
                             - DataProcess
-                            description: The operation kinds that `runAfter` can refer to.
+                            description: The operation kinds that Fluid defines.
                           name:
                             type: string
                           namespace:
@@ -259,7 +259,7 @@ spec:
                 - kind
                 - name
                 description: The operation that must be complete before this one begins.
-            description: 'Fluid''s fields and ours. Ours: `repository`, `check`, `dryRun`, `cancel`, `policy`, `schedule`, `trigger`.'
+            description: Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`, `trigger`.
           status:
             type: object
             properties:

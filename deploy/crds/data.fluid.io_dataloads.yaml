@@ -129,7 +129,7 @@ spec:
                             apiVersion:
                               type: string
                             kind:
-                              description: The operation kinds that `runAfter` can refer to.
+                              description: The operation kinds that Fluid defines.
                               type: string
                               enum:
                               - DataLoad
@@ -208,7 +208,7 @@ spec:
                     - DataBackup
                     - DataMigrate
                     - DataProcess
-                    description: The operation kinds that `runAfter` can refer to.
+                    description: The operation kinds that Fluid defines.
                   name:
                     type: string
                   namespace:
@@ -229,7 +229,7 @@ spec:
                             - DataBackup
                             - DataMigrate
                             - DataProcess
-                            description: The operation kinds that `runAfter` can refer to.
+                            description: The operation kinds that Fluid defines.
                           name:
                             type: string
                           namespace:
@@ -718,7 +718,7 @@ spec:
                     additionalProperties:
                       x-kubernetes-int-or-string: true
                       pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
-            description: 'Fluid''s fields and ours. Ours: `cluster`, `tier`, `dryRun`, `cancel`, `trigger`.'
+            description: Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and `trigger`.
           status:
             type: object
             properties:

@@ -262,7 +262,7 @@ spec:
                             apiVersion:
                               type: string
                             kind:
-                              description: The operation kinds that `runAfter` can refer to.
+                              description: The operation kinds that Fluid defines.
                               type: string
                               enum:
                               - DataLoad
@@ -341,7 +341,7 @@ spec:
                     - DataBackup
                     - DataMigrate
                     - DataProcess
-                    description: The operation kinds that `runAfter` can refer to.
+                    description: The operation kinds that Fluid defines.
                   name:
                     type: string
                   namespace:
@@ -362,7 +362,7 @@ spec:
                             - DataBackup
                             - DataMigrate
                             - DataProcess
-                            description: The operation kinds that `runAfter` can refer to.
+                            description: The operation kinds that Fluid defines.
                           name:
                             type: string
                           namespace:
@@ -851,7 +851,9 @@ spec:
                     additionalProperties:
                       x-kubernetes-int-or-string: true
                       pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
-            description: 'Fluid''s fields and ours. Ours: `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `cancel`, `trigger`.'
+            description: |-
+              Fluid's fields, plus `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
+              `cancel`, `priority`, `trigger`.
             required:
             - from
             - to

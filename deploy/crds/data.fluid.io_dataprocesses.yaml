@@ -4494,7 +4494,7 @@ spec:
                     - DataBackup
                     - DataMigrate
                     - DataProcess
-                    description: The operation kinds that `runAfter` can refer to.
+                    description: The operation kinds that Fluid defines.
                   name:
                     type: string
                   namespace:
@@ -4515,7 +4515,7 @@ spec:
                             - DataBackup
                             - DataMigrate
                             - DataProcess
-                            description: The operation kinds that `runAfter` can refer to.
+                            description: The operation kinds that Fluid defines.
                           name:
                             type: string
                           namespace:
@@ -4602,7 +4602,7 @@ spec:
                             apiVersion:
                               type: string
                             kind:
-                              description: The operation kinds that `runAfter` can refer to.
+                              description: The operation kinds that Fluid defines.
                               type: string
                               enum:
                               - DataLoad
@@ -4672,7 +4672,9 @@ spec:
             required:
             - dataset
             - processor
-            description: 'What is run over which dataset. Ours: `cluster`, `retries`, `timeoutSeconds`, `dryRun`, `cancel`, `trigger`.'
+            description: |-
+              What is run over which dataset. Fluid's fields, plus `cluster`, `retries`, `timeoutSeconds`, `dryRun`, `pause`,
+              `cancel`, `priority`, `trigger`.
           status:
             type: object
             properties:

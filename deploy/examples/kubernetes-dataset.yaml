@@ -9,7 +9,7 @@ spec:
       name: poems
       path: /
 ---
-# Any runtime of Fluid's kinds has the same effect.
+# The native cache. Fluid's runtime kinds work too (docs/engines.md).
 apiVersion: fluvial.io/v1alpha1
 kind: NodeCacheRuntime
 metadata:
@@ -24,7 +24,7 @@ spec:
   restartPolicy: Never
   containers:
     - name: reader
-      image: docker.io/local/busybox:1 # what the cluster of `just cluster` has; any image does elsewhere
+      image: docker.io/local/busybox:1 # imported by `just cluster`; elsewhere, use any busybox image
       command: [cat, /data/tiger.txt]
       volumeMounts:
         - { name: data, mountPath: /data }

@@ -28,12 +28,12 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A leader steps down this long before its lease can expire.
 const MARGIN: Duration = Duration::from_secs(1);
-/// The pause before a lease is asked for again.
+/// The delay before requesting a lease again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The timeout for revoking the lease at shutdown.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Keeps this hub's lease until told to stop.
+/// Keeps this hub's lease alive until shutdown.
 pub(crate) async fn run(inner: Arc<Inner>, cancel: CancellationToken) {
     while !cancel.is_cancelled() {
         if let Err(error) = hold(&inner, &cancel).await {

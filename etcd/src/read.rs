@@ -18,7 +18,7 @@ use crate::context::{Inner, Reads, Waiting};
 use crate::follow::{PROGRESS_INTERVAL, revision_decreased};
 use crate::wire::{header, revision};
 
-/// Reads that wait; when it is full, callers wait. Four times the 1,024 readers of a large fleet.
+/// Capacity of the read queue: four times the 1,024 readers of a large fleet. Callers wait when it is full.
 const QUEUE: usize = 4096;
 /// How long to wait for events before requesting progress: longer than their latency on a local network.
 const EVENT_TIMEOUT: Duration = Duration::from_millis(3);

@@ -30,7 +30,7 @@ const HISTORY: usize = 100_000;
 #[derive(Debug, Clone)]
 pub struct Config {
     pub settings: Settings,
-    /// This hub's id, never given to another.
+    /// This hub's id, never reused.
     pub id: u64,
     /// Where the others reach it, `HOST:PORT`.
     pub address: String,

@@ -1,7 +1,7 @@
 //! ① Authorization. A request is denied unless a rule allows it.
 //!
-//! Deliberately absent: the rules themselves ([`AuthorizationCache`] holds the stored ones) and authentication, which the server
-//! does.
+//! Deliberately absent: the rules themselves ([`AuthorizationCache`] holds the stored ones) and authentication, which
+//! the server does.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub struct Caller(pub Option<Identity>);
 impl Caller {
     /// The caller as an RBAC subject; only users have permissions.
     #[must_use]
-    pub fn who(&self) -> Option<UserInfo<'_>> {
+    pub fn user_info(&self) -> Option<UserInfo<'_>> {
         match &self.0 {
             Some(Identity::User { name, groups }) => Some(UserInfo { user: name, groups }),
             _ => None,
@@ -137,7 +137,7 @@ pub enum Denied {
 /// If no rule allows it.
 pub fn authorize(rights: &AuthorizationCache, caller: &Caller, verb: Verb, on: ActionTarget<'_>) -> Result<(), Denied> {
     let action = Action { verb: verb.as_str(), on };
-    match (&caller.0, caller.who()) {
+    match (&caller.0, caller.user_info()) {
         (_, Some(who)) => {
             rights.policy().decide(who, action)?;
             Ok(())

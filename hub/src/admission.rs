@@ -46,7 +46,7 @@ pub struct Admitted {
 
 /// Adds the kind's finalizers and defaults. An object being deleted gets no finalizers, except that a namespace keeps
 /// its own until the hub has emptied it.
-pub fn complete(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
+pub fn apply_defaults(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
     let deleting = old.is_some_and(|old| old.pointer("/metadata/deletionTimestamp").is_some_and(Value::is_string));
     if is::<Namespace>(info) {
         let held = old.is_none_or(|old| finalizers(old).any(|name| name == NAMESPACE_FINALIZER));
@@ -60,7 +60,7 @@ pub fn complete(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
         }
     }
     if is::<RoleBinding>(info) || is::<ClusterRoleBinding>(info) {
-        complete_binding(object);
+        apply_binding_defaults(object);
     }
     if deleting {
         return;
@@ -77,13 +77,13 @@ pub fn complete(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
 }
 
 /// Fills in what clients leave out of a binding.
-fn complete_binding(object: &mut Value) {
+fn apply_binding_defaults(object: &mut Value) {
     let Some(fields) = object.as_object_mut() else { return };
     let read = |fields: &serde_json::Map<String, Value>, name| fields.get(name).cloned().unwrap_or_default();
     let role = serde_json::from_value::<RoleRef>(read(fields, "roleRef"));
     let subjects = serde_json::from_value::<Vec<Subject>>(read(fields, "subjects"));
     let (Ok(mut role), mut subjects) = (role, subjects.unwrap_or_default()) else { return };
-    rbac::complete_binding(&mut role, &mut subjects);
+    rbac::apply_binding_defaults(&mut role, &mut subjects);
     fields.insert("roleRef".into(), json!(role));
     if !subjects.is_empty() {
         fields.insert("subjects".into(), json!(subjects));

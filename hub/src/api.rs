@@ -1,14 +1,14 @@
 //! ① The Kubernetes-style REST API: discovery, CRUD and watch for every registered kind, and catalog queries.
 //!
-//! Reading order: [`crate::path`] parses the URL, [`crate::access`] authorizes, [`body`] decodes; [`read`], [`watch`], [`mod@write`]
-//! and [`delete`] implement the verbs; [`crate::status`] renders errors. [`discovery`], [`openapi`] and [`table`] describe the
-//! kinds to clients.
+//! Reading order: [`crate::path`] parses the URL, [`crate::access`] authorizes, [`body`] decodes; [`read`], [`watch`],
+//! [`mod@write`] and [`delete`] implement the verbs; [`crate::status`] renders errors. [`discovery`], [`openapi`] and
+//! [`table`] describe the kinds to clients.
 //!
 //! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
 //! a `Status`.
 //!
-//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`AuthorizationCache`](crate::rights::AuthorizationCache) to the
-//! request).
+//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current
+//! [`AuthorizationCache`](crate::rights::AuthorizationCache) to the request).
 
 pub mod body;
 mod checks;
@@ -166,7 +166,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
         }
     };
     let rest = segments.get(skip..).unwrap_or_default();
-    if let Some(review) = reviews::asked(group, version, &texts[skip..]) {
+    if let Some(review) = reviews::requested_review(group, version, &texts[skip..]) {
         return reviews::answer(review, &parts, body).await;
     }
     let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;

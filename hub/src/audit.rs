@@ -1,15 +1,15 @@
 //! Turns requests into audit log entries (`model::audit`).
 //!
 //! A mutation carries its entry in its own transaction, so both commit or neither: [`Objects::recorded`] returns a
-//! store that adds it. Audited requests that change nothing (denials, failed writes, Secret reads) go to [`AuditBuffer`],
-//! which coalesces similar entries and appends them within seconds.
+//! store that adds it. Audited requests that change nothing (denials, failed writes, Secret reads) go to
+//! [`AuditBuffer`], which coalesces similar entries and appends them within seconds.
 //!
 //! Invariants: an entry holds the caller, address, target and outcome, never a value; the buffer size and write rate of
 //! [`AuditBuffer`] are bounded under any load; all entries of one request share a request id.
 //!
-//! After a burst, [`AuditBuffer`] writes 2 entries a second for callers with a certificate and 1 every 4 seconds for those
-//! without (see `Rate`). A day-long flood thus yields at most 194,400 entries, a fifth of the log's capacity, and costs
-//! a hub one write a second.
+//! After a burst, [`AuditBuffer`] writes 2 entries a second for callers with a certificate and 1 every 4 seconds for
+//! those without (see `Rate`). A day-long flood thus yields at most 194,400 entries, a fifth of the log's capacity, and
+//! costs a hub one write a second.
 //!
 //! Deliberately absent: agents' work reports and the hub's housekeeping, which are not API requests.
 

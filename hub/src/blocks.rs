@@ -1,7 +1,7 @@
 //! The manifest block store: this hub's disk, falling back to other hubs on a miss.
 //!
-//! Agents push a version's blocks before reporting its root; `views` lists and compares trees from them; [`maintenance`]
-//! replicates them between hubs and garbage-collects them.
+//! Agents push a version's blocks before reporting its root; `views` lists and compares trees from them;
+//! [`maintenance`] replicates them between hubs and garbage-collects them.
 //!
 //! Invariants: a block is named by its BLAKE3 hash, verified on every write and read; a corrupt block is deleted and
 //! fetched again; readers never see a partial block. A block's mtime is when it was last put or asked for.
@@ -78,7 +78,7 @@ pub struct Blocks {
 #[derive(Debug)]
 struct Inner {
     directory: PathBuf,
-    /// Set once the hub knows the others.
+    /// Set at startup, once the peer client exists.
     peers: OnceLock<Arc<Peers>>,
     complete_subtrees: Mutex<CompleteSubtrees>,
 }
@@ -90,7 +90,8 @@ struct CompleteSubtrees {
     blocks: HashSet<BlockHash>,
 }
 
-/// Lifetime of the complete-subtree cache. Well below [`maintenance::GRACE_PERIOD`], because a cache hit does not touch the blocks.
+/// Lifetime of the complete-subtree cache. Well below [`maintenance::GRACE_PERIOD`], because a cache hit does not touch
+/// the blocks.
 const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
 /// Capacity of the complete-subtree cache: 3 MiB.
 const COMPLETE_SUBTREES_CAPACITY: usize = 65_536;
@@ -154,7 +155,7 @@ impl Blocks {
         match self.put(hash, data.clone()).await {
             Ok(_) => Ok(Some(data)),
             Err(error @ (BlockError::Mismatch { .. } | BlockError::TooLarge { .. })) => {
-                tracing::warn!(%error, "another hub sent a wrong block");
+                tracing::warn!(%error, "another hub sent an invalid block");
                 Ok(None)
             }
             // The block is valid; failing to store it only costs the next reader a fetch.
@@ -237,7 +238,7 @@ impl Inner {
             return Err(BlockError::Mismatch { hash });
         }
         let path = self.path(&hash);
-        if self.note(&path) {
+        if self.touch(&path) {
             return Ok(false);
         }
         self.write(&path, data, synced).map_err(|source| BlockError::Write { hash, source })?;
@@ -245,7 +246,7 @@ impl Inner {
     }
 
     /// Touches a block's mtime. Returns whether the block exists.
-    fn note(&self, path: &Path) -> bool {
+    fn touch(&self, path: &Path) -> bool {
         // Excludes a concurrent sweep, which may be about to delete the block.
         let _whole = self.complete_subtrees();
         match fs::File::open(path) {
@@ -281,7 +282,7 @@ impl Inner {
                 continue;
             }
             let Some(data) = get(&next) else { return false };
-            if !self.note(&self.path(&next)) {
+            if !self.touch(&self.path(&next)) {
                 return false;
             }
             waiting.extend(below(&data).into_iter().filter(|child| seen.insert(*child)));

@@ -95,7 +95,7 @@ impl QueryEngine {
         let (source, limits, idle, sql, row_filter) =
             (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), sql.to_owned(), row_filter.clone());
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
-        let task = tokio::task::spawn_blocking(move || {
+        let task = fluvial_seams::spawn_blocking(move || {
             let _permit = permit;
             if let RowFilter::Some(tables) = &row_filter {
                 // Filtered connections are specific to the caller and never pooled.
@@ -150,7 +150,7 @@ fn collect(connection: &GuardedConnection, sql: &str, format: Format, limits: &L
     let over = |limit: String| Failure::Query(QueryError::Limit { limit });
     let mut statement = connection.prepare(&times::comparable(sql))?;
     if statement.column_count() == 0 {
-        return Err(Failure::Query(QueryError::Refused { what: "it is no SELECT".into() }));
+        return Err(Failure::Query(QueryError::Refused { what: "it is not a SELECT".into() }));
     }
     if !statement.readonly() {
         return Err(Failure::Query(QueryError::Refused { what: "it writes".into() }));

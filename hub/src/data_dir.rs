@@ -37,9 +37,9 @@ pub const FORMAT: u32 = 1;
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
 pub enum DataDirError {
-    #[error("{path} holds no hub: run `fluvial hub init` or `fluvial hub join` first")]
+    #[error("{path} contains no hub: run `fluvial hub init` or `fluvial hub join` first")]
     NoHub { path: PathBuf },
-    #[error("{path} holds a hub already")]
+    #[error("{path} already contains a hub")]
     Taken { path: PathBuf },
     #[error("creating the directory {path}")]
     Create {
@@ -122,13 +122,13 @@ pub struct HubRecord {
     pub node_id: u64,
     /// The fleet's id.
     pub cluster_id: String,
-    /// Where it listens.
+    /// The listen address.
     pub listen: SocketAddr,
     /// Where others reach it, `host:port`.
     pub advertise: String,
     /// Whether this hub bootstrapped the fleet.
     pub first: bool,
-    /// The etcd that keeps the fleet's state, if the hubs do not do so themselves.
+    /// The etcd that keeps the fleet's state, if it replaces the built-in Raft store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdOptions>,
 }

@@ -1,8 +1,9 @@
 //! ① Webhook for object store change notifications: `POST …/namespaces/NS/sourcehooks/NAME/notifications`.
 //!
 //! Callers authenticate with the SourceHook's bearer token instead of a certificate. A notification is counted in the
-//! status of each affected dataset ([`rescan::record_change`]); the planner then rescans their sources to find what changed.
-//! Stores call once per object, so one task batches the queued notifications and lists each namespace once per batch.
+//! status of each affected dataset ([`rescan::record_change`]); the planner then rescans their sources to find what
+//! changed. Stores call once per object, so one task batches the queued notifications and lists each namespace once per
+//! batch.
 //!
 //! Invariants: a notification is acknowledged only once stored, and retrying it repeats no work; callers without a
 //! token cannot learn which hooks exist; tokens never appear in logs or responses.
@@ -25,7 +26,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::Dataset;
 use fluvial_model::names::printable;
-use fluvial_model::notification::{changed_objects, concerns, subscription_url};
+use fluvial_model::notification::{affects, changed_objects, subscription_url};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
@@ -140,7 +141,7 @@ async fn count(
         let page = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
         for item in &page.items {
             let dataset = objects.decode::<Dataset>(item)?;
-            let about = |(_, notice): &(usize, &Notice)| concerns(&dataset.object, &notice.changed);
+            let about = |(_, notice): &(usize, &Notice)| affects(&dataset.object, &notice.changed);
             let numbers: Vec<usize> = notices.iter().enumerate().filter(about).map(|(index, _)| index).collect();
             if !numbers.is_empty() {
                 let name = dataset.object.metadata.name.clone();

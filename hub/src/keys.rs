@@ -3,7 +3,7 @@
 //! Both can be rotated online, as decided by [`fluvial_model::rotation`]. The rotation record is stored at
 //! [`rotation_key`]. Private keys are never in the store: a hub fetches missing ones over its peer connections. Each
 //! hub watches the records ([`follower`]), saves the keys in its data directory, and reports which it holds and uses at
-//! [`holding_key`]. The leader advances the rotation and re-encrypts Secrets ([`leader`]).
+//! [`key_report_key`]. The leader advances the rotation and re-encrypts Secrets ([`leader`]).
 //!
 //! Invariants: a key is on disk before it is used, and is deleted only after a linearizable read shows that no rotation
 //! needs it.
@@ -45,7 +45,7 @@ pub fn rotation_key(key: SharedKey) -> String {
 
 /// Store key of a hub's key report, as a JSON map from [`SharedKey`] to a `Holding`.
 #[must_use]
-pub fn holding_key(hub: u64) -> String {
+pub fn key_report_key(hub: u64) -> String {
     format!("{KEY_REPORTS}{hub}")
 }
 
@@ -193,7 +193,7 @@ impl Keys {
 }
 
 /// The audit action for a key operation.
-pub(crate) fn act(verb: &str, key: SharedKey) -> AuditAction {
+pub(crate) fn audit_action(verb: &str, key: SharedKey) -> AuditAction {
     AuditAction::of_fleet(verb, "keys", key.as_str())
 }
 

@@ -30,7 +30,7 @@ impl Liveness {
         }
     }
 
-    /// How long ago `cluster` was last heard from; nothing if never since this hub started.
+    /// How long ago `cluster` was last heard from; `None` if not since this hub started.
     #[must_use]
     pub fn time_since_heartbeat(&self, cluster: &str) -> Option<Duration> {
         self.table().get(cluster).map(Instant::elapsed)

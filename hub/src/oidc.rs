@@ -2,8 +2,8 @@
 //!
 //! Signing keys are fetched on demand and cached, so a provider outage does not lock out tokens signed with known keys.
 //!
-//! Invariants: only asymmetric signatures are accepted; a provider is contacted at most once per [`MIN_FETCH_INTERVAL`],
-//! whatever tokens arrive; its responses are limited in size and time.
+//! Invariants: only asymmetric signatures are accepted; a provider is contacted at most once per
+//! [`MIN_FETCH_INTERVAL`], whatever tokens arrive; its responses are limited in size and time.
 //!
 //! Deliberately absent: claim validation (`model`), login (done by the client), and introspection.
 
@@ -83,7 +83,7 @@ struct Keys {
     set: Option<JwkSet>,
     fetched: Option<Instant>,
     tried: Option<Instant>,
-    /// Why the last try failed.
+    /// Why the last fetch failed.
     problem: Option<String>,
 }
 
@@ -222,7 +222,7 @@ async fn get<T: DeserializeOwned>(client: &reqwest::Client, url: &str) -> Result
     while let Some(part) = body.next().await {
         bytes.extend_from_slice(&part.map_err(failed)?);
         if bytes.len() > MAX_ANSWER {
-            return Err(format!("{url} answers with more than {MAX_ANSWER} bytes"));
+            return Err(format!("{url} returned more than {MAX_ANSWER} bytes"));
         }
     }
     serde_json::from_slice(&bytes).map_err(|error| format!("{url}: {error}"))

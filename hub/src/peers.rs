@@ -233,7 +233,7 @@ impl Peers {
                 Ok(Ok(block)) => return Some(block.into_inner().data),
                 Ok(Err(status)) if status.code() == Code::NotFound => {}
                 Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a block failed"),
-                Err(_) => tracing::debug!(hub = hub.id, "block request took too long"),
+                Err(_) => tracing::debug!(hub = hub.id, "block request timed out"),
             }
         }
         None
@@ -247,7 +247,7 @@ impl Peers {
             match tokio::time::timeout(SHORT, client.get_shared_key(request)).await {
                 Ok(Ok(answer)) => return Some(answer.into_inner().secret),
                 Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a key failed"),
-                Err(_) => tracing::debug!(hub = hub.id, "key request took too long"),
+                Err(_) => tracing::debug!(hub = hub.id, "key request timed out"),
             }
         }
         None
@@ -270,7 +270,7 @@ impl Peers {
                 Ok(Ok(reply)) => return Ok(Some(reply.into_inner())),
                 Ok(Err(status)) if matches!(status.code(), Code::NotFound | Code::Unavailable) => {}
                 Ok(Err(status)) => return Err(status),
-                Err(_) => tracing::debug!(hub = hub.id, cluster, "request for an agent took too long"),
+                Err(_) => tracing::debug!(hub = hub.id, cluster, "request to an agent timed out"),
             }
         }
         Ok(None)

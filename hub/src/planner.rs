@@ -61,7 +61,7 @@ pub async fn run(context: PlannerContext, cancel: CancellationToken) {
                 outcome = lead(&context) => outcome,
                 never = housekeeping(&context) => match never {},
                 () = leadership_lost(leadership.clone(), term) => {
-                    info!(term, "planner stopping: another hub now leads");
+                    info!(term, "planner stopping: this hub lost leadership");
                     continue;
                 }
             };
@@ -83,7 +83,7 @@ pub async fn run(context: PlannerContext, cancel: CancellationToken) {
 
 /// Returns when this hub no longer leads in `term`.
 async fn leadership_lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leadership>, term: u64) {
-    // A closed channel means that the store is gone, and the lead with it.
+    // A closed channel means that the store is gone, and leadership with it.
     let _ = leadership.wait_for(|l| !l.is_self || l.term != term).await;
 }
 
@@ -95,24 +95,24 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     informer.enqueue_all();
     let leading = Instant::now();
-    let mut all_new = informer.work_queue.backlog_len();
-    info!(datasets = all_new, "informer cache synced with the store");
+    let mut backlog = informer.work_queue.backlog_len();
+    info!(datasets = backlog, "informer cache synced with the store");
     loop {
         let started = Instant::now();
         reconcile(context, &mut informer).await?;
-        if all_new > 0 && informer.work_queue.backlog_len() == 0 {
-            info!(datasets = std::mem::take(&mut all_new), took = ?leading.elapsed(), "all datasets were reconciled");
+        if backlog > 0 && informer.work_queue.backlog_len() == 0 {
+            info!(datasets = std::mem::take(&mut backlog), took = ?leading.elapsed(), "all datasets were reconciled");
         }
         // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
         // make obsolete.
-        let rested = tokio::time::Instant::now() + started.elapsed().min(MAX_DEBOUNCE);
+        let debounce_end = tokio::time::Instant::now() + started.elapsed().min(MAX_DEBOUNCE);
         tokio::select! {
             biased;
             // Ticks come first, so that a constant event stream cannot starve liveness checks.
             _ = tick.tick() => {
                 // When rounds take over a second, a tick is always due. Apply events here too, or every plan would be
                 // stale and conflict forever.
-                catch_up(context, &mut informer, &mut watch, rested).await?;
+                catch_up(context, &mut informer, &mut watch, debounce_end).await?;
                 cluster::update_liveness(context, &informer, leading.elapsed()).await?;
                 informer.enqueue_unfinished();
                 informer.enqueue_due(context.clock.now());
@@ -124,7 +124,7 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
                 for event in &events.map_err(watching)? {
                     informer.apply(&context.objects, event);
                 }
-                catch_up(context, &mut informer, &mut watch, rested).await?;
+                catch_up(context, &mut informer, &mut watch, debounce_end).await?;
             }
             // Work left in the queue.
             () = std::future::ready(()), if informer.work_queue.waits() => {}
@@ -136,7 +136,7 @@ fn watching(source: StoreError) -> ObjectError {
     ObjectError::Store { key: "/".to_owned(), source }
 }
 
-/// Applies pending events and, once caught up, those that arrive until `rested`.
+/// Applies pending events and, once caught up, those that arrive until `debounce_end`.
 ///
 /// Batching matters: a dataset in many clusters gets reports from all at once, and a plan from a lagging cache would
 /// conflict with the previous plan's writes.
@@ -144,11 +144,11 @@ async fn catch_up(
     context: &PlannerContext,
     informer: &mut InformerCache,
     watch: &mut Watch,
-    rested: tokio::time::Instant,
+    debounce_end: tokio::time::Instant,
 ) -> Result<(), ObjectError> {
     for _ in 0..BATCHES {
-        let all = watch.revision() >= context.objects.store.revision();
-        let until = if all { rested } else { tokio::time::Instant::now() + CATCH_UP };
+        let caught_up = watch.revision() >= context.objects.store.revision();
+        let until = if caught_up { debounce_end } else { tokio::time::Instant::now() + CATCH_UP };
         let Ok(events) = tokio::time::timeout_at(until, watch.next()).await else { break };
         for event in &events.map_err(watching)? {
             informer.apply(&context.objects, event);
@@ -166,15 +166,15 @@ async fn reconcile(context: &PlannerContext, informer: &mut InformerCache) -> Re
     for name in informer.work_queue.take_repositories() {
         repository::reconcile(context, informer, &name).await?;
     }
-    let (started, mut unreported) = (Instant::now(), Vec::new());
+    let (started, mut requeue) = (Instant::now(), Vec::new());
     while started.elapsed() < TIME_SLICE {
         let names = informer.work_queue.take_datasets(DATASETS);
         if names.is_empty() {
             break;
         }
-        unreported.extend(dataset::reconcile(context, informer, names).await?);
+        requeue.extend(dataset::reconcile(context, informer, names).await?);
     }
-    for name in unreported {
+    for name in requeue {
         informer.work_queue.dataset(name);
     }
     for name in informer.work_queue.take_storages() {
@@ -194,7 +194,7 @@ async fn housekeeping(context: &PlannerContext) -> Infallible {
         tokio::time::sleep(pause).await;
         let started = Instant::now();
         if let Err(error) = crate::api::collect_garbage(&context.objects, context.clock.as_ref()).await {
-            warn!(error = %chain(&error), "collecting dependents without owners");
+            warn!(error = %chain(&error), "failed to garbage-collect dependents");
         }
         if let Err(error) = crate::quota::refresh(&context.objects).await {
             warn!(error = %chain(&error), "failed to refresh quota usage");

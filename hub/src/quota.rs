@@ -136,7 +136,8 @@ async fn in_namespace(
     listing.items.iter().map(|kv| objects.decode(kv)).collect()
 }
 
-/// How many objects of a kind a namespace has. The store counts up to [`REMAINING_CAP`] keys, so more are paged through.
+/// How many objects of a kind a namespace has. The store counts up to [`REMAINING_CAP`] keys, so more are paged
+/// through.
 async fn count(
     objects: &Objects,
     info: &KindInfo,

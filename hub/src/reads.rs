@@ -1,5 +1,5 @@
-//! The hub's part in reading files: finding agents and sources, issuing access keys ([`key`]) and checking them for agents
-//! ([`service`]).
+//! The hub's part in reading files: finding agents and sources, issuing access keys ([`key`]) and checking them for
+//! agents ([`service`]).
 //!
 //! Deliberately absent: file contents, and any record of the keys.
 

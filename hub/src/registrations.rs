@@ -56,12 +56,12 @@ impl Registrar<'_> {
         registration.annotate(&mut dataset.metadata.annotations);
         valid(&dataset, None)?;
         for _ in 0..MAX_ATTEMPTS {
-            let taken = match self.find_record(registration).await? {
+            let registered = match self.find_record(registration).await? {
                 (record, Some(existing)) => self.change(record, existing, registration, &dataset).await?,
                 (record, None) => self.make(record, registration, dataset.clone()).await?,
             };
-            if let Some(taken) = taken {
-                return Ok(taken);
+            if let Some(registered) = registered {
+                return Ok(registered);
             }
         }
         let message = format!("the object changed {MAX_ATTEMPTS} times during this update; try again");
@@ -75,26 +75,26 @@ impl Registrar<'_> {
     ) -> Result<(Option<KeyValue>, Option<(RegistrationRecord, Stored<Dataset>)>), ApiError> {
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
-        let Some(taken) = record.as_ref().and_then(read) else { return Ok((record, None)) };
-        let existing = self.read_registered(&registration.namespace, &taken).await?;
-        Ok((record, existing.map(|existing| (taken, existing))))
+        let Some(registered) = record.as_ref().and_then(read) else { return Ok((record, None)) };
+        let existing = self.read_registered(&registration.namespace, &registered).await?;
+        Ok((record, existing.map(|existing| (registered, existing))))
     }
 
     /// Reads the registered object, ignoring one with the same name but another uid.
     async fn read_registered<R: Resource>(
         &self,
         namespace: &str,
-        taken: &RegistrationRecord,
+        registered: &RegistrationRecord,
     ) -> Result<Option<Stored<R>>, ApiError> {
-        let found = self.objects.get::<R>(namespace, &taken.name, Consistency::Linearizable).await?;
-        Ok(found.filter(|found| found.object.meta().uid == taken.uid))
+        let found = self.objects.get::<R>(namespace, &registered.name, Consistency::Linearizable).await?;
+        Ok(found.filter(|found| found.object.meta().uid == registered.uid))
     }
 
     /// Updates the Dataset. Returns `None` on a conflict.
     async fn change(
         &self,
         record: Option<KeyValue>,
-        (taken, Stored { object: mut existing, revision }): (RegistrationRecord, Stored<Dataset>),
+        (registered, Stored { object: mut existing, revision }): (RegistrationRecord, Stored<Dataset>),
         registration: &DatasetRegistration,
         desired: &Dataset,
     ) -> Result<Option<RegistrationRecord>, ApiError> {
@@ -109,12 +109,12 @@ impl Registrar<'_> {
         existing.metadata.labels.extend(desired.metadata.labels.clone());
         registration.annotate(&mut existing.metadata.annotations);
         if existing == before {
-            return Ok(Some(taken));
+            return Ok(Some(registered));
         }
         let mut txn = Txn::replace(existing.key(), revision, self.objects.encode(&existing)?);
         txn.compares.extend(record.map(|kv| Compare::UnchangedSince { key: kv.key, revision: kv.mod_revision }));
         let done = self.objects.store.txn(txn).await?;
-        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(taken))
+        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
     }
 
     /// Creates the Dataset. Returns `None` on a conflict.
@@ -138,19 +138,19 @@ impl Registrar<'_> {
         };
         dataset.metadata.name.clone_from(&name);
         begin(&mut dataset.metadata, self.clock.now());
-        let taken = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
+        let registered = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         let unchanged = match record {
             Some(kv) => Compare::UnchangedSince { key: key.clone(), revision: kv.mod_revision },
             None => Compare::Absent { key: key.clone() },
         };
         let mut txn = Txn::create(dataset.key(), self.objects.encode(&dataset)?);
-        let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &taken.name).await?;
+        let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &registered.name).await?;
         txn.compares.extend([unchanged, namespace].into_iter().chain(counted.0));
-        txn.ops.push(Op::Put { key, value: serde_json::to_vec(&taken).map_err(no_json)? });
+        txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
         txn.ops.extend(counted.1);
         let done = self.objects.store.txn(txn).await?;
-        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(taken))
+        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
     }
 
     /// Creates the namespace if needed and returns a precondition that it is unchanged.
@@ -180,15 +180,15 @@ impl Registrar<'_> {
     pub(crate) async fn retain(&self, datasets: &Names, operations: &Names) -> Result<u64, ApiError> {
         let mut let_go = 0;
         for (record, namespace) in self.gone(&operations_prefix(self.cluster), operations).await? {
-            if let Ok(taken) = serde_json::from_slice(&record.value) {
-                self.end_operation(&namespace, &taken).await?;
+            if let Ok(registered) = serde_json::from_slice(&record.value) {
+                self.end_operation(&namespace, &registered).await?;
             }
             self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
             let_go += 1;
         }
         for (record, namespace) in self.gone(&registrations_prefix(self.cluster), datasets).await? {
-            if let Some(taken) = read(&record) {
-                self.deregister(&namespace, &taken).await?;
+            if let Some(registered) = read(&record) {
+                self.deregister(&namespace, &registered).await?;
             }
             self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
             let_go += 1;
@@ -212,11 +212,11 @@ impl Registrar<'_> {
     }
 
     /// Deletes a registered Dataset, or detaches it from its cluster if it has homes.
-    async fn deregister(&self, namespace: &str, taken: &RegistrationRecord) -> Result<(), ApiError> {
-        let RegistrationRecord { name, uid } = taken;
+    async fn deregister(&self, namespace: &str, registered: &RegistrationRecord) -> Result<(), ApiError> {
+        let RegistrationRecord { name, uid } = registered;
         for _ in 0..MAX_ATTEMPTS {
             let Some(Stored { object: mut dataset, revision }) =
-                self.read_registered::<Dataset>(namespace, taken).await?
+                self.read_registered::<Dataset>(namespace, registered).await?
             else {
                 return Ok(());
             };

@@ -1,13 +1,14 @@
 //! Revocations: kept in the store and enforced by every hub.
 //!
-//! `/revocations/cluster/NAME` (or `…/user/NAME`, `…/hub/ID`) holds `{"before": TIME}`: every certificate issued to that
-//! identity up to then is refused. The planner writes it in the transaction that finally removes a Cluster.
-//! `/revocations/hubs` holds `{"below": NUMBER}`: hubs with a smaller number were replaced by a restore; they hold
-//! the authority's key and could issue certificates of any date, so a cutoff time would not exclude them.
+//! `/revocations/cluster/NAME` (or `…/user/NAME`, `…/hub/ID`) holds `{"before": TIME}`: every certificate issued to
+//! that identity up to then is refused. The planner writes it in the transaction that finally removes a Cluster.
+//! `/revocations/hubs` holds `{"below": NUMBER}`: hubs with a smaller number were replaced by a restore; they hold the
+//! authority's key and could issue certificates of any date, so a cutoff time would not exclude them.
 //! `/revocations/authority/PIN` holds `{"before": TIME}` too, and denies every certificate of that CA, which was
 //! replaced at that time.
 //!
-//! Invariant: a revocation is never deleted, so it outlives any grace period in which an expired certificate is renewed.
+//! Invariant: a revocation is never deleted, so it outlives any grace period in which an expired certificate is
+//! renewed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +59,7 @@ impl Revocation {
     /// Reads a stored value.
     ///
     /// # Errors
-    /// If it is no revocation.
+    /// If it is not a valid revocation.
     pub fn read(key: &str, value: &[u8]) -> Result<Self, RevocationError> {
         serde_json::from_slice(value).map_err(|source| RevocationError::Malformed { key: key.to_owned(), source })
     }
@@ -121,7 +122,8 @@ pub(crate) async fn record_issue(store: &dyn Store, user: &str, date: Timestamp)
     Err(StoreError::unavailable(format!("too many certificates are being issued to {user} at once")))
 }
 
-/// The write that revokes all of a user's certificates, even if this hub's clock is behind that of a hub that issued or revoked one.
+/// The write that revokes all of a user's certificates, even if this hub's clock is behind that of a hub that issued or
+/// revoked one.
 pub(crate) async fn revoke_user(store: &dyn Store, user: &str, now: Timestamp) -> Result<Op, StoreError> {
     let mut before = now;
     for key in [format!("{LAST_ISSUED}{user}"), user_revocation(user, now).0] {
@@ -180,8 +182,8 @@ fn deny_list(stored: &[KeyValue]) -> Denied {
     denied
 }
 
-/// The revocations that concern the certificate of an agent or a node, by linearizable reads. The list in force on a hub
-/// that has just come back may be weeks old.
+/// The revocations that concern the certificate of an agent or a node, by linearizable reads. The list in force on a
+/// hub that has just come back may be weeks old.
 pub(crate) async fn for_certificate(store: &dyn Store, leaf: &Verified) -> Result<Denied, StoreError> {
     let mut keys = BTreeSet::from([revocation_key(&leaf.identity)]);
     keys.extend(leaf.identity.cluster().map(|name| revocation_key(&Identity::Cluster { name: name.to_owned() })));
@@ -236,7 +238,7 @@ impl RevocationWatcher {
         let mut watch = self.store.watch(REVOCATIONS, at).await?;
         loop {
             watch.next().await?;
-            // Revocations are few and rare: reading all of them again is the shortest way that cannot miss one.
+            // Revocations are few and rare: reading all of them again is the simplest way not to miss one.
             self.load().await?;
         }
     }

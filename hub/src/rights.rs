@@ -3,8 +3,8 @@
 //! Requests consult only this cache, so authorization costs no round trip. A change takes effect on each hub as soon as
 //! that hub applies it.
 //!
-//! Invariants: nothing is granted before the first sync; undecodable objects grant nothing; [`AuthorizationCache::changed`] signals
-//! every change.
+//! Invariants: nothing is granted before the first sync; undecodable objects grant nothing;
+//! [`AuthorizationCache::changed`] signals every change.
 //!
 //! Deliberately absent: the decisions (`model::access`) and certificates, which the TLS layer verifies.
 

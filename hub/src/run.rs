@@ -1,8 +1,8 @@
 //! Sets up, starts and stops a hub. All its components are wired together here.
 //!
-//! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory ([`crate::data_dir`]), which
-//! [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`] restarts a hub whose disk has
-//! recovered.
+//! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory
+//! ([`crate::data_dir`]), which [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`]
+//! restarts a hub whose disk has recovered.
 //!
 //! Invariants: a data directory belongs to one hub forever; several hubs may run in one process;
 //! [`RunningHub::shutdown`] stops everything in dependency order.
@@ -144,7 +144,7 @@ pub struct RunningHub {
     rights: AuthorizationCache,
     server: RunningServer,
     sessions: Sessions,
-    notes: AuditBuffer,
+    audit: AuditBuffer,
     cancel: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -159,11 +159,11 @@ impl Hub {
         async move {
             let clock = config.clock.unwrap_or_else(|| Arc::new(SystemClock));
             let lifetime = config.certificate_lifetime;
-            let home = DataDirectory::new(&config.data_dir);
-            let record = home.record()?;
-            let keys = Arc::new(Keys::open(home.clone())?);
+            let dir = DataDirectory::new(&config.data_dir);
+            let record = dir.record()?;
+            let keys = Arc::new(Keys::open(dir.clone())?);
             let certificate =
-                Arc::new(OwnCertificate::open(home.clone(), keys.clone(), record.clone(), clock.clone(), lifetime)?);
+                Arc::new(OwnCertificate::open(dir.clone(), keys.clone(), record.clone(), clock.clone(), lifetime)?);
             let credentials = certificate.credentials();
             let listener = match config.listener {
                 Some(listener) => listener,
@@ -177,19 +177,19 @@ impl Hub {
                 timings: config.timings,
                 log: config.log,
             };
-            let store = HubStore::open(&home, &record, options, &dialler).await?;
+            let store = HubStore::open(&dir, &record, options, &dialler).await?;
 
             let shared: Arc<dyn Store> = Arc::new(store.clone());
             let objects = Objects { store: shared.clone(), vault: keys.vault() };
             let membership: Arc<dyn Membership> = Arc::new(store.clone());
             let peers = Arc::new(Peers::new(record.node_id, dialler.clone(), membership.clone()));
-            let blocks = Blocks::open(&home.blocks()).map_err(RunError::Blocks)?;
+            let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
             blocks.ask_peers(peers.clone());
-            let kept = blocks.clone();
+            let maintained_blocks = blocks.clone();
             let issuer = Issuer { keys: keys.clone(), objects: objects.clone(), clock: clock.clone(), lifetime };
             let denied = Arc::new(DenyList::default());
             let (revocations, denied_changed) = RevocationWatcher::new(shared.clone(), denied.clone());
-            let (now_recovering, recovering) = recovery::channel();
+            let (recovering_tx, recovering) = recovery::channel();
             let context = SessionContext {
                 objects: objects.clone(),
                 liveness: Arc::new(Liveness::default()),
@@ -206,7 +206,7 @@ impl Hub {
             let saver =
                 Saver::new(objects.clone(), blocks.clone(), keys.clone(), record.cluster_id.clone(), clock.clone());
             let sessions = Sessions::new(context.clone());
-            let notes = AuditBuffer::new(shared.clone());
+            let audit = AuditBuffer::new(shared.clone());
             let rights = AuthorizationCache::default();
             let mut grpc = Routes::builder();
             match &store {
@@ -220,7 +220,7 @@ impl Hub {
                     issuer.clone(),
                     membership,
                     record.cluster_id.clone(),
-                    notes.clone(),
+                    audit.clone(),
                 )))
                 .add_service(ReadServiceServer::new(ReadCalls::new(&context, rights.clone())))
                 .add_service(NodeServiceServer::new(NodeCalls::new(issuer.clone())))
@@ -254,11 +254,11 @@ impl Hub {
                 Arc::new(saver),
                 Arc::new(metrics),
             );
-            let (rest, notices) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
+            let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
             let services = Services { grpc, rest, requests };
             let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
             let grace = config.certificate_grace_period;
-            let server = server::serve(listener, guard, services, rights.clone(), notes.clone(), clock.clone(), grace)
+            let server = server::serve(listener, guard, services, rights.clone(), audit.clone(), clock.clone(), grace)
                 .map_err(|source| RunError::Listen { address: record.listen.to_string(), source })?;
 
             let cancel = CancellationToken::new();
@@ -266,18 +266,18 @@ impl Hub {
             tasks.spawn(revocations.run());
             tasks.spawn(rights.clone().run(shared.clone()));
             tasks.spawn(namespaces.run(shared.clone()));
-            tasks.spawn(notices);
-            tasks.spawn(notes.clone().run());
+            tasks.spawn(hook_task);
+            tasks.spawn(audit.clone().run());
             tasks.spawn(context.secrets.clone().run(shared));
             tasks.spawn(context.rates.clone().run(objects.clone(), clock.clone()));
-            tasks.spawn(recovery::follow(objects.clone(), clock.clone(), now_recovering));
+            tasks.spawn(recovery::follow(objects.clone(), clock.clone(), recovering_tx));
             tasks.spawn(forward_heartbeats(context.liveness.clone(), peers.clone()));
             tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()));
             tasks.spawn(certificate.clone().run_renewal());
             let follower = Follower { own: record.node_id, keys, objects: objects.clone(), peers, certificate };
             tasks.spawn(follower.run());
             tasks.spawn(lead(objects.clone(), clock.clone()));
-            tasks.spawn(run_maintenance(kept, objects.clone()));
+            tasks.spawn(run_maintenance(maintained_blocks, objects.clone()));
             if record.first {
                 tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()));
             } else {
@@ -297,7 +297,7 @@ impl Hub {
                 rights,
                 server,
                 sessions,
-                notes,
+                audit,
                 cancel,
                 tasks: tasks.set,
             })
@@ -314,9 +314,7 @@ struct Tasks {
 impl Tasks {
     fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         let cancelled = self.cancel.clone().run_until_cancelled_owned(task);
-        self.set.spawn(async move {
-            let _ = cancelled.await;
-        });
+        self.set.spawn(cancelled.map(drop).boxed());
     }
 }
 
@@ -345,7 +343,7 @@ fn api_state(objects: &Objects, clock: &SharedClock, store: &HubStore, namespace
 }
 
 impl RunningHub {
-    /// Where it listens.
+    /// The listen address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.server.address()
@@ -357,13 +355,13 @@ impl RunningHub {
         &self.record
     }
 
-    /// Its objects.
+    /// Typed access to the stored objects.
     #[must_use]
     pub fn objects(&self) -> &Objects {
         &self.objects
     }
 
-    /// Its replica of the store.
+    /// This hub's replica of the store.
     #[must_use]
     pub fn store(&self) -> &HubStore {
         &self.store
@@ -402,7 +400,7 @@ impl RunningHub {
         .boxed()
     }
 
-    /// Hands over the lead, sends agents elsewhere, finishes requests, stops everything and closes the store.
+    /// Transfers leadership, redirects agents, drains requests, stops all tasks and closes the store.
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         async move {
             if !self.store.hand_over(HAND_OVER).await {
@@ -413,10 +411,10 @@ impl RunningHub {
             self.cancel.cancel();
             while let Some(ended) = self.tasks.join_next().await {
                 if let Err(error) = ended {
-                    tracing::error!(%error, "a task of the hub failed");
+                    tracing::error!(%error, "a hub task failed");
                 }
             }
-            self.notes.finish().await;
+            self.audit.finish().await;
             self.store.shutdown().await;
         }
         .boxed()

@@ -27,7 +27,7 @@ use crate::rights::AuthorizationCache;
 /// Connection limit: one each for 10,000 agents, plus 20% for users and hubs.
 const MAX_CONNECTIONS: usize = 12_000;
 
-/// Serves `services` on `listener`, authorizing with `rights` and auditing denials to `notes`. Expired
+/// Serves `services` on `listener`, authorizing with `rights` and auditing denials to `audit`. Expired
 /// certificates can be renewed for `grace_period`.
 ///
 /// # Errors
@@ -37,7 +37,7 @@ pub fn serve(
     guard: Guard,
     services: Services,
     rights: AuthorizationCache,
-    notes: AuditBuffer,
+    audit: AuditBuffer,
     clock: SharedClock,
     grace_period: Duration,
 ) -> io::Result<RunningServer> {
@@ -45,7 +45,7 @@ pub fn serve(
         guard: guard.clone(),
         services: Arc::new(services),
         rights,
-        notes,
+        audit,
         providers: Arc::default(),
         clock,
         grace_period,

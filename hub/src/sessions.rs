@@ -105,7 +105,7 @@ impl Sessions {
         }
     }
 
-    /// Sends every agent elsewhere and waits until the sessions have ended.
+    /// Redirects every agent to another hub and waits until the sessions have ended.
     pub async fn shutdown(&self) {
         self.ending.cancel();
         self.tasks.close();
@@ -113,7 +113,7 @@ impl Sessions {
     }
 }
 
-/// The cluster whose agent calls.
+/// The calling agent's cluster.
 pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
     let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
     match peer.map(|verified| &verified.identity) {
@@ -122,7 +122,7 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
     }
 }
 
-/// Who calls, for the audit trail.
+/// The caller, for the audit log.
 fn origin<T>(request: &Request<T>) -> Origin {
     request.extensions().get::<Origin>().cloned().unwrap_or_default()
 }
@@ -172,7 +172,7 @@ impl AgentService for Sessions {
         let verified = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let authority = verified.and_then(|verified| verified.authority);
         let (outbound, messages) = mpsc::channel(OUTBOUND);
-        // The reply starts at once: an agent may wait for it before it says hello.
+        // The reply starts at once: an agent may wait for it before it sends `Hello`.
         let session = event_loop::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
         self.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(ReceiverStream::new(messages).map(unboxed as fn(Outgoing) -> _)))
@@ -242,7 +242,7 @@ impl AgentService for Sessions {
         let objects = self.recorded(&request, "offer");
         let status = self
             .registrar(&objects, &cluster)
-            .take_operation(&registration)
+            .register_operation(&registration)
             .await
             .map_err(|error| api_status(&error))?;
         let status = serde_json::to_vec(&status).map_err(|error| Status::internal(error.to_string()))?.into();

@@ -111,10 +111,10 @@ fn children(hash: BlockHash, bytes: &[u8]) -> Result<Vec<BlockHash>, Error> {
     decode(bytes).map(|node| node.below()).map_err(|source| Error::Decode { block: hash, source })
 }
 
-/// Gives the hub every block of a version that it does not have.
+/// Uploads the blocks of a version that the hub lacks.
 ///
 /// # Errors
-/// When a block is not here, or the hub does not take one.
+/// If a block is missing locally, or the hub rejects one.
 pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
     const OP: &str = "push blocks";
     let mut lacking = missing(link, blocks, root).await?;
@@ -125,18 +125,18 @@ pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
         let (batch, store) = (batch.to_vec(), blocks.clone());
         let read = move || {
             let block = |hash: BlockHash| {
-                let data = held(&store, root, hash)?;
+                let data = read_block(&store, root, hash)?;
                 Ok(Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data })
             };
             batch.into_iter().map(block).collect::<Result<Vec<_>, Error>>()
         };
-        let found = tokio::task::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
+        let found = fluvial_seams::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
         bounded(OP, client.put_blocks(tokio_stream::iter(found))).await?;
     }
     Ok(())
 }
 
-fn held(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, Error> {
+fn read_block(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, Error> {
     store.get(&hash).map_err(Error::Store)?.ok_or(Error::Missing { root, block: hash })
 }
 
@@ -160,11 +160,11 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
                 .collect();
             let store = blocks.clone();
             let below = move || {
-                let below = |hash: &BlockHash| children(*hash, &held(&store, root, *hash)?);
+                let below = |hash: &BlockHash| children(*hash, &read_block(&store, root, *hash)?);
                 let found: Vec<_> = named.iter().map(below).collect::<Result<_, Error>>()?;
                 Ok::<_, Error>((named, found))
             };
-            let (named, found) = tokio::task::spawn_blocking(below).await.map_err(|_| Error::Ending { op: OP })??;
+            let (named, found) = fluvial_seams::spawn_blocking(below).await.map_err(|_| Error::Ending { op: OP })??;
             lacking.extend(named);
             next.extend(found.into_iter().flatten().filter(|child| asked.insert(*child)));
         }
@@ -173,7 +173,7 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
     Ok(lacking)
 }
 
-/// Fetches every block of a version that is not here.
+/// Fetches the blocks of a version that are missing locally.
 ///
 /// # Errors
 /// When the hub does not answer, does not have one, or sends other bytes.
@@ -194,8 +194,8 @@ pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
 pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Result<Bytes, Error> {
     const OP: &str = "pull block";
     let store = blocks.clone();
-    let here = tokio::task::spawn_blocking(move || store.get(&hash)).await.map_err(|_| Error::Ending { op: OP })?;
-    // A block that cannot be read is asked for like one that is missing.
+    let here = fluvial_seams::spawn_blocking(move || store.get(&hash)).await.map_err(|_| Error::Ending { op: OP })?;
+    // An unreadable block is fetched again, like a missing one.
     if let Some(bytes) = here.unwrap_or_default() {
         return Ok(bytes);
     }
@@ -206,7 +206,7 @@ pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Resu
         return Err(Error::OtherBytes { block: hash });
     }
     let (store, copy) = (blocks.clone(), data.clone());
-    let put = tokio::task::spawn_blocking(move || store.put(&copy)).await;
+    let put = fluvial_seams::spawn_blocking(move || store.put(&copy)).await;
     put.map_err(|_| Error::Ending { op: OP })?.map_err(Error::Store)?;
     Ok(data)
 }

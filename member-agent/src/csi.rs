@@ -92,7 +92,7 @@ impl Driver {
         let served = self.services.serve_with_incoming_shutdown(calls, cancel.clone().cancelled_owned());
         let (served, ()) = tokio::join!(served, registration);
         if let Err(error) = served {
-            tracing::error!(error = &error as &dyn std::error::Error, "volumes are not served any more");
+            tracing::error!(error = &error as &dyn std::error::Error, "the CSI driver stopped serving volumes");
         }
     }
 }

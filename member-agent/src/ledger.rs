@@ -137,7 +137,7 @@ impl Ledger {
         self.inner.report_changes.subscribe()
     }
 
-    fn held(&self) -> MutexGuard<'_, LedgerState> {
+    fn state(&self) -> MutexGuard<'_, LedgerState> {
         self.inner.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -149,7 +149,7 @@ impl Ledger {
     ) -> Result<T, Error> {
         // A panic in the middle of a transaction rolls it back: the connection stays good.
         let mut connection = self.inner.connection.lock().unwrap_or_else(PoisonError::into_inner);
-        let (answer, changes) = decide(&self.held());
+        let (answer, changes) = decide(&self.state());
         let changes: Vec<Change> = changes.into_iter().collect();
         if changes.is_empty() {
             return Ok(answer);
@@ -159,7 +159,7 @@ impl Ledger {
         let is_reported = |change: &Change| matches!(change, Change::StoreReport(..) | Change::Resend);
         let (assigned, reported) = (changes.iter().any(is_assigned), changes.iter().any(is_reported));
         {
-            let mut held = self.held();
+            let mut held = self.state();
             changes.into_iter().for_each(|change| held.apply(change));
         }
         if assigned {
@@ -174,13 +174,13 @@ impl Ledger {
     /// The agent's position in the hub's assignment stream.
     #[must_use]
     pub fn position(&self) -> Position {
-        self.held().position
+        self.state().position
     }
 
     /// The highest hub epoch seen so far, or 0.
     #[must_use]
     pub fn newest_epoch(&self) -> u64 {
-        self.held().newest_epoch
+        self.state().newest_epoch
     }
 
     /// Records a hub epoch and returns the highest seen.
@@ -253,25 +253,25 @@ impl Ledger {
     /// Returns the changes after the cursor `sequence` (0 for all). Unassigned entries are included until they are removed.
     #[must_use]
     pub fn changed_since(&self, sequence: u64) -> Changed {
-        self.held().changed_since(sequence)
+        self.state().changed_since(sequence)
     }
 
     /// Returns an assignment with its latest report.
     #[must_use]
     pub fn entry(&self, id: &str) -> Option<Entry> {
-        self.held().get(id).cloned()
+        self.state().get(id).cloned()
     }
 
     /// One assignment.
     #[must_use]
     pub fn assignment(&self, id: &str) -> Option<Assignment> {
-        self.held().get(id).map(|entry| Assignment::clone(&entry.assignment))
+        self.state().get(id).map(|entry| Assignment::clone(&entry.assignment))
     }
 
     /// Returns the dataset of this name that has a cache assignment; the most recently assigned if there are several.
     #[must_use]
-    pub fn wanted(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
-        let (held, caches) = (self.held(), caches_of(namespace, name));
+    pub fn cached_dataset(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
+        let (held, caches) = (self.state(), caches_of(namespace, name));
         let found =
             held.with_prefix(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.unassigned);
         found.max_by_key(|assignment| assignment.generation).map(|assignment| assignment.work.dataset().clone())
@@ -280,7 +280,7 @@ impl Ledger {
     /// Returns the active assignments with this id prefix, with their latest reports.
     #[must_use]
     pub fn with_prefix(&self, with: &str) -> Vec<Entry> {
-        self.held().with_prefix(with).filter(|entry| !entry.assignment.unassigned).cloned().collect()
+        self.state().with_prefix(with).filter(|entry| !entry.assignment.unassigned).cloned().collect()
     }
 
     /// Removes an unassigned entry after cleanup, unless it has been reassigned.
@@ -319,13 +319,13 @@ impl Ledger {
     /// The last report of an assignment, whatever its generation.
     #[must_use]
     pub fn last_report(&self, id: &str) -> Option<StoredReport> {
-        self.held().get(id).and_then(|entry| entry.last_report.as_deref().cloned())
+        self.state().get(id).and_then(|entry| entry.last_report.as_deref().cloned())
     }
 
     /// Reports that the hub has not stored, in the order of their ids, at most `limit`, without those of `busy`.
     #[must_use]
     pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
-        let held = self.held();
+        let held = self.state();
         let free = held.unsent().filter(|entry| !busy.contains(&entry.assignment.id));
         let reported = free.filter_map(|entry| Some((entry.assignment.id.clone(), entry.last_report.as_deref()?)));
         let unsent = reported.map(|(id, StoredReport { generation, sequence, report })| Unsent {

@@ -111,9 +111,9 @@ pub struct Rules {
     /// This agent's cluster.
     pub cluster: String,
     /// Whether this is the cluster agent, which assigns work to the nodes.
-    pub leads: bool,
+    pub is_cluster_agent: bool,
     /// Whether nodes join the cluster through this agent.
-    pub admits: bool,
+    pub accepts_joins: bool,
     /// Whether this agent is a PVC exporter.
     pub is_pvc_exporter: bool,
 }
@@ -124,12 +124,12 @@ impl Rules {
     pub fn allow(&self, service: &str, identity: Option<&Identity>) -> bool {
         let is_ours = identity.and_then(Identity::cluster) == Some(&self.cluster);
         match (service, identity) {
-            (JOIN, _) => self.admits,
+            (JOIN, _) => self.accepts_joins,
             (RELAY, Some(Identity::Cluster { .. } | Identity::Node { .. })) if self.is_pvc_exporter => is_ours,
-            (RELAY, Some(Identity::Cluster { .. })) => self.leads || is_ours,
+            (RELAY, Some(Identity::Cluster { .. })) => self.is_cluster_agent || is_ours,
             (SHARE, Some(Identity::Cluster { .. } | Identity::Node { .. } | Identity::Reader { .. })) => is_ours,
             (AGENT, Some(Identity::Node { .. } | Identity::Reader { .. } | Identity::Claims { .. })) => {
-                self.leads && is_ours
+                self.is_cluster_agent && is_ours
             }
             _ => false,
         }
@@ -149,7 +149,7 @@ pub struct AgentHandler {
 impl AgentHandler {
     fn refusal(&self, peer: &Peer, path: &str) -> Option<tonic::Status> {
         let service = path.strip_prefix('/').and_then(|rest| rest.split('/').next()).unwrap_or_default();
-        if service == JOIN && self.rules.admits {
+        if service == JOIN && self.rules.accepts_joins {
             return None;
         }
         let Some(verified) = peer.verified.as_deref() else {
@@ -229,20 +229,20 @@ mod tests {
         let callers =
             [None, cluster("a"), cluster("b"), node("a"), node("b"), reader("a"), reader("b"), exporter, user, hub];
         let (yes, no) = (true, false);
-        let (leads, is_node, is_pvc_exporter) = ((true, false), (false, false), (false, true));
-        for (service, (leads, is_pvc_exporter), expected) in [
-            (RELAY, leads, [no, yes, yes, no, no, no, no, no, no, no]),
+        let (is_cluster_agent, is_node, is_pvc_exporter) = ((true, false), (false, false), (false, true));
+        for (service, (is_cluster_agent, is_pvc_exporter), expected) in [
+            (RELAY, is_cluster_agent, [no, yes, yes, no, no, no, no, no, no, no]),
             (RELAY, is_node, [no, yes, no, no, no, no, no, no, no, no]),
             (RELAY, is_pvc_exporter, [no, yes, no, yes, no, no, no, no, no, no]),
-            (SHARE, leads, [no, yes, no, yes, no, yes, no, no, no, no]),
+            (SHARE, is_cluster_agent, [no, yes, no, yes, no, yes, no, no, no, no]),
             (SHARE, is_node, [no, yes, no, yes, no, yes, no, no, no, no]),
-            (AGENT, leads, [no, no, no, yes, no, yes, no, yes, no, no]),
+            (AGENT, is_cluster_agent, [no, no, no, yes, no, yes, no, yes, no, no]),
             (AGENT, is_node, [no; 10]),
-            (JOIN, leads, [no; 10]),
-            ("fluvial.v1.HubService", leads, [no; 10]),
-            ("", leads, [no; 10]),
+            (JOIN, is_cluster_agent, [no; 10]),
+            ("fluvial.v1.HubService", is_cluster_agent, [no; 10]),
+            ("", is_cluster_agent, [no; 10]),
         ] {
-            let rules = Rules { cluster: "a".to_owned(), leads, admits: false, is_pvc_exporter };
+            let rules = Rules { cluster: "a".to_owned(), is_cluster_agent, accepts_joins: false, is_pvc_exporter };
             let allowed = callers.clone().map(|caller| rules.allow(service, caller.as_ref()));
             assert_eq!(allowed, expected, "{service}");
         }

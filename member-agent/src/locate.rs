@@ -57,11 +57,11 @@ pub fn mounts(endpoints: &[Endpoint], secrets: &Secrets) -> Result<Vec<SourceMou
     endpoints.iter().map(|endpoint| mount(endpoint, secrets)).collect()
 }
 
-/// Resolves a writable mount's homes with their credentials, marking those in `read_only_paths` read-only.
+/// Resolves a mount's write targets with their credentials, marking those in `read_only_paths` read-only.
 ///
 /// # Errors
 /// As [`location`].
-pub fn homes(
+pub fn write_targets(
     endpoints: &[Endpoint],
     read_only_paths: &[String],
     secrets: &Secrets,

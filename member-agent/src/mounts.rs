@@ -72,8 +72,8 @@ pub struct DesiredMount {
     pub source: String,
     /// The mount point.
     pub directory: PathBuf,
-    /// What the mount exposes: a version, or the writable homes.
-    pub shows: MountContent,
+    /// What the mount exposes: a version, or write targets.
+    pub content: MountContent,
 }
 
 /// A mount's status, for reports.
@@ -243,7 +243,7 @@ impl Mounts {
     pub fn set_desired(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
         if let Some(entry) = entries.get(&desired.id) {
-            if entry.slot.show(&desired.shows) {
+            if entry.slot.show(&desired.content) {
                 return entry.state.clone();
             }
             // Switching between read-only and writable needs a new mount at the same path.
@@ -252,8 +252,8 @@ impl Mounts {
             entry.cancel.cancel();
         }
         let blocks = self.shared.data_dir.join("blocks");
-        let DesiredMount { id, uid, source, directory, shows } = desired.clone();
-        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, shows));
+        let DesiredMount { id, uid, source, directory, content } = desired.clone();
+        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, content));
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();
         let supervisor = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };
@@ -289,7 +289,7 @@ impl Mounts {
             // Its process is dead, or does not answer.
             if tokio::time::Instant::now() > half {
                 let owned = directory.to_owned();
-                let _ = tokio::task::spawn_blocking(move || device::unmount(&owned)).await;
+                let _ = fluvial_seams::spawn_blocking(move || device::unmount(&owned)).await;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -329,7 +329,7 @@ pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
         std::fs::create_dir_all(job::MOUNTS)?;
         std::fs::set_permissions(job::MOUNTS, std::fs::Permissions::from_mode(0o700))
     };
-    let closed = tokio::task::spawn_blocking(close).await;
+    let closed = fluvial_seams::spawn_blocking(close).await;
     let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     closed.map(|()| true).map_err(|source| Error::Directory { directory: job::MOUNTS.to_owned(), source })
 }
@@ -344,7 +344,7 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
         owned.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         named(&owned)
     };
-    let resolved = tokio::task::spawn_blocking(resolve).await;
+    let resolved = fluvial_seams::spawn_blocking(resolve).await;
     let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
 }
@@ -437,7 +437,7 @@ impl MountSupervisor {
     /// Spawns a process and monitors it until it exits.
     async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, connected: &mut bool) -> io::Result<()> {
         let prepared = self.slot.clone();
-        tokio::task::spawn_blocking(move || prepare(&prepared))
+        fluvial_seams::spawn_blocking(move || prepare(&prepared))
             .await
             .map_err(|_| io::Error::other("the program is shutting down"))??;
         self.slot.begin();

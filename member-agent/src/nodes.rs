@@ -163,7 +163,7 @@ impl Nodes {
         (stored.generation == generation).then(|| stored.report.clone())
     }
 
-    /// What the connected nodes last reported on an engine, each of itself.
+    /// Each connected node's latest report on its own part of an engine.
     #[must_use]
     pub fn engine_reports(&self, id: &str) -> Vec<NodeReport> {
         let own = |(name, known): (&String, &NodeState)| match &known.reports.get(id)?.report {
@@ -338,7 +338,7 @@ impl Table {
             return own;
         }
         let reported = |node: &Node| match self.nodes.get(&node.name).and_then(|known| known.reports.get(id)) {
-            _ if node.leads => own.clone(),
+            _ if node.is_cluster_agent => own.clone(),
             Some(StoredReport { report: Report::Load(load), generation: at, .. }) if *at == generation => load.clone(),
             // The node has not started the load.
             _ => LoadReport::default(),
@@ -355,7 +355,12 @@ mod tests {
 
     #[test]
     fn load_is_done_when_all_workers_are_done() {
-        let node = |name: &str, leads| Node { name: name.into(), capacity_bytes: 1, leads, ..Node::default() };
+        let node = |name: &str, is_cluster_agent| Node {
+            name: name.into(),
+            capacity_bytes: 1,
+            is_cluster_agent,
+            ..Node::default()
+        };
         let [own, a, b] = [node("own", true), node("a", false), node("b", false)];
         let load_report = |phase, idle| LoadReport { phase, idle, root: "r".into(), ..LoadReport::default() };
         let (done, idle) = (load_report(LoadPhase::Done, false), load_report(LoadPhase::Loading, true));

@@ -1,6 +1,6 @@
 //! ⑤ Link rate allocations for this agent's transfers: leases from the hub, kept in memory.
 //!
-//! An expired lease drops to a tenth of its rate (`model::bandwidth::lapsed`), because the rest may have been
+//! An expired lease drops to a tenth of its rate (`model::bandwidth::expired_rate`), because the rest may have been
 //! reallocated. An operation without a lease waits for [`FIRST_LEASE_TIMEOUT`] and then runs uncapped, since work must not
 //! depend on a hub. A running operation that the hub no longer lists keeps its last lease, which then expires.
 
@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::bandwidth::lapsed;
+use fluvial_model::bandwidth::expired_rate;
 use fluvial_proto::v1;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -71,7 +71,7 @@ impl OperationRate {
     pub(crate) fn now(&self) -> Option<u64> {
         let lease = (*self.0.borrow())?;
         let share = lease.share?;
-        Some(if Instant::now() < lease.until { share } else { lapsed(share) })
+        Some(if Instant::now() < lease.until { share } else { expired_rate(share) })
     }
 }
 

@@ -86,19 +86,19 @@ pub struct AgentConfig {
     pub without_cache: bool,
     /// The external cache engines that may run here.
     pub engines: engines::Config,
-    /// The node's name; if not given, the machine's.
+    /// The node's name; defaults to the host name.
     pub node_name: Option<String>,
     /// The node's labels, of which zone and region are reported.
     pub labels: BTreeMap<String, String>,
-    /// The program that mount processes are started from; if not given, this one.
+    /// The executable for mount processes and job supervisors; defaults to the current one.
     pub program: Option<PathBuf>,
-    /// Where to listen for other agents; nowhere if not given.
+    /// The listen address for other agents, if any.
     pub listen: Option<SocketAddr>,
     /// The advertised `HOST:PORT`; defaults to the listen address.
     pub advertise: Option<String>,
-    /// Where to serve metrics; nowhere if not given.
+    /// The metrics endpoint, if any.
     pub metrics: Option<endpoint::Config>,
-    /// Where to serve S3, which also opens the socket for local readers; nowhere if not given.
+    /// The S3 endpoint, if any. It also enables the socket for local readers.
     pub reads: Option<reads::Config>,
     /// The CSI endpoint socket, if any.
     pub csi: Option<PathBuf>,
@@ -117,7 +117,7 @@ pub struct AgentConfig {
     /// Whether a graceful shutdown unmounts everything and interrupts all jobs. Otherwise they keep running for the
     /// next agent.
     pub mounts_end: bool,
-    /// The user and group of processes over datasets; the agent's own if not given.
+    /// The uid and gid that DataProcess jobs run as; defaults to the agent's.
     pub process_user: Option<(u32, u32)>,
 }
 
@@ -164,7 +164,7 @@ pub enum StartError {
     Ending,
 }
 
-/// The agent, before it runs.
+/// The entry point: see [`Agent::start`].
 #[derive(Debug)]
 pub struct Agent;
 
@@ -243,17 +243,17 @@ impl Agent {
                 cache,
                 workers,
                 share,
-            } = tokio::task::spawn_blocking(move || open(config, shared)).await.map_err(|_| StartError::Ending)??;
+            } = fluvial_seams::spawn_blocking(move || open(config, shared)).await.map_err(|_| StartError::Ending)??;
             let engine: Arc<dyn Engine> = cache.clone();
             let program = program.map_or_else(std::env::current_exe, Ok).map_err(StartError::Program)?;
             let processes = Processes::new(&data_dir, program.clone(), process_user);
-            let starter = MountLauncher { program, control_groups };
+            let launcher = MountLauncher { program, control_groups };
             let (mounts, listener) =
-                Mounts::open(&data_dir, starter, engine.clone(), staging_bytes).map_err(StartError::Mounts)?;
+                Mounts::open(&data_dir, launcher, engine.clone(), staging_bytes).map_err(StartError::Mounts)?;
             let cancel = CancellationToken::new();
-            let (channel, follow) = (watch::Sender::new(None), watch::Sender::new(UplinkState::Connecting));
+            let (channel, uplink_state) = (watch::Sender::new(None), watch::Sender::new(UplinkState::Connecting));
             let link = HubLink::new(channel.subscribe());
-            let state = follow.subscribe();
+            let state = uplink_state.subscribe();
             let stores = Stores { ledger: ledger.clone(), blocks: blocks.clone(), link: link.clone() };
             let volumes = Volumes::open(
                 &data_dir,
@@ -275,28 +275,28 @@ impl Agent {
             };
             let kubernetes = kubernetes.transpose().map_err(StartError::Kubernetes)?;
             let process = uuid::Uuid::new_v4().to_string();
-            let leads = agent.node.is_none();
+            let is_cluster_agent = agent.node.is_none();
             let trust_domain = TrustDomain::new(agent.trust_domain.clone()).map_err(StartError::TrustDomain)?;
             let nodes = Nodes::new(
                 &agent.cluster,
                 stores.clone(),
                 denied.clone(),
-                if leads { sharing.clone() } else { watch::Sender::default() },
+                if is_cluster_agent { sharing.clone() } else { watch::Sender::default() },
                 caches,
                 kubernetes.clone(),
-                leads.then(|| workers.clone()),
+                is_cluster_agent.then(|| workers.clone()),
             );
             let rates = Rates::default();
-            let gives = claims.as_ref().map(|claims| claims.given.clone());
+            let pvcs = claims.as_ref().map(|claims| claims.given.clone());
             let is_machine = agent.node.is_some() && agent.reads.is_none();
-            let given = match claims {
+            let exports = match claims {
                 Some(claims) => StaticExports::Claims(claims),
                 None if is_machine => StaticExports::Folders(folder.clone(), engines.clone()),
                 None => StaticExports::Nothing,
             };
-            let relays = Relays::new(memory.relayed(), given);
+            let relays = Relays::new(memory.relayed(), exports);
             let gate = kubernetes.as_ref().and_then(Kubernetes::gate);
-            let admits = gate.is_some();
+            let accepts_joins = gate.is_some();
             let services = Routes::new(RelayServiceServer::new(relays.clone()))
                 .add_service(AgentServiceServer::new(nodes.clone()))
                 .add_service(ShareServiceServer::new(RangeServer::new(cache.clone(), memory.served())));
@@ -306,7 +306,12 @@ impl Agent {
             };
             let services = services.prepare().into_axum_router();
             let handler = AgentHandler {
-                rules: Rules { cluster: agent.cluster.clone(), leads, admits, is_pvc_exporter: gives.is_some() },
+                rules: Rules {
+                    cluster: agent.cluster.clone(),
+                    is_cluster_agent,
+                    accepts_joins,
+                    is_pvc_exporter: pvcs.is_some(),
+                },
                 guard: listener::guard(credentials.clone(), trust_domain, &denied),
                 services,
                 awaited: ReverseConnections::new(port.is_some()),
@@ -317,7 +322,7 @@ impl Agent {
                 handler: handler.clone(),
                 nodes: nodes.clone(),
                 node: node.node.clone(),
-                leads,
+                is_cluster_agent,
                 caches,
                 workers: workers.clone(),
                 share,
@@ -338,7 +343,7 @@ impl Agent {
                 engine: engine.clone(),
                 engines: engines.clone(),
                 caches,
-                claims: gives.unwrap_or_default(),
+                claims: pvcs.unwrap_or_default(),
             };
             let reported = watch::Sender::new(profile.describe().await);
             let server = match port {
@@ -353,7 +358,7 @@ impl Agent {
 
             let mut tasks = JoinSet::new();
             if let Some(server) = read_server {
-                tasks.spawn(server.run(files.clone(), link, cancel.clone()));
+                tasks.spawn(server.run(files.clone(), link, cancel.clone()).boxed());
             }
             if let Some(config) = metrics {
                 let sources = metrics::Sources {
@@ -366,7 +371,7 @@ impl Agent {
                     files: files.clone(),
                 };
                 let endpoint = endpoint::Endpoint::open(config, sources).await.map_err(StartError::Metrics)?;
-                tasks.spawn(endpoint.run(cancel.clone()));
+                tasks.spawn(endpoint.run(cancel.clone()).boxed());
             }
             let uplink = Uplink {
                 dir,
@@ -379,32 +384,38 @@ impl Agent {
                 sharing,
                 rates,
                 channel,
-                state: follow,
+                state: uplink_state,
                 profile: reported.subscribe(),
                 files: Some(files),
                 logs: Logs { processes: processes.clone(), kubernetes: kubernetes.clone() },
                 cancel: cancel.clone(),
             };
             let runner = Runner::new(works);
-            tasks.spawn(uplink.run());
-            tasks.spawn(profile.keep(reported, cancel.clone()));
-            tasks.spawn(mounts.clone().run(listener, cancel.clone()));
+            tasks.spawn(uplink.run().boxed());
+            tasks.spawn(profile.keep(reported, cancel.clone()).boxed());
+            tasks.spawn(mounts.clone().run(listener, cancel.clone()).boxed());
             if let Some(driver) = driver {
-                tasks.spawn(driver.run(cancel.clone()));
+                tasks.spawn(driver.run(cancel.clone()).boxed());
                 let (nodes, written, cancel) = (nodes.clone(), volumes.written(), cancel.clone());
-                tasks.spawn(async move { cancel.run_until_cancelled(nodes.follow(written)).await.unwrap_or_default() });
+                tasks.spawn(
+                    async move { cancel.run_until_cancelled(nodes.follow(written)).await.unwrap_or_default() }.boxed(),
+                );
             }
             if let Some(kubernetes) = kubernetes {
                 let cancel = cancel.clone();
-                tasks.spawn(async move {
-                    cancel.run_until_cancelled(Box::pin(kubernetes.operate())).await.unwrap_or_default()
-                });
+                tasks.spawn(
+                    async move { cancel.run_until_cancelled(Box::pin(kubernetes.operate())).await.unwrap_or_default() }
+                        .boxed(),
+                );
             }
             let reconcile = cancel.clone();
-            tasks.spawn(async move {
-                reconciler::run(ledger, runner, reconcile).await;
-                engine.stop().await;
-            });
+            tasks.spawn(
+                async move {
+                    reconciler::run(ledger, runner, reconcile).await;
+                    engine.stop().await;
+                }
+                .boxed(),
+            );
             Ok(RunningAgent {
                 agent,
                 cancel,
@@ -461,7 +472,7 @@ fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Open
     Ok(Opened { dir, agent, credentials, denied, dialler, ledger, blocks, journal, node, cache, workers, share })
 }
 
-/// Opens the ledger; an agent that was dropped a moment ago holds its lock until its last call has returned.
+/// Opens the ledger, waiting for its lock: a just-dropped agent holds it until its last call returns.
 fn open_ledger(dir: &DataDir) -> Result<Ledger, StartError> {
     let deadline = Instant::now() + LOCK_WAIT;
     loop {
@@ -484,7 +495,7 @@ struct Profile {
     workers: Arc<Workers>,
     engine: Arc<dyn Engine>,
     engines: Engines,
-    /// Whether this machine is one of those that cache.
+    /// Whether this machine caches data.
     caches: bool,
     claims: BTreeSet<String>,
 }
@@ -492,7 +503,7 @@ struct Profile {
 impl Profile {
     async fn describe(&self) -> AgentReport {
         let mut nodes = self.engine.usage().await.unwrap_or_else(|error| {
-            tracing::warn!(error = &error as &dyn std::error::Error, "cache usage is not known");
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot read cache usage");
             Vec::new()
         });
         let capacity = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
@@ -500,7 +511,7 @@ impl Profile {
             name: nodes.first().map(|node| node.node.clone()).unwrap_or_default(),
             address: self.address.clone(),
             capacity_bytes: capacity.fold(0, u64::saturating_add),
-            leads: true,
+            is_cluster_agent: true,
             ..Node::default()
         };
         self.nodes.set_own(self.agent.node.is_none().then_some(own));
@@ -525,14 +536,14 @@ impl Profile {
 
     /// Refreshes the report periodically and when nodes change.
     async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
-        let (mut changed, mut noted) = (self.nodes.changed(), self.workers.subscribe_unmet());
+        let (mut changed, mut unmet) = (self.nodes.changed(), self.workers.subscribe_unmet());
         let mut engine_data = self.engines.watch_data();
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
                 () = tokio::time::sleep(PROFILE_INTERVAL) => {}
                 Ok(()) = changed.changed() => {}
-                Ok(()) = noted.changed() => {}
+                Ok(()) = unmet.changed() => {}
                 Ok(()) = engine_data.changed() => {}
             }
             let now = self.describe().await;
@@ -546,7 +557,7 @@ impl Profile {
 }
 
 impl RunningAgent {
-    /// The cluster that it acts for.
+    /// The name of the agent's cluster.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.agent.cluster
@@ -563,7 +574,7 @@ impl RunningAgent {
         async move {
             if self.mounts_end {
                 let processes = self.processes.clone();
-                let _ = tokio::task::spawn_blocking(move || processes.interrupt()).await;
+                let _ = fluvial_seams::spawn_blocking(move || processes.interrupt()).await;
                 self.mounts.unmount_all().await;
             }
             self.cancel.cancel();
@@ -587,7 +598,7 @@ impl RunningAgent {
 
 impl Drop for RunningAgent {
     fn drop(&mut self) {
-        // The set of tasks aborts what is left.
+        // Dropping the `JoinSet` aborts the remaining tasks.
         self.cancel.cancel();
     }
 }

@@ -37,7 +37,7 @@ const REVOKED_PAUSE: Duration = Duration::from_secs(60);
 const STABLE_SESSION: Duration = Duration::from_secs(15);
 
 impl Uplink {
-    /// Holds sessions until the agent ends.
+    /// Keeps a session open, reconnecting as needed, until the agent shuts down.
     pub async fn run(mut self) {
         let mut failures: u32 = 0;
         // All agents have the same hub list; a random start spreads the load.
@@ -98,7 +98,7 @@ impl Uplink {
         })
     }
 
-    /// A session with the agent of the cluster.
+    /// Runs a node's session with the cluster agent.
     async fn hold_as_node(&mut self) -> Result<Ended, SessionError> {
         // Renew here if due, since no session is running to do it.
         if matches!(renew::schedule(self, 0.5), Ok((Duration::ZERO, _))) && renew::renew(self, None).await.is_ok() {
@@ -112,7 +112,7 @@ impl Uplink {
         session::hold(self, &address).await
     }
 
-    /// Notes why a session was lost; returns how long to wait.
+    /// Logs why a session was lost, updates the state, and returns the retry delay.
     fn after(&self, lost: &SessionError, address: &str, failures: u32) -> Duration {
         let error = lost as &dyn std::error::Error;
         let status = if let SessionError::Refused(status) = lost { Some(status) } else { None };
@@ -146,11 +146,11 @@ impl Uplink {
             }
             _ => {
                 tracing::warn!(hub = address, error, "no session with the hub");
-                // Hubs with a new authority cannot explain themselves: the handshake fails. Logged less and less often.
+                // If the CA was replaced, the handshake fails without a reason, so log a hint at growing intervals.
                 if failures >= CONFLICTS_BEFORE_PAUSE && failures.is_power_of_two() && renew::has_expired(self) {
                     tracing::warn!(
-                        "the certificate has expired and will be renewed when a hub answers. Only if the hubs' \
-                         authority was replaced meanwhile: {}",
+                        "the certificate has expired and will be renewed when a hub answers. If the hubs' \
+                         CA has been replaced, join again: {}",
                         rejoin::instructions(self)
                     );
                 }

@@ -49,11 +49,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(
-        "dataset {dataset} is not in this cluster: create a Placement for it, or wait until the hub has told the \
-         cluster about it"
+        "dataset {dataset} is not in this cluster: create a Placement for it, or wait until the hub has assigned \
+         it to the cluster"
     )]
     NotAssigned { dataset: String },
-    #[error("{directory} shows dataset {dataset} already")]
+    #[error("dataset {dataset} is already mounted at {directory}")]
     Taken { directory: String, dataset: String },
     #[error("mount dataset {dataset}: {problem}")]
     NotMounted { dataset: String, problem: String },
@@ -210,15 +210,15 @@ impl Volumes {
     }
 
     /// Mounts a dataset's sources under `folder`, writable by every pod that can reach them, and returns the path.
-    /// `None` if the dataset is read-only.
+    /// `None` if pods cannot write to the dataset.
     ///
     /// # Errors
     /// As [`Volumes::stage`].
     pub async fn stage_writable(&self, dataset: (&str, &str), folder: &Path) -> Result<Option<PathBuf>, Error> {
-        let Some(key) = self.shared.ledger.wanted(dataset.0, dataset.1) else {
+        let Some(key) = self.shared.ledger.cached_dataset(dataset.0, dataset.1) else {
             return Err(Error::NotAssigned { dataset: format!("{}/{}", dataset.0, dataset.1) });
         };
-        if self.shared.cache_work(&key).is_none_or(|(work, _)| work.homes.is_empty()) {
+        if self.shared.cache_work(&key).is_none_or(|(work, _)| work.write_targets.is_empty()) {
             return Ok(None);
         }
         let directory = folder.join(&key.uid);
@@ -247,7 +247,7 @@ impl Volumes {
                     return Err(Error::Taken { directory: directory.display().to_string(), dataset });
                 }
                 None => {
-                    let wanted = self.shared.ledger.wanted(dataset.0, dataset.1);
+                    let wanted = self.shared.ledger.cached_dataset(dataset.0, dataset.1);
                     let dataset = wanted.ok_or_else(|| Error::NotAssigned { dataset: shown.clone() })?;
                     let directory = directory.clone();
                     let work = self.shared.cache_work(&dataset);
@@ -333,7 +333,7 @@ impl Volumes {
     /// Whether the dataset is assigned to this cluster.
     #[must_use]
     pub fn has(&self, dataset: (&str, &str)) -> bool {
-        self.shared.ledger.wanted(dataset.0, dataset.1).is_some()
+        self.shared.ledger.cached_dataset(dataset.0, dataset.1).is_some()
     }
 
     /// Waits until no volume uses the dataset with this uid.
@@ -354,7 +354,7 @@ impl Volumes {
                 .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
             files::write_public(&file, &(text + "\n")).map_err(Error::File)
         };
-        tokio::task::spawn_blocking(write).await.map_err(|_| Error::Ending)?
+        fluvial_seams::spawn_blocking(write).await.map_err(|_| Error::Ending)?
     }
 
     /// Spawns a task that keeps the volume at the cache's assigned version.
@@ -399,12 +399,12 @@ type MountView = Option<(MountContent, watch::Receiver<MountState>)>;
 impl VolumeReconciler {
     async fn run(self) {
         let mut changes = self.shared.ledger.changes();
-        let mut shown = None;
+        let mut view = None;
         let Volume { dataset, backing, .. } = &self.volume;
         let mut engine = (*backing != Backing::Native).then(|| self.shared.engines.attach(&dataset.uid));
         loop {
             changes.borrow_and_update();
-            let again = match self.update(&mut shown, engine.as_mut()).await {
+            let again = match self.update(&mut view, engine.as_mut()).await {
                 Ok(()) => None,
                 Err(problem) => {
                     tracing::warn!(dataset = self.volume.dataset(), "a volume is waiting: {problem}");
@@ -417,19 +417,19 @@ impl VolumeReconciler {
                     _ = changes.changed() => break,
                     () = after(again) => break,
                     Some(Ok(())) = async { Some(engine.as_mut()?.state.changed().await) } => break,
-                    now = next_change(&mut shown) => self.publish(now),
+                    now = next_change(&mut view) => self.publish(now),
                 }
             }
         }
     }
 
     /// Mounts the cache's current or most recent version. An unassigned dataset stays mounted while it is in use.
-    async fn update(&self, shown: &mut MountView, engine: Option<&mut Attachment>) -> Result<(), String> {
+    async fn update(&self, view: &mut MountView, engine: Option<&mut Attachment>) -> Result<(), String> {
         let Volume { dataset, mount, directory, writable, backing } = &self.volume;
         let serving = engine.map(|engine| engine.state.borrow_and_update().serving.clone());
         match (backing, serving) {
             (Backing::Forwarded | Backing::Socket, Some(Err(problem))) => {
-                *shown = None;
+                *view = None;
                 self.volume_status.send_replace(VolumeStatus { mounted: false, problem });
                 return Ok(());
             }
@@ -439,32 +439,33 @@ impl VolumeReconciler {
                 return Ok(());
             }
             (Backing::Forwarded, Some(Ok(serving))) => {
-                let (homes, staging) = (vec![serving.home(!writable)], self.shared.mounts.staging(mount));
-                return self.apply(shown, MountContent::WriteTargets { homes, staging, for_all: true }).await;
+                let (targets, staging) = (vec![serving.write_target(!writable)], self.shared.mounts.staging(mount));
+                return self.apply(view, MountContent::WriteTargets { targets, staging, for_all: true }).await;
             }
             _ => {}
         }
         let Some((work, secrets)) = self.shared.cache_work(dataset) else { return Ok(()) };
-        let shows = if *writable && !work.homes.is_empty() {
+        let content = if *writable && !work.write_targets.is_empty() {
             if Backing::of(&work, true) == Backing::Forwarded {
-                // An engine has taken over. Running pods go on writing to the sources.
+                // An engine has taken over. Running pods keep writing to the sources.
                 return Ok(());
             }
-            let homes = locate::homes(&work.homes, &work.read_only_paths, &secrets).map_err(|error| chain(&error))?;
+            let targets = locate::write_targets(&work.write_targets, &work.read_only_paths, &secrets)
+                .map_err(|error| chain(&error))?;
             // Write access is controlled by which pods can use the PVC.
-            MountContent::WriteTargets { homes, staging: self.shared.mounts.staging(mount), for_all: true }
+            MountContent::WriteTargets { targets, staging: self.shared.mounts.staging(mount), for_all: true }
         } else {
             MountContent::Version(work.root.parse().map_err(|error| chain(&error))?, None)
         };
-        self.apply(shown, shows).await
+        self.apply(view, content).await
     }
 
-    async fn apply(&self, shown: &mut MountView, shows: MountContent) -> Result<(), String> {
+    async fn apply(&self, view: &mut MountView, content: MountContent) -> Result<(), String> {
         let Volume { dataset, mount, .. } = &self.volume;
-        if shown.as_ref().is_some_and(|(now, _)| *now == shows) {
+        if view.as_ref().is_some_and(|(now, _)| *now == content) {
             return Ok(());
         }
-        if let MountContent::Version(root, _) = shows {
+        if let MountContent::Version(root, _) = content {
             blocks::pull(&self.shared.link, &self.shared.blocks, root).await.map_err(|error| chain(&error))?;
         }
         let mut state = self.shared.mounts.set_desired(&DesiredMount {
@@ -472,10 +473,10 @@ impl VolumeReconciler {
             uid: dataset.uid.clone(),
             source: self.volume.source(),
             directory: self.volume.directory.clone(),
-            shows: shows.clone(),
+            content: content.clone(),
         });
         state.mark_changed();
-        *shown = Some((shows, state));
+        *view = Some((content, state));
         Ok(())
     }
 
@@ -503,8 +504,8 @@ async fn after(pause: Option<Duration>) {
 }
 
 /// Waits for the mount's next status change.
-async fn next_change(shown: &mut MountView) -> MountState {
-    if let Some((_, state)) = shown
+async fn next_change(view: &mut MountView) -> MountState {
+    if let Some((_, state)) = view
         && state.changed().await.is_ok()
     {
         return state.borrow_and_update().clone();

@@ -71,8 +71,8 @@ impl Workers {
         });
     }
 
-    /// Notes which rules which nodes do not meet.
-    pub fn note(&self, unmet: Unmet) {
+    /// Records the placement rules that each node fails.
+    pub fn set_unmet(&self, unmet: Unmet) {
         self.unmet.send_if_modified(|known| {
             let changed = *known != unmet;
             *known = unmet;
@@ -241,7 +241,7 @@ mod tests {
         let workers = Workers::new("a", watch::Sender::default().subscribe());
         workers.requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
         workers.requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
-        workers.note(HashMap::from([("a".to_owned(), BTreeSet::from(["gpu".to_owned()]))]));
+        workers.set_unmet(HashMap::from([("a".to_owned(), BTreeSet::from(["gpu".to_owned()]))]));
         let mut all = ["a", "b", "c"].map(node);
         workers.mark(&mut all);
         let other = Workers::new("b", watch::Sender::new(all.to_vec()).subscribe());

@@ -96,7 +96,8 @@ impl Machine {
         let port = Port::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();
         let address = port.address.clone();
         let services = Routes::new(ShareServiceServer::new(service)).prepare().into_axum_router();
-        let rules = Rules { cluster: "a".to_owned(), leads: false, admits: false, is_pvc_exporter: false };
+        let rules =
+            Rules { cluster: "a".to_owned(), is_cluster_agent: false, accepts_joins: false, is_pvc_exporter: false };
         let guard = listener::guard(self.credentials.clone(), domain(), &self.denied);
         let server =
             port.serve(AgentHandler { rules, guard, services, awaited: ReverseConnections::default() }).unwrap();

@@ -53,7 +53,12 @@ impl Agent {
         let denied = Denials::open(disk.path()).unwrap();
         let relays = Relays::default();
         let handler = AgentHandler {
-            rules: Rules { cluster: cluster.to_owned(), leads: true, admits: false, is_pvc_exporter: false },
+            rules: Rules {
+                cluster: cluster.to_owned(),
+                is_cluster_agent: true,
+                accepts_joins: false,
+                is_pvc_exporter: false,
+            },
             guard: listener::guard(credentials.clone(), domain(), &denied),
             services: Routes::new(RelayServiceServer::new(relays.clone())).prepare().into_axum_router(),
             awaited: ReverseConnections::default(),

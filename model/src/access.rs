@@ -86,9 +86,9 @@ pub struct Refusal {
 /// The namespaces in which an action is allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AllowedNamespaces {
-    /// In all namespaces, and at the cluster's scope.
+    /// In all namespaces, and at cluster scope.
     Everywhere,
-    /// In these namespaces alone.
+    /// Only in these namespaces.
     Namespaces(BTreeSet<String>),
 }
 

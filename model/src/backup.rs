@@ -25,14 +25,14 @@ pub mod restore;
 
 /// The endpoint of a repository, with its password among the secrets; `None` if its URI is invalid.
 #[must_use]
-pub fn place(repository: &BackupRepository) -> Option<Endpoint> {
-    let mut place = route::storage_endpoint(&as_storage(repository, ""), Uri::parse(&repository.spec.uri).ok()?);
+pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
+    let mut endpoint = route::storage_endpoint(&as_storage(repository, ""), Uri::parse(&repository.spec.uri).ok()?);
     let mut password: SecretKeySelector = repository.spec.password_secret_ref.clone();
     if password.namespace.is_empty() {
         "default".clone_into(&mut password.namespace);
     }
-    place.secrets.insert(REPOSITORY_PASSWORD.to_owned(), password);
-    Some(place)
+    endpoint.secrets.insert(REPOSITORY_PASSWORD.to_owned(), password);
+    Some(endpoint)
 }
 
 /// Represents a repository as a Storage for routing, in the repository's cluster or else in `cluster`.
@@ -49,7 +49,7 @@ fn as_storage(repository: &BackupRepository, cluster: &str) -> Storage {
     Storage::new("", &repository.metadata.name, spec)
 }
 
-/// Whether a cluster's agent can be given work.
+/// Whether a cluster's agent can be assigned work.
 fn answers(cluster: &Cluster) -> bool {
     cluster.metadata.deletion_timestamp.is_none()
         && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
@@ -136,7 +136,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let Some(dataset) = inputs.dataset else {
         return fail(status, "DatasetNotFound", format!("there is no dataset {}", spec.dataset));
     };
-    let Some((repository, place)) = inputs.repository.and_then(|repository| Some((repository, place(repository)?)))
+    let Some((repository, endpoint)) =
+        inputs.repository.and_then(|repository| Some((repository, endpoint(repository)?)))
     else {
         return fail(status, "RepositoryNotFound", format!("there is no BackupRepository {}", spec.repository));
     };
@@ -154,7 +155,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
     status.reasons.clone_from(&route.reasons);
-    status.infos = BackupInfos { path: place.uri.to_string(), node: route.executor.clone() };
+    status.infos = BackupInfos { path: endpoint.uri.to_string(), node: route.executor.clone() };
     status.operation.progress =
         Progress { bytes_total: known.total_bytes, files_total: known.files, ..Progress::default() };
     let message = format!("{} by {}", route.source.what, route.executor);
@@ -169,7 +170,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
             uid: dataset.metadata.uid.clone(),
         },
         operation: inputs.operation.metadata.uid.clone(),
-        repository: place,
+        repository: endpoint,
         root: route.source.root.clone(),
         sources: route.source.endpoints.clone(),
         catalog: catalog(dataset, inputs.placements),

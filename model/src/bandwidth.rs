@@ -107,7 +107,7 @@ pub fn shares(
 /// The rate after a lease expires: a tenth, but at least [`FLOOR`] and at most the original rate. A disconnected agent
 /// thus takes little bandwidth from others and still finishes.
 #[must_use]
-pub fn lapsed(share: u64) -> u64 {
+pub fn expired_rate(share: u64) -> u64 {
     (share / 10).max(FLOOR).min(share)
 }
 
@@ -312,7 +312,7 @@ mod tests {
 
         #[test]
         fn expired_allocation_is_reduced_but_not_zero(share in 1..=u64::MAX) {
-            let left = lapsed(share);
+            let left = expired_rate(share);
             prop_assert!(left >= 1 && left <= share);
             prop_assert!(share <= FLOOR * 10 || left == share / 10);
         }

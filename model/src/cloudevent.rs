@@ -49,14 +49,14 @@ pub fn events(header: impl Fn(&str) -> Option<String>, body: &[u8]) -> Result<Ve
 }
 
 fn event(attribute: impl Fn(&str) -> Option<String>) -> Result<CloudEvent, EventError> {
-    let given = |name: &'static str| {
+    let required = |name: &'static str| {
         let value = attribute(name).filter(|value| !value.is_empty());
-        value.ok_or(EventError::Attribute { attribute: name, expected: "given" })
+        value.ok_or(EventError::Attribute { attribute: name, expected: "set" })
     };
-    if given("specversion")? != "1.0" {
+    if required("specversion")? != "1.0" {
         return Err(EventError::Attribute { attribute: "specversion", expected: "1.0" });
     }
-    let (source, id, kind) = (given("source")?, given("id")?, given("type")?);
+    let (source, id, kind) = (required("source")?, required("id")?, required("type")?);
     if kind.len() > MAX_TYPE {
         return Err(EventError::Attribute { attribute: "type", expected: "no longer than 256 bytes" });
     }

@@ -36,7 +36,7 @@ pub struct QueuedOperation<'a> {
     pub priority: i32,
     pub created: Option<Timestamp>,
     /// The resources on which it needs a slot.
-    pub hosts: Vec<SlotPool<'a>>,
+    pub pools: Vec<SlotPool<'a>>,
 }
 
 /// Why `own` cannot start yet; `None` if it can. `running` has one item per occupied slot, `others` are the other
@@ -50,24 +50,24 @@ pub fn queue_reason<'a>(
 ) -> Option<String> {
     let uid = own.uid;
     let mut taken: BTreeMap<SlotPool<'a>, u32> = BTreeMap::new();
-    for host in running {
-        *taken.entry(host).or_default() += 1;
+    for pool in running {
+        *taken.entry(pool).or_default() += 1;
     }
     let mut queue = others;
     queue.push(own);
     queue.sort_by_key(|waiting| (Reverse(waiting.priority), waiting.created, waiting.uid));
     for waiting in queue {
-        let is_full = |host: &&SlotPool<'a>| max(**host).is_some_and(|max| taken.get(*host).is_some_and(|n| *n >= max));
-        let full = waiting.hosts.iter().find(is_full).copied();
+        let is_full = |pool: &&SlotPool<'a>| max(**pool).is_some_and(|max| taken.get(*pool).is_some_and(|n| *n >= max));
+        let full = waiting.pools.iter().find(is_full).copied();
         if waiting.uid == uid {
-            return full.map(|host| {
-                let max = max(host).unwrap_or_default();
-                format!("waiting for a slot to run: {host} takes {max} at once, and others are running or queued first")
+            return full.map(|pool| {
+                let max = max(pool).unwrap_or_default();
+                format!("waiting for a slot: {pool} allows {max} at once, and others are running or queued first")
             });
         }
         if full.is_none() {
-            for host in waiting.hosts {
-                *taken.entry(host).or_default() += 1;
+            for pool in waiting.pools {
+                *taken.entry(pool).or_default() += 1;
             }
         }
     }
@@ -82,17 +82,17 @@ mod tests {
 
     const NAMES: [&str; 3] = ["a", "b", "c"];
 
-    fn waiting<'a>(uid: &'a str, priority: i32, hosts: &[&'a str]) -> QueuedOperation<'a> {
-        let hosts = hosts.iter().map(|name| SlotPool::Cluster(name)).collect();
-        QueuedOperation { uid, priority, created: None, hosts }
+    fn waiting<'a>(uid: &'a str, priority: i32, pools: &[&'a str]) -> QueuedOperation<'a> {
+        let pools = pools.iter().map(|name| SlotPool::Cluster(name)).collect();
+        QueuedOperation { uid, priority, created: None, pools }
     }
 
     #[test]
     fn higher_priority_goes_first_and_blocked_operations_are_overtaken() {
-        let max = |host| (host == SlotPool::Cluster("a") || host == SlotPool::Cluster("b")).then_some(1);
+        let max = |pool| (pool == SlotPool::Cluster("a") || pool == SlotPool::Cluster("b")).then_some(1);
         let (low, high) = (waiting("1", 0, &["a"]), waiting("2", 5, &["a"]));
         let why = queue_reason(low.clone(), [], vec![high.clone()], max).unwrap();
-        assert!(why.contains("cluster a takes 1 at once"), "{why}");
+        assert!(why.contains("cluster a allows 1 at once"), "{why}");
         assert_eq!(queue_reason(high, [], vec![low.clone()], max), None);
         let stuck = waiting("3", 9, &["a", "b"]);
         assert_eq!(
@@ -111,7 +111,7 @@ mod tests {
         ) {
             let uids: Vec<String> = (0..drawn.len()).map(|n| format!("{n:02}")).collect();
             let mut left: Vec<QueuedOperation<'_>> =
-                drawn.iter().zip(&uids).map(|((priority, hosts), uid)| waiting(uid, *priority, hosts)).collect();
+                drawn.iter().zip(&uids).map(|((priority, pools), uid)| waiting(uid, *priority, pools)).collect();
             let mut running: Vec<SlotPool<'_>> = Vec::new();
             loop {
                 let may_begin = |own: &QueuedOperation<'_>| {
@@ -119,12 +119,12 @@ mod tests {
                     queue_reason(own.clone(), running.iter().copied(), others, |_| Some(max)).is_none()
                 };
                 let Some(next) = left.iter().position(may_begin) else { break };
-                running.extend(left.remove(next).hosts);
+                running.extend(left.remove(next).pools);
             }
-            let taken = |host: &SlotPool<'_>| u32::try_from(running.iter().filter(|it| *it == host).count()).unwrap();
-            prop_assert!(running.iter().all(|host| taken(host) <= max));
+            let taken = |pool: &SlotPool<'_>| u32::try_from(running.iter().filter(|it| *it == pool).count()).unwrap();
+            prop_assert!(running.iter().all(|pool| taken(pool) <= max));
             for waiting in &left {
-                prop_assert!(waiting.hosts.iter().any(|host| taken(host) == max), "{waiting:?} waits for nothing");
+                prop_assert!(waiting.pools.iter().any(|pool| taken(pool) == max), "{waiting:?} waits for nothing");
             }
         }
     }

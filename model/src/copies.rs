@@ -18,7 +18,7 @@ pub const UNTRACKED: &str = "UntrackedCopies";
 const MAX_LISTED: usize = 10;
 
 impl Home {
-    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are known by location.
+    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
     #[must_use]
     pub fn is_in(&self, storage: &Storage) -> bool {
         self.storage == storage.metadata.name
@@ -59,7 +59,7 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
     set_condition(&mut status.conditions, condition);
 }
 
-/// Which copies of a dataset are meant; all of them by default.
+/// Selects copies of a dataset; all of them by default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Filter<'a> {
     pub storage: Option<&'a str>,

@@ -53,7 +53,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     next
 }
 
-/// Lists the sources if that has not been done for this generation of the spec, is asked for, or is due.
+/// Lists the sources if that has not been done for this generation of the spec, or if a rescan is requested or due.
 fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     let dataset = inputs.dataset;
     let generation = dataset.metadata.generation;
@@ -261,7 +261,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut desired: BTreeMap<&str, DesiredCache> =
         engines.iter().map(|engine| (engine.cluster.as_str(), DesiredCache::default())).collect();
     // Writable mounts read directly from the source and need no cache.
-    for mount in mountable::live(inputs).filter(|mount| !writes::wanted(inputs, mount)) {
+    for mount in mountable::live(inputs).filter(|mount| !writes::wants_to_write(inputs, mount)) {
         desired.entry(&mount.spec.cluster).or_default();
     }
     if let Some(cluster) = registration::cluster_of(inputs.dataset)
@@ -274,7 +274,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
         for cluster in &decision.clusters {
             let DesiredCache { paths, pinned, placed, .. } = desired.entry(cluster).or_default();
             *placed = true;
-            // An empty list of paths is "all", which swallows every other list.
+            // An empty list of paths means "all", which overrides every other list.
             if placement.spec.paths.is_empty() {
                 paths.insert(String::new());
             }
@@ -301,7 +301,8 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
             (None, _) => "waiting until the dataset's sources are listed".clone_into(&mut status.message),
             (Some(_), None) => {
                 CachePhase::Failed.as_str().clone_into(&mut status.phase);
-                "the cluster cannot reach a home or the mounts of the dataset".clone_into(&mut status.message);
+                "the cluster can reach neither the dataset's sources nor a copy in a Storage"
+                    .clone_into(&mut status.message);
             }
             (Some(root), Some((source_root, sources))) => {
                 let all = paths.contains("");
@@ -312,8 +313,8 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                 // A placed dataset is cached in full on every node, and an external engine has its own limits.
                 let Limits { replicas, worker_nodes, quota_bytes } =
                     if placed || external.is_some() { Limits::default() } else { limits };
-                let writes::WriteTargets { endpoints: homes, read_only_paths } =
-                    writes::of_volumes(inputs, &next.status, engine.map(|(work, _)| work));
+                let writes::WriteTargets { endpoints: write_targets, read_only_paths } =
+                    writes::volume_write_targets(inputs, &next.status, engine.map(|(work, _)| work));
                 let work = Work::Cache(CacheWork {
                     dataset: key(&dataset),
                     root: source_root.unwrap_or(root),
@@ -328,7 +329,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     quota_bytes,
                     load_first: annotations::load_first(&dataset.metadata).filter(|_| external.is_none()),
                     external,
-                    homes,
+                    write_targets,
                     read_only_paths,
                 });
                 if let Some(Report::Cache(reported)) = report(inputs, cluster, &work) {
@@ -363,7 +364,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
 #[allow(clippy::cast_precision_loss, reason = "the fraction is for display only")]
 fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
     match whole {
-        // A dataset of empty files is cached whole once its cache says so.
+        // A dataset of empty files is fully cached once its cache reports that.
         0 => f64::from(u8::from(complete)),
         _ => (part as f64 / whole as f64).min(1.0),
     }

@@ -53,10 +53,10 @@ fn plurals(group: &str, chosen: impl Fn(&KindInfo) -> bool) -> Vec<&'static str>
 /// Rules that allow `verbs` on the namespaced kinds of the Fluid and Fluvial API groups.
 fn of_namespaces(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item = PolicyRule> {
     // A quota limits the namespace's users, so they must not be able to change it.
-    let theirs = move |info: &KindInfo| {
+    let permitted = move |info: &KindInfo| {
         writers.is_none_or(|writers| info.writers == writers && info.plural != Quota::INFO.plural)
     };
-    let chosen = move |info: &KindInfo| info.scope == Scope::Namespaced && theirs(info);
+    let chosen = move |info: &KindInfo| info.scope == Scope::Namespaced && permitted(info);
     let verbs = texts(verbs);
     [DATA_GROUP, FLUVIAL_GROUP].into_iter().map(move |group| {
         let verbs: Vec<&str> = verbs.iter().map(String::as_str).collect();
@@ -149,7 +149,7 @@ pub fn roles() -> Vec<ClusterRole> {
 /// The ClusterRoleBindings, each named after its role.
 #[must_use]
 pub fn bindings() -> Vec<ClusterRoleBinding> {
-    let given = [
+    let defaults = [
         ("cluster-admin", MASTERS),
         ("system:discovery", AUTHENTICATED),
         ("system:basic-user", AUTHENTICATED),
@@ -167,7 +167,7 @@ pub fn bindings() -> Vec<ClusterRoleBinding> {
         binding.metadata.labels.insert("kubernetes.io/bootstrapping".to_owned(), "rbac-defaults".to_owned());
         binding
     };
-    given.into_iter().map(binding).collect()
+    defaults.into_iter().map(binding).collect()
 }
 
 /// Returns `held` with its missing default rules added, or `None` if none is missing or auto-update is off. Extra rules

@@ -54,13 +54,13 @@ impl Predecessor {
 /// Whether an operation may begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DependencyState {
-    Now,
+    Satisfied,
     /// Not yet. `known` is whether the predecessor exists.
-    Later {
+    Waiting {
         message: String,
         known: bool,
     },
-    Never {
+    Unsatisfiable {
         reason: &'static str,
         message: String,
     },
@@ -75,36 +75,40 @@ pub fn dependency_state(
     find: impl Fn(OperationKind, &str) -> Option<Predecessor>,
 ) -> DependencyState {
     let (kind, name) = (after.kind.as_str(), &after.name);
-    let never = |reason, message| DependencyState::Never { reason, message };
+    let unsatisfiable = |reason, message| DependencyState::Unsatisfiable { reason, message };
     let waiting = status.waits_for_predecessor();
     if waiting == Some(false) {
         // The predecessor was seen complete, and may have been deleted since.
-        return DependencyState::Now;
+        return DependencyState::Satisfied;
     }
     let Some(before) = find(after.kind, name) else {
         if waiting == Some(true) {
-            return never("PredecessorDeleted", format!("{kind} {name} was deleted before it was seen to be complete"));
+            return unsatisfiable(
+                "PredecessorDeleted",
+                format!("{kind} {name} was deleted before it was seen to be complete"),
+            );
         }
-        return DependencyState::Later {
+        return DependencyState::Waiting {
             message: format!("waits for {kind} {name}, which does not exist"),
             known: false,
         };
     };
     match before.phase {
-        OperationPhase::Complete => DependencyState::Now,
-        OperationPhase::Failed => {
-            never("PredecessorFailed", format!("{kind} {name}, which it runs after, failed: {}", before.message))
-        }
+        OperationPhase::Complete => DependencyState::Satisfied,
+        OperationPhase::Failed => unsatisfiable(
+            "PredecessorFailed",
+            format!("{kind} {name}, which it runs after, failed: {}", before.message),
+        ),
         OperationPhase::Cancelled => {
-            never("PredecessorCancelled", format!("{kind} {name}, which it runs after, was cancelled"))
+            unsatisfiable("PredecessorCancelled", format!("{kind} {name}, which it runs after, was cancelled"))
         }
         OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused
             if has_cycle(own, after, &find) =>
         {
-            never("RunsAfterItself", format!("{kind} {name} runs after this operation"))
+            unsatisfiable("RunsAfterItself", format!("{kind} {name} runs after this operation"))
         }
         OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused => {
-            DependencyState::Later { message: format!("waits until {kind} {name} is complete"), known: true }
+            DependencyState::Waiting { message: format!("waits until {kind} {name} is complete"), known: true }
         }
     }
 }
@@ -133,14 +137,16 @@ impl OperationStatus {
     /// Records the state of the dependency, if any. Returns whether the operation may start now.
     pub fn check_dependency(&mut self, dependency_state: Option<&DependencyState>, now: Timestamp) -> bool {
         let Some(dependency_state) = dependency_state else { return true };
-        let waits = matches!(dependency_state, DependencyState::Later { .. });
-        if !matches!(dependency_state, DependencyState::Later { known: false, .. }) {
+        let waits = matches!(dependency_state, DependencyState::Waiting { .. });
+        if !matches!(dependency_state, DependencyState::Waiting { known: false, .. }) {
             self.waiting_for = Some(WaitingFor { operation_complete: Some(waits) });
         }
         match dependency_state {
-            DependencyState::Now => return true,
-            DependencyState::Later { message, .. } => self.wait(message.clone()),
-            DependencyState::Never { reason, message } => self.finish(OperationPhase::Failed, reason, message, now),
+            DependencyState::Satisfied => return true,
+            DependencyState::Waiting { message, .. } => self.wait(message.clone()),
+            DependencyState::Unsatisfiable { reason, message } => {
+                self.finish(OperationPhase::Failed, reason, message, now)
+            }
         }
         false
     }
@@ -232,13 +238,13 @@ mod tests {
             "{second:?}"
         );
         let third = dependency_state((LOAD, "b"), &after("a"), &status, gone);
-        assert!(matches!(third, DependencyState::Never { reason: "PredecessorDeleted", .. }), "{third:?}");
+        assert!(matches!(third, DependencyState::Unsatisfiable { reason: "PredecessorDeleted", .. }), "{third:?}");
         let done = Predecessor { phase: OperationPhase::Complete, ..there.clone() };
         let fourth = dependency_state((LOAD, "b"), &after("a"), &status, |_, _| Some(done.clone()));
         assert!(status.check_dependency(Some(&fourth), Timestamp::UNIX_EPOCH));
         assert_eq!(
             dependency_state((LOAD, "b"), &after("a"), &status, gone),
-            DependencyState::Now,
+            DependencyState::Satisfied,
             "it was seen to be complete"
         );
     }

@@ -37,7 +37,7 @@ pub fn split_assignment_key(key: &str) -> Option<(&str, &str)> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScanWork {
     pub dataset: DatasetKey,
-    /// The dataset's generation: a change asks for a new scan.
+    /// The dataset's generation: a change triggers a new scan.
     pub generation: i64,
     /// The request ID; a new value triggers a new scan.
     #[serde(default)]
@@ -87,8 +87,8 @@ pub struct CacheWork {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_first: Option<LoadTier>,
     /// The endpoints that the dataset's volumes write to; empty if it is read-only.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub homes: Vec<Endpoint>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "homes")]
+    pub write_targets: Vec<Endpoint>,
     /// Paths that stay read-only in writable volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
@@ -169,9 +169,9 @@ pub struct MountWork {
     /// The node to mount on; the agent's own machine if empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// The endpoints that a writable mount writes to; empty if the mount shows a version.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub homes: Vec<Endpoint>,
+    /// The endpoints that a writable mount writes to; empty if the mount serves a fixed version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "homes")]
+    pub write_targets: Vec<Endpoint>,
     /// Paths that stay read-only in a writable mount.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
@@ -221,7 +221,8 @@ pub struct RestoreWork {
 pub struct RepositoryWork {
     /// Name and uid of the BackupRepository; it has no namespace.
     pub repository: DatasetKey,
-    pub place: Endpoint,
+    #[serde(rename = "place")]
+    pub endpoint: Endpoint,
     /// The request ID; a new value runs the task again.
     pub request: String,
     pub task: RepositoryTask,
@@ -233,7 +234,7 @@ pub struct RepositoryWork {
 pub enum RepositoryTask {
     /// List the snapshots. With `create`, initialize a missing repository.
     List { create: bool },
-    /// Check it, reading all contents if `read_data` is given.
+    /// Check it, reading all contents if `read_data` is set.
     Check { read_data: bool },
     /// Apply the retention policy and remove unreferenced data.
     Prune { retention: Option<Retention> },
@@ -433,13 +434,13 @@ impl Work {
     /// Every endpoint that the work opens, [`Self::sources`] first.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
-            Self::Cache(w) => (&w.homes, None),
-            Self::Mount(w) => (&w.homes, None),
+            Self::Cache(w) => (&w.write_targets, None),
+            Self::Mount(w) => (&w.write_targets, None),
             Self::Migrate(w) => (&[], Some(&w.target)),
             Self::Remove(w) => (&[], Some(&w.target)),
             Self::Backup(w) => (&[], Some(&w.repository)),
             Self::Restore(w) => (&w.copy.sources, Some(&w.copy.target)),
-            Self::Repository(w) => (&[], Some(&w.place)),
+            Self::Repository(w) => (&[], Some(&w.endpoint)),
             Self::Scan(_)
             | Self::Engine(_)
             | Self::Serve(_)
@@ -458,7 +459,7 @@ impl Work {
 pub enum Acceptance {
     /// Persist it, then act on it.
     Accept,
-    /// Known already.
+    /// Already known.
     Duplicate,
     /// Older than the known generation: a late message.
     Stale,

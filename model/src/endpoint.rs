@@ -54,7 +54,7 @@ impl Endpoint {
         Self { path: String::new(), uri: Uri::engine(), options: BTreeMap::new(), secrets: BTreeMap::new() }
     }
 
-    /// The Secrets that the hub resolves. It must skip those of a member cluster: its own Secret of that name is another one.
+    /// The Secrets that the hub resolves. It must skip a member cluster's: a hub Secret with that name is unrelated.
     pub fn hub_secrets(&self) -> impl Iterator<Item = &SecretKeySelector> {
         self.secrets.values().filter(|reference| reference.cluster.is_empty())
     }
@@ -85,8 +85,8 @@ impl WorkerNodes {
     /// A short hash of the selector and tolerations, equal for datasets with the same constraints.
     #[must_use]
     pub fn rule(&self) -> String {
-        let asked = serde_json::json!([self.required, self.tolerations]);
-        short_hash(&asked.to_string(), 16)
+        let constraints = serde_json::json!([self.required, self.tolerations]);
+        short_hash(&constraints.to_string(), 16)
     }
 }
 

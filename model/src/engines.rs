@@ -98,7 +98,7 @@ pub struct Summary {
     pub message: String,
 }
 
-/// Says who serves a dataset. `fallbacks` has a [`fallback`] for each engine that is not used.
+/// Describes which engines serve a dataset. `fallbacks` has a [`fallback`] for each engine that is not used.
 #[must_use]
 pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
     let describe = |engine: &EngineStatus| {

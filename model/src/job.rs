@@ -113,8 +113,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         return wait(status, "waiting until the dataset's sources are listed".to_owned());
     }
     let mut refused = Vec::new();
-    let mut asked = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
-    let chosen = asked.find(|candidate| match refusal(inputs, candidate) {
+    let mut eligible = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
+    let chosen = eligible.find(|candidate| match refusal(inputs, candidate) {
         Some(why) => {
             refused.push(format!("{}: {why}", candidate.cluster));
             false

@@ -63,7 +63,7 @@ pub struct Plan {
     /// The dataset's homes and version after cutting over: written in the same transaction as the status.
     pub cut_over: Option<CutOver>,
     /// Whether nothing is left to clean, so that the operation may be deleted.
-    pub release: bool,
+    pub remove_finalizer: bool,
 }
 
 /// The dataset's homes and version after the cutover.
@@ -80,7 +80,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     status.operation.observed_generation = inputs.operation.metadata.generation;
     if status.operation.phase.is_final() {
         // An agent may still hold the work; unassigning makes it drop its state.
-        return Plan { status, assignment: None, serving: None, cut_over: None, release: true };
+        return Plan { status, assignment: None, serving: None, cut_over: None, remove_finalizer: true };
     }
     let stop = inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some();
     match inputs.assigned {
@@ -102,20 +102,20 @@ fn finish(
         status.operation.progress.eta_seconds = None;
         status.operation.progress.bytes_per_second = status.operation.average_rate(inputs.now);
     }
-    Plan { status, assignment: None, serving: None, cut_over: None, release: true }
+    Plan { status, assignment: None, serving: None, cut_over: None, remove_finalizer: true }
 }
 
 fn wait(mut status: DataMigrateStatus, message: String) -> Plan {
     status.operation.wait(message);
-    Plan { status, assignment: None, serving: None, cut_over: None, release: false }
+    Plan { status, assignment: None, serving: None, cut_over: None, remove_finalizer: false }
 }
 
 /// Handles a migration that is not assigned yet.
 fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
     if !inputs.operation.spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
-        let release = status.operation.phase.is_final();
-        return Plan { status, assignment: None, serving: None, cut_over: None, release };
+        let remove_finalizer = status.operation.phase.is_final();
+        return Plan { status, assignment: None, serving: None, cut_over: None, remove_finalizer };
     }
     if let Some(earlier) = inputs.earlier {
         return wait(status, format!("waits for {earlier}, which migrates the same dataset"));
@@ -200,7 +200,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     }
     if let Some(why) = closed(inputs, &status) {
         status.operation.set_queued(why);
-        return Plan { status, assignment: None, serving: None, cut_over: None, release: false };
+        return Plan { status, assignment: None, serving: None, cut_over: None, remove_finalizer: false };
     }
     let work = MigrateWork {
         dataset: DatasetKey {
@@ -223,7 +223,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     let serving = serving(inputs, &work, &route.executor);
     status.operation.started_time = Some(inputs.now);
     "Unfinished".clone_into(&mut status.operation.duration);
-    Plan { status, assignment: Some((route.executor, work)), serving, cut_over: None, release: false }
+    Plan { status, assignment: Some((route.executor, work)), serving, cut_over: None, remove_finalizer: false }
 }
 
 /// The reason why the planned transfer cannot run now, if a Link on its path is outside its windows.
@@ -302,7 +302,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, wo
         let relay = work.relay.as_ref().map(|known| relay_now(inputs, known));
         let work = MigrateWork { cancel, relay, ..work.clone() };
         let serving = serving(inputs, &work, cluster);
-        Plan { status, assignment: Some((cluster.to_owned(), work)), serving, cut_over: None, release: false }
+        Plan { status, assignment: Some((cluster.to_owned(), work)), serving, cut_over: None, remove_finalizer: false }
     };
     status.operation.phase = OperationPhase::Executing;
     // The cluster was removed, so no more reports will arrive.

@@ -103,7 +103,7 @@ fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationErr
 /// Whether any changed object is under one of the dataset's mounts. Notifications omit the endpoint, so equal bucket
 /// names in two stores cause an unnecessary scan.
 #[must_use]
-pub fn concerns(dataset: &Dataset, changed: &[ChangedObject]) -> bool {
+pub fn affects(dataset: &Dataset, changed: &[ChangedObject]) -> bool {
     let mounts = dataset.spec.mounts.iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok());
     let mut places = mounts.filter(|uri| uri.scheme() == "s3");
     places.any(|uri| {
@@ -187,7 +187,7 @@ mod tests {
             ("whole", "anything", true),
             ("other", "a/b/c", false),
         ] {
-            assert_eq!(concerns(&dataset, &[object("x", "y"), object(bucket, key)]), expected, "{bucket}/{key}");
+            assert_eq!(affects(&dataset, &[object("x", "y"), object(bucket, key)]), expected, "{bucket}/{key}");
         }
     }
 }

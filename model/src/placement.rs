@@ -18,7 +18,7 @@ pub struct Decision {
     pub clusters: Vec<String>,
     pub reasons: BTreeMap<String, String>,
     /// When to re-evaluate even if no input changes.
-    pub again: Option<Timestamp>,
+    pub requeue_at: Option<Timestamp>,
 }
 
 impl Decision {
@@ -46,7 +46,7 @@ impl Decision {
 /// When an unreachable cluster is replaced.
 #[derive(Debug, Clone, Copy)]
 pub struct Failover {
-    /// How long the cluster must be Unreachable; and how long it must be back before it may lose what it holds.
+    /// How long the cluster must be Unreachable, and how long it must be back before its cache may be dropped.
     pub after: SignedDuration,
     pub now: Timestamp,
 }
@@ -82,7 +82,7 @@ pub fn place<'a>(
     let previous: BTreeSet<&str> = previous.iter().map(String::as_str).collect();
     let mut fitting: Vec<&Cluster> = Vec::new();
     for cluster in clusters {
-        match refusal(choice, cluster, &previous) {
+        match filter_reason(choice, cluster, &previous) {
             Some(reason) => {
                 decision.reasons.insert(cluster.metadata.name.clone(), format!("not chosen: {reason}"));
             }
@@ -98,7 +98,7 @@ pub fn place<'a>(
                 let reason = "keeps its cache, but has been Unreachable too long: another cluster takes its place";
                 decision.keep(cluster, reason.to_owned());
             } else if cluster.state() == ClusterState::Unreachable {
-                decision.ask_again(failover.grace_period_end(cluster));
+                decision.requeue_by(failover.grace_period_end(cluster));
             }
             !is_lost
         });
@@ -113,7 +113,7 @@ pub fn place<'a>(
         }
         match &failover {
             Some(failover) if holds && failover.grace_period_end(cluster) > failover.now => {
-                decision.ask_again(failover.grace_period_end(cluster));
+                decision.requeue_by(failover.grace_period_end(cluster));
                 let reason = format!(
                     "keeps its cache until it has been {} for {:#}, although {desired} others are enough",
                     cluster.state().as_str(),
@@ -122,7 +122,7 @@ pub fn place<'a>(
                 decision.keep(cluster, reason);
             }
             _ => {
-                let reason = format!("not chosen: fits, but {desired} of {eligible} are enough");
+                let reason = format!("not chosen: eligible, but only {desired} of {eligible} are needed");
                 decision.reasons.insert(cluster.metadata.name.clone(), reason);
             }
         }
@@ -175,8 +175,8 @@ impl Decision {
         self.clusters.push(cluster.metadata.name.clone());
     }
 
-    fn ask_again(&mut self, at: Timestamp) {
-        self.again = Some(self.again.map_or(at, |again| again.min(at)));
+    fn requeue_by(&mut self, at: Timestamp) {
+        self.requeue_at = Some(self.requeue_at.map_or(at, |requeue_at| requeue_at.min(at)));
     }
 }
 
@@ -195,7 +195,7 @@ fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str, holds: bo
 }
 
 /// Why a cluster is ineligible, if it is.
-fn refusal(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
+fn filter_reason(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
     let name = &cluster.metadata.name;
     if !choice.names.is_empty() && !choice.names.contains(name) {
         return Some("it is not among the named clusters".to_owned());

@@ -29,7 +29,7 @@ pub struct Inputs<'a> {
     /// The version that the caches of the dataset are to hold, by cluster.
     pub caches: &'a BTreeMap<String, String>,
     /// The cache reports, by cluster.
-    pub held: &'a BTreeMap<String, &'a CacheReport>,
+    pub cache_reports: &'a BTreeMap<String, &'a CacheReport>,
     /// The current assignments, by cluster.
     pub assigned: &'a BTreeMap<String, LoadWork>,
     /// The agents' load reports, by cluster.
@@ -101,8 +101,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if spec.load_metadata && !spec.dry_run {
         let request = format!("load {}", inputs.operation.metadata.uid);
         if known.rescan_handled != request {
-            let asked = rescan::requested(dataset) == request;
-            return wait(status, "waiting until the dataset's sources are listed again", (!asked).then_some(request));
+            let sent = rescan::requested(dataset) == request;
+            return wait(status, "waiting until the dataset's sources are listed again", (!sent).then_some(request));
         }
     }
     let holders: Vec<(&String, &String)> =
@@ -152,8 +152,10 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
 
 /// The dry-run result for a cluster, from its cache report. The numbers cover the whole dataset.
 fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
-    let (files_done, bytes_done) =
-        inputs.held.get(cluster).map_or((0, 0), |held| (held.cached_files, held.cached_bytes));
+    let (files_done, bytes_done) = inputs
+        .cache_reports
+        .get(cluster)
+        .map_or((0, 0), |cache_reports| (cache_reports.cached_files, cache_reports.cached_bytes));
     let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
     ClusterLoad {
         cluster: cluster.to_owned(),

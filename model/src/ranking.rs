@@ -81,10 +81,10 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
     all.sort_by(|a, b| {
         let key = |of: &Candidate| (!of.fits, of.room_bytes < of.missing_bytes);
         let figure = |of: Option<f64>| of.unwrap_or(0.0);
-        let dear = figure(a.cost).total_cmp(&figure(b.cost));
-        let slow = figure(a.seconds).total_cmp(&figure(b.seconds));
+        let by_cost = figure(a.cost).total_cmp(&figure(b.cost));
+        let by_time = figure(a.seconds).total_cmp(&figure(b.seconds));
         let rest = |of: &Candidate| (of.missing_bytes, Reverse(of.room_bytes));
-        key(a).cmp(&key(b)).then(dear).then(slow).then(rest(a).cmp(&rest(b))).then(a.cluster.cmp(&b.cluster))
+        key(a).cmp(&key(b)).then(by_cost).then(by_time).then(rest(a).cmp(&rest(b))).then(a.cluster.cmp(&b.cluster))
     });
     all
 }
@@ -94,13 +94,13 @@ fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mu
     candidate.fits = refused.is_none();
     candidate.reasons.extend(refused);
     if candidate.missing_bytes == 0 {
-        candidate.reasons.push("has all of it".to_owned());
+        candidate.reasons.push("has the whole dataset cached".to_owned());
         return candidate;
     }
     let name = candidate.cluster.clone();
     let Some(source) = route::nearest(sources, &name) else {
         candidate.fits = false;
-        candidate.reasons.push("cannot reach a home or the mounts of the dataset".to_owned());
+        candidate.reasons.push("can reach neither the dataset's sources nor a copy in a Storage".to_owned());
         return candidate;
     };
     let from = source.cluster.as_deref().unwrap_or_default();
@@ -115,7 +115,7 @@ fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mu
     (candidate.seconds, candidate.cost) = (forecast.seconds, forecast.cost);
     candidate.reasons.extend(forecast.reasons);
     if candidate.room_bytes < candidate.missing_bytes {
-        candidate.reasons.push("its cache has no room for all of it".to_owned());
+        candidate.reasons.push("its cache has no room for the whole dataset".to_owned());
     }
     candidate
 }

@@ -59,7 +59,7 @@ impl ReadEndpoint {
     }
 }
 
-/// What a client has said about its location. Both fields may be empty.
+/// The location that a client reports. Both fields may be empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Client<'a> {
     /// The cluster that it prefers.
@@ -79,7 +79,7 @@ pub struct Candidate {
     pub local: bool,
 }
 
-/// The sources that hold a version. The mounts hold the current one and what was last scanned, as far as we know.
+/// The sources that hold a version. The mounts are assumed to hold the current and the last scanned one.
 #[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let root = Some(root.to_string());

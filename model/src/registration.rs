@@ -22,7 +22,7 @@ pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
 /// The annotations of a cluster's Dataset that the hub acts on.
 const FORWARDED: [&str; 3] = ["fluvial.io/rescan-every", "fluvial.io/rescan-requested", crate::engines::FREE_REQUESTED];
-/// Lists those that the hub's Dataset has from its cluster, so that they go when the cluster drops them.
+/// Lists the annotations copied from the cluster, so that they are removed when the cluster removes them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
 /// The key prefix of dataset registration records.
 const REGISTRATIONS: &str = "/offers/";
@@ -48,7 +48,7 @@ pub struct DatasetRegistration {
     pub name: String,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Those that the hub acts on.
+    /// The annotations that the hub acts on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
     /// Includes the runtimes that serve the dataset in the cluster. Without any, the dataset is only catalogued.
@@ -78,7 +78,7 @@ impl DatasetRegistration {
         }
     }
 
-    /// Updates the annotations of the hub's Dataset. Those that only the hub's users set stay.
+    /// Updates the annotations of the hub's Dataset. Annotations set only on the hub are kept.
     pub fn annotate(&self, annotations: &mut BTreeMap<String, String>) {
         let before = annotations.remove(FORWARDED_KEYS).unwrap_or_default();
         let mut keys = Vec::new();

@@ -77,7 +77,7 @@ pub struct ScanReport {
     #[serde(default)]
     pub request: String,
     pub found: Option<Version>,
-    /// What the sources have and the version does not, for people; empty if nothing was left out.
+    /// A human-readable summary of what the scan skipped; empty if it skipped nothing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub skipped: String,
     /// The mode of the top directory, unless it is the default.
@@ -189,7 +189,7 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
         }
         merged.nodes.extend(other.nodes.iter().cloned());
-        // A node that holds another version contributes only its space usage, and why it does not get this one.
+        // A node that holds another version contributes only its space usage, and any failure to fetch this one.
         if other.root != merged.root {
             if other.phase == CachePhase::Failed {
                 merged.phase = other.phase;
@@ -232,7 +232,7 @@ pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
     };
     let nobody = || Problem {
         reason: "NodeAway".to_owned(),
-        message: "no node that may keep the dataset has a session with the agent of its cluster".to_owned(),
+        message: "no node that may cache the dataset is connected to the cluster's agent".to_owned(),
         retrying: true,
     };
     let problem = reported.iter().find_map(|load| load.problem.clone()).or_else(|| reported.is_empty().then(nobody));

@@ -73,7 +73,7 @@ pub enum Phase {
 pub enum Finish {
     /// After all machine certificates that it issued have expired.
     WhenSettled,
-    /// As soon as no hub uses it: agents that were away must join again.
+    /// As soon as no hub uses it: agents that were offline must join again.
     Now,
 }
 
@@ -117,7 +117,7 @@ impl Rotation {
     /// The rotation that rolls this one back; `None` if the new key is not in use yet, so that there is nothing to
     /// undo.
     #[must_use]
-    pub fn undone(&self) -> Option<Self> {
+    pub fn rollback(&self) -> Option<Self> {
         match self.phase {
             Phase::Distribute => None,
             Phase::Use => Some(Self {
@@ -293,10 +293,10 @@ mod tests {
 
     #[test]
     fn rollback_is_empty_before_use_and_swaps_the_keys_after() {
-        assert_eq!(started_rotation().undone(), None);
+        assert_eq!(started_rotation().rollback(), None);
         let using =
             Rotation { phase: Phase::Use, settles_at: Some(at(9)), finish: Some(Finish::Now), ..started_rotation() };
-        let back = using.undone().unwrap();
+        let back = using.rollback().unwrap();
         assert_eq!((back.in_use(), back.former.as_str()), ("a", "b"));
         assert_eq!((back.settles_at, back.finish), (None, None));
     }

@@ -95,7 +95,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         let policy = inputs.repetition.trigger.concurrency_policy.unwrap_or_default();
         let waits = policy == ConcurrencyPolicy::Forbid && !active.is_empty() || active.len() >= MAX_ACTIVE_RUNS;
         if waits {
-            next.status.message = format!("the next run waits for the end of {}", active.join(", "));
+            next.status.message = format!("the next run is waiting for {} to end", active.join(", "));
             // Keep the run due, so that it is reconciled again while it waits.
             runs.next_schedule_time = runs.next_schedule_time.map(|_| due);
         } else {
@@ -133,8 +133,8 @@ fn copy_run_status(status: &mut OperationStatus, newest: &Run<'_>) {
 fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
     match (inputs.repetition.trigger.suspend, runs.next_schedule_time) {
         (true, _) => "suspended".to_owned(),
-        (false, Some(at)) => format!("runs for the first time at {at}"),
-        (false, None) => "waits for its event".to_owned(),
+        (false, Some(at)) => format!("the first run is at {at}"),
+        (false, None) => "waiting for its event".to_owned(),
     }
 }
 
@@ -142,11 +142,11 @@ fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
 fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<Timestamp> {
     let trigger = &inputs.repetition.trigger;
     // Drop runs that were due under a previous schedule or while suspended.
-    let goes_by = if trigger.suspend { String::new() } else { format!("{schedule} {}", trigger.time_zone) };
-    if runs.decided_time.is_none() || runs.goes_by != goes_by {
+    let trigger_key = if trigger.suspend { String::new() } else { format!("{schedule} {}", trigger.time_zone) };
+    if runs.decided_time.is_none() || runs.trigger_key != trigger_key {
         runs.decided_time = Some(if runs.decided_time.is_none() { inputs.created } else { inputs.now });
         runs.next_schedule_time = None;
-        runs.goes_by = goes_by;
+        runs.trigger_key = trigger_key;
     }
     let decided = runs.decided_time?;
     if trigger.suspend || runs.next_schedule_time.is_some_and(|next| inputs.now < next) {
@@ -166,11 +166,12 @@ fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Optio
 /// Returns the current time if there is an unhandled event.
 fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
     runs.next_schedule_time = None;
-    let goes_by = inputs.repetition.trigger.events.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ");
-    if inputs.repetition.trigger.suspend || runs.goes_by != goes_by || runs.seen.len() != inputs.events.len() {
+    let trigger_key =
+        inputs.repetition.trigger.events.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ");
+    if inputs.repetition.trigger.suspend || runs.trigger_key != trigger_key || runs.seen.len() != inputs.events.len() {
         // The existing state is the baseline, not an event.
         runs.seen = inputs.events.to_vec();
-        runs.goes_by = goes_by;
+        runs.trigger_key = trigger_key;
         return None;
     }
     // A threshold event is re-armed when the level rises above the threshold.

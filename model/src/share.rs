@@ -27,7 +27,8 @@ pub struct Node {
     /// The cache capacity, used as the node's weight. A node with zero capacity owns nothing.
     pub capacity_bytes: u64,
     /// Whether this is the agent that represents the cluster to the hub.
-    pub leads: bool,
+    #[serde(rename = "leads")]
+    pub is_cluster_agent: bool,
     /// The datasets' node constraints that this node does not satisfy ([`WorkerNodes::rule`]).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmet: BTreeSet<String>,
@@ -96,8 +97,15 @@ pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) ->
 /// The owner of the range that contains `offset`; `None` if no node has capacity.
 #[must_use]
 pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a Node> {
-    let drawn = |node: &'a Node| (draw(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
+    let drawn = |node: &'a Node| (score(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
     nodes.iter().filter(|node| node.capacity_bytes > 0).map(drawn).max_by(compare_scores).map(|(_, node)| node)
+}
+
+/// The end of the range that contains `offset`. A request to its owner must not go past it: two nodes that each fetch some
+/// of the other's range would wait for each other.
+#[must_use]
+pub const fn range_end(offset: u64) -> u64 {
+    (offset / RANGE_BYTES + 1).saturating_mul(RANGE_BYTES)
 }
 
 /// The nodes that may keep the dataset with this uid.
@@ -117,7 +125,7 @@ pub fn workers<'a>(nodes: &'a [Node], uid: &str, requirements: &WorkerRequiremen
     let may = candidates(nodes, uid, requirements);
     let Some(replicas) = requirements.replicas else { return may.collect() };
     let key = blake3::hash(uid.as_bytes());
-    let mut drawn: Vec<_> = may.map(|node| (draw(&node.name, 1, key.as_bytes(), 0), node)).collect();
+    let mut drawn: Vec<_> = may.map(|node| (score(&node.name, 1, key.as_bytes(), 0), node)).collect();
     drawn.sort_by(|one, other| compare_scores(other, one));
     drawn.into_iter().take(replicas).map(|(_, node)| node).collect()
 }
@@ -160,7 +168,7 @@ fn compare_scores((one, a): &(f64, &Node), (other, b): &(f64, &Node)) -> Orderin
 }
 
 #[allow(clippy::cast_precision_loss, reason = "the weight and the hash are used as fractions")]
-fn draw(name: &str, weight: u64, file: &[u8; 32], range: u64) -> f64 {
+fn score(name: &str, weight: u64, file: &[u8; 32], range: u64) -> f64 {
     let mut hasher = blake3::Hasher::new_keyed(file);
     hasher.update(&range.to_le_bytes());
     hasher.update(name.as_bytes());

@@ -76,7 +76,7 @@ const BUCKET_RULES: [BucketRule; 4] = [
 ];
 
 impl BucketRule {
-    fn wanted(&self) -> String {
+    fn expectation(&self) -> String {
         let Self { scheme, of, letters, .. } = self;
         format!("{of}: {scheme}://{}/PREFIX (3 to 63 lower-case letters, {letters})", of.to_uppercase())
     }
@@ -129,7 +129,7 @@ impl Uri {
         }
         let broken = BUCKET_RULES.iter().find(|rule| rule.scheme == scheme && !(rule.holds)(authority));
         if let Some(rule) = broken {
-            return Err(UriError::Bucket(shown(), rule.wanted()));
+            return Err(UriError::Bucket(shown(), rule.expectation()));
         }
         if scheme == "pvc" && NameRule::Dns1123Subdomain.problem(authority).is_some() {
             return Err(UriError::Claim(shown()));
@@ -186,7 +186,7 @@ impl Uri {
         self.scheme == "pvc"
     }
 
-    /// Whether nothing can be written there.
+    /// Whether the location is read-only.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         !WRITABLE.contains(&self.scheme.as_str())

@@ -283,7 +283,7 @@ fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
     let all = status.steps.len();
     if done < all {
         let running = named(StepPhase::Running).join(", ");
-        let what = if running.is_empty() { String::new() } else { format!("; {running} goes on") };
+        let what = if running.is_empty() { String::new() } else { format!("; {running} is still running") };
         "Running".clone_into(&mut status.operation.reason);
         status.operation.message = format!("{done} of {all} steps have ended{what}");
         return;

@@ -84,7 +84,7 @@ async fn main() {
     let temp = tempfile::tempdir_in(std::env::args().nth(1).map_or_else(std::env::temp_dir, PathBuf::from)).unwrap();
     let nodes = cluster(3, temp.path(), |_| {}).await;
     let leader = leader_of(&nodes[0].store).await;
-    let pick = |leads: bool| nodes.iter().find(|node| (node.id == leader) == leads).unwrap().store.clone();
+    let pick = |is_leader: bool| nodes.iter().find(|node| (node.id == leader) == is_leader).unwrap().store.clone();
     for (place, store) in [("leader", pick(true)), ("follower", pick(false))] {
         for (what, kind) in [("write", Kind::Write), ("audited", Kind::Audited), ("read", Kind::Read)] {
             for clients in [1, 64, 256] {

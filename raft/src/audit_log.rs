@@ -175,8 +175,8 @@ mod tests {
         records.unwrap().collect::<Result<_, _>>().unwrap()
     }
 
-    fn verify(db: &Connection, noted: Option<Head>) -> Result<Head, Fault> {
-        let mut verifier = Verifier::new(noted);
+    fn verify(db: &Connection, saved_head: Option<Head>) -> Result<Head, Fault> {
+        let mut verifier = Verifier::new(saved_head);
         read(db).iter().try_for_each(|record| verifier.next(record))?;
         verifier.end()
     }
@@ -208,14 +208,14 @@ mod tests {
         let db = catalog();
         let every = i64::try_from(PRUNE_INTERVAL).unwrap();
         append(&db, 1, (0..every / 2).map(entry).collect()).unwrap();
-        let noted = head(&db).unwrap();
+        let saved_head = head(&db).unwrap();
         // Three months later the first half has expired, but pruning waits for enough new records.
         append(&db, 2, (0..every / 2).map(|at| entry(MAX_AGE_SECONDS + every + at)).collect()).unwrap();
         let records = read(&db);
         assert_eq!(records.first().unwrap().sequence, PRUNE_INTERVAL / 2 + 1);
         let last = records.last().unwrap();
         assert_eq!((last.sequence, last.entry.verb.as_str()), (PRUNE_INTERVAL + 1, "checkpoint"));
-        assert_eq!(verify(&db, Some(noted)), Ok(last.head()));
+        assert_eq!(verify(&db, Some(saved_head)), Ok(last.head()));
         // Deleting records beyond the checkpoint is detected.
         db.execute("DELETE FROM fv_row_audit WHERE sequence <= ?1", [signed(PRUNE_INTERVAL / 2 + 1)]).unwrap();
         assert_eq!(verify(&db, None), Err(Fault::NoCheckpoint { first: PRUNE_INTERVAL / 2 + 2 }));

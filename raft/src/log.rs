@@ -228,7 +228,7 @@ impl LogStore {
         #[cfg(debug_assertions)]
         if fluvial_seams::simulation::running() {
             // A task replaces the writer thread, and likewise ends when the queue closes.
-            tokio::spawn(async move {
+            fluvial_seams::spawn(async move {
                 let mut queue = queue;
                 while let Some(first) = queue.recv().await {
                     let mut jobs = gather(first, &mut queue);

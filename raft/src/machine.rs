@@ -86,7 +86,7 @@ impl Catalog {
         let path = dir.join(file_name(generation));
         let sealed =
             shutdown_checksum::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
-        // This injected bug shows only if an unsealed catalog is trusted too.
+        // This injected bug has an effect only if an unsealed catalog is also trusted.
         let trusted = known_bug!(AppliedApart) && newest.is_some();
         if !sealed && !trusted {
             if !can_be_made_again {

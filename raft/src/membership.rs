@@ -46,7 +46,7 @@ pub enum MembershipError {
     IdInUse { id: u64, address: String },
     #[error("node {id} is not a member")]
     NotAMember { id: u64 },
-    #[error("node {id} is the only voter: a store without voters cannot be used any more")]
+    #[error("node {id} is the only voter: removing it would make the store unusable")]
     LastVoter { id: u64 },
     #[error("node {id} did not catch up in time: it is now a learner; add it again to continue")]
     TooSlow { id: u64 },

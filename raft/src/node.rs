@@ -33,7 +33,7 @@ use crate::types::{Applied, Command};
 use crate::watch::{LocalWatch, Shared};
 use crate::{handover, propose, query, read, seed};
 
-/// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, thrice.
+/// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, times three.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
 /// How long shutdown waits for work in progress.
 const SHUTDOWN: Duration = Duration::from_secs(10);
@@ -162,13 +162,13 @@ impl RaftStore {
                 files: Mutex::new(Some(files)),
             });
             let tasks = vec![
-                tokio::spawn(follow_leadership(Arc::clone(&inner))),
-                tokio::spawn(follow_recovery(Arc::clone(&inner))),
-                tokio::spawn(propose::run(Arc::clone(&inner), proposal_queue)),
-                tokio::spawn(read::run(Arc::clone(&inner), read_queue)),
-                tokio::spawn(forget_history(Arc::clone(&inner))),
-                tokio::spawn(health::watch_stalls(Arc::clone(&inner.shared.health), config.timings.disk)),
-                tokio::spawn(stop_when_failed(Arc::clone(&inner))),
+                fluvial_seams::spawn(follow_leadership(Arc::clone(&inner))),
+                fluvial_seams::spawn(follow_recovery(Arc::clone(&inner))),
+                fluvial_seams::spawn(propose::run(Arc::clone(&inner), proposal_queue)),
+                fluvial_seams::spawn(read::run(Arc::clone(&inner), read_queue)),
+                fluvial_seams::spawn(forget_history(Arc::clone(&inner))),
+                fluvial_seams::spawn(health::watch_stalls(Arc::clone(&inner.shared.health), config.timings.disk)),
+                fluvial_seams::spawn(stop_when_failed(Arc::clone(&inner))),
             ];
             Ok(Self { inner, tasks: Arc::new(Tasks(Mutex::new(tasks))) })
         }
@@ -189,7 +189,7 @@ impl RaftStore {
         .boxed()
     }
 
-    /// Whether this node belongs to a cluster already.
+    /// Whether this node already belongs to a cluster.
     pub fn is_initialized(&self) -> BoxFuture<'_, Result<bool, OpenError>> {
         async move {
             let initialized = self.inner.raft.is_initialized().await;
@@ -293,7 +293,7 @@ impl RaftStore {
         async move { handover::hand_over(&self.inner, within).await }.boxed()
     }
 
-    /// Stops the node. What was acknowledged is on disk already.
+    /// Stops the node. All acknowledged writes are already on disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         async move {
             let tasks = std::mem::take(&mut *self.tasks.0.lock().unwrap_or_else(PoisonError::into_inner));
@@ -442,8 +442,8 @@ async fn forget_history(inner: Arc<Inner>) {
     loop {
         let revision = revisions.borrow_and_update().0;
         let keep_from = revision.saturating_sub(inner.history);
-        let leads = inner.leadership.borrow().is_self;
-        if leads && keep_from >= done + slack {
+        let is_leader = inner.leadership.borrow().is_self;
+        if is_leader && keep_from >= done + slack {
             let kind = v1::command::Kind::Compact(keep_from);
             let command = Command(Bytes::from(v1::Command { kind: Some(kind) }.encode_to_vec()));
             match propose::propose(&inner, command).await {

@@ -15,7 +15,7 @@ impl RaftStore {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         Probe {
-            leads: metrics.state == ServerState::Leader,
+            is_leader: metrics.state == ServerState::Leader,
             vote: metrics.vote.into(),
             last: metrics.last_log_index,
             committed: metrics.local_committed.map(At::from),

@@ -22,7 +22,7 @@ use crate::store::StoreError;
 use crate::transport::never_sent;
 use crate::types::{Applied, Command, TypeConfig, applied_in};
 
-/// Proposals that wait to be forwarded: twice the 1,024 writers of a large fleet. When it is full, callers wait.
+/// Capacity of the forwarding queue: twice the 1,024 writers of a large fleet. When it is full, callers wait.
 const QUEUE: usize = 2048;
 /// Proposals and bytes forwarded in one call: with one proposal of 2 MiB on top it is half of the largest message.
 const BATCH: usize = 256;

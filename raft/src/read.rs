@@ -101,7 +101,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
 
 async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
     let Some(earliest) = waiting.iter().map(|read| read.deadline).min() else { return Err(String::new()) };
-    // A leader that hangs is replaced within two election times: by then another one can be asked.
+    // A hung leader is replaced within two election timeouts; then retry with the new one.
     let deadline = earliest.min(Instant::now() + inner.timings.election_max * 2);
     let late = || "the leader did not confirm its leadership in time".to_owned();
     let leader = leader(inner, deadline).await.map_err(|error| error.to_string())?;

@@ -114,8 +114,8 @@ impl Replica {
         self.lock().as_ref().map(|open| open.source.clone()).unwrap_or_default()
     }
 
-    /// Applies `changes` and appends `audit_batches` in order, compacts the history before `forget`, and advances the revision
-    /// to `upto`. Skips anything already applied.
+    /// Applies `changes` and appends `audit_batches` in order, compacts the history before `forget`, and advances the
+    /// revision to `upto`. Skips anything already applied.
     ///
     /// # Errors
     /// On a database error; nothing is applied then.
@@ -444,7 +444,7 @@ fn closed() -> StoreError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(StoreError::storage(error)))
+    fluvial_seams::spawn_blocking(work).await.unwrap_or_else(|error| Err(StoreError::storage(error)))
 }
 
 #[cfg(test)]

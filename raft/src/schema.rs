@@ -1,8 +1,8 @@
 //! ② The catalog's schema: objects, their history and the tables for SQL queries.
 //!
 //! `fv_objects` is the current state. `fv_history` stores each change's previous value, so an older state is computed
-//! by undoing later changes, and compaction deletes the oldest rows. `fv_row_audit` is the audit log ([`audit_log`]). Every
-//! other table of `model::catalog` is stored as `fv_row_<name>`, with the object's key, behind a view `<name>`.
+//! by undoing later changes, and compaction deletes the oldest rows. `fv_row_audit` is the audit log ([`audit_log`]).
+//! Every other table of `model::catalog` is stored as `fv_row_<name>`, with the object's key, behind a view `<name>`.
 //!
 //! Invariants: `fv_state` is written in the same transaction as the data it describes; projected rows match the current
 //! objects, and are rebuilt when the projection changes.

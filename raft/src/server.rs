@@ -37,8 +37,8 @@ pub struct PeerServer {
     inner: Arc<Inner>,
 }
 
-/// The tonic server for `store`'s peers. Set an HTTP/2 stream window of at least 4 MiB on the server that carries it, or
-/// followers that catch up wait for window updates.
+/// The tonic server for `store`'s peers. Set an HTTP/2 stream window of at least 4 MiB on the server that carries it,
+/// or followers that catch up wait for window updates.
 #[must_use]
 pub fn peer_service(store: &RaftStore) -> PeerServiceServer<PeerServer> {
     PeerServiceServer::new(PeerServer { inner: Arc::clone(&store.inner) })

@@ -45,9 +45,9 @@ pub enum Seen {
     CatalogOpened { applied: Option<At>, revision: u64 },
     /// An entry follows `before` in the log, not on disk yet; the digest is of its bytes.
     Appended { before: Option<At>, at: At, digest: u32 },
-    /// Raft was told that the log is on disk up to here.
+    /// The log was reported to Raft as synced up to here.
     Flushed { at: At },
-    /// Raft was told that the vote is on disk.
+    /// The vote was reported to Raft as synced.
     Voted { vote: Ballot },
     /// The log was truncated from this index onwards.
     Truncated { from: u64 },
@@ -94,7 +94,7 @@ pub(crate) fn digest(entry: &Entry) -> u32 {
 /// A node's internal Raft state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
-    pub leads: bool,
+    pub is_leader: bool,
     pub vote: Ballot,
     pub last: Option<u64>,
     pub committed: Option<At>,

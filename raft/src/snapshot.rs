@@ -28,7 +28,7 @@ use crate::types::{LogId, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 const BYTES_PER_ENTRY: u64 = 2048;
 /// Free space to leave for the log and catalog: twice the maximum size of the larger write-ahead log.
 const SPARE_BYTES: u64 = 32 << 20;
-/// Nobody else has a new snapshot open.
+/// A new snapshot has no other connections.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(1);
 /// How much is copied at a time.
 const CHUNK: usize = 256 << 10;
@@ -91,7 +91,7 @@ pub struct Snapshots {
     dir: PathBuf,
     after: u64,
     current: Mutex<Option<RetainedSnapshot>>,
-    /// Someone asked for a snapshot now.
+    /// Whether an immediate snapshot was requested.
     forced: AtomicBool,
     /// Whether the lack of space has been logged.
     warned: AtomicBool,

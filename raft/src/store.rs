@@ -67,7 +67,7 @@ pub const REMAINING_CAP: u64 = 10_000;
 pub struct Leadership {
     /// The leader's node id, if one is known.
     pub leader: Option<u64>,
-    /// Whether this node leads. It may have lost the lead without knowing it yet: only a write or a linearizable read
+    /// Whether this node leads. This may be stale: only a write or a linearizable read
     /// proves it.
     pub is_self: bool,
     /// The term, growing with every election.

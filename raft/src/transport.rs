@@ -50,11 +50,11 @@ pub const MAX_MESSAGE: usize = 8 << 20;
 const SNAPSHOT_CHUNK: usize = 256 << 10;
 /// Snapshot chunks read ahead of the network: 1 MiB.
 const SNAPSHOT_QUEUE: usize = 4;
-/// A follower that owes an answer for two of these is given up and connected to again. A sync on a busy disk takes
-/// tens of milliseconds.
+/// The stream to a follower is reopened if a response is outstanding for two of these intervals. A sync on a busy disk
+/// takes tens of milliseconds.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// For so long a peer may be silent before that is logged: a restart, or a busy moment.
+/// How long a peer may be unreachable before that is logged: enough for a restart or a load spike.
 const SILENT: Duration = Duration::from_secs(3);
 
 /// The interval between protocol mismatch warnings.
@@ -220,7 +220,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one peer.
+/// The network client for one peer.
 pub struct PeerNetwork {
     peers: Arc<Peers>,
     id: u64,
@@ -275,8 +275,8 @@ impl PeerNetwork {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // openraft applies its back-off when the next request is polled. Poll before connecting, or a refused connection would skip
-        // the back-off and be retried thousands of times a second.
+        // openraft applies its back-off when the next request is polled. Poll before connecting, or a refused
+        // connection would skip the back-off and be retried thousands of times a second.
         let Some(first) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
         let owed = Arc::new(AtomicUsize::new(0));
         let sent = Arc::clone(&owed);
@@ -289,7 +289,7 @@ impl PeerNetwork {
             async move { client.append_stream(request).await }
         });
         let responses = opened.await?;
-        // The second field: how long an answer has been owed; the stream ends after an error.
+        // The state becomes `None` after an error, which ends the stream.
         Ok(Box::pin(futures::stream::unfold(Some(responses), move |state| {
             let owed = Arc::clone(&owed);
             async move {
@@ -428,7 +428,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         };
         let (parts, stream) = mpsc::channel(SNAPSHOT_QUEUE);
         // The task ends with the file, with an error, or when the receiving end is dropped.
-        let reading = tokio::spawn(read_parts(header, snapshot.snapshot, parts));
+        let reading = fluvial_seams::spawn(read_parts(header, snapshot.snapshot, parts));
         let request = self.peers.request(self.id, ReceiverStream::new(stream));
         let sending = self
             .call("a snapshot", option.soft_ttl(), |mut client| async move { client.install_snapshot(request).await });

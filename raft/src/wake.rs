@@ -29,7 +29,7 @@ impl Subscription {
     }
 
     /// Returns when there may be something new. Dropping the future loses nothing.
-    pub async fn woken(&self) {
+    pub async fn wait(&self) {
         self.wake.notified().await;
     }
 

@@ -78,7 +78,7 @@ struct Readers {
     idle: Vec<Connection>,
 }
 
-/// What the state machine shows to readers and watchers.
+/// The state that the state machine publishes to readers and watchers.
 pub struct Shared {
     revision: watch::Sender<Revision>,
     /// How many log entries are applied: one more than the index of the last one.
@@ -277,7 +277,7 @@ impl WatchSource for LocalWatch {
             }
             let closed = || StoreError::unavailable("the store is closed");
             tokio::select! {
-                () = self.mark.woken() => {}
+                () = self.mark.wait() => {}
                 // This node has stopped, so the watcher must move to another.
                 failed = self.failures.wait_for(Option::is_some) => {
                     let failed = failed.map_err(|_| closed())?;

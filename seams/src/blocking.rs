@@ -9,11 +9,7 @@ use tokio::task::JoinError;
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     #[cfg(debug_assertions)]
     if crate::simulation::running() {
-        let in_place = async move {
-            crate::simulation::disk_time().await;
-            work()
-        };
-        return tokio::spawn(in_place).await;
+        return crate::tasks::spawn_simulated(work).await;
     }
-    tokio::task::spawn_blocking(work).await
+    crate::spawn_blocking(work).await
 }

@@ -2,13 +2,13 @@
 
 /// Returns `answer` unchanged; this build has no simulation.
 #[cfg(not(debug_assertions))]
-pub const fn carried<F: Future>(answer: F) -> F {
+pub const fn with_rpc_faults<F: Future>(answer: F) -> F {
     answer
 }
 
 /// Awaits `answer`. A simulation may delay or drop it.
 #[cfg(debug_assertions)]
-pub async fn carried<F: Future>(answer: F) -> F::Output {
+pub async fn with_rpc_faults<F: Future>(answer: F) -> F::Output {
     use crate::simulation::{Lost, RpcFaults, with};
 
     let Some(RpcFaults { before, after, lost }) = with(|simulation| simulation.next_rpc_faults()) else {

@@ -1,5 +1,5 @@
-//! The runtime abstraction: blocking work ([`blocking()`]), connections ([`connect`], [`Listener`]) and RPCs
-//! ([`carried`]).
+//! The runtime abstraction: tasks ([`spawn`]), blocking work ([`blocking()`]), connections ([`connect`], [`Listener`])
+//! and RPCs ([`with_rpc_faults`]).
 //!
 //! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
 //! blocking work inline and routes connections itself. It can also enable known bugs ([`known_bug`]) to prove that they
@@ -12,10 +12,12 @@ mod calls;
 #[cfg(debug_assertions)]
 pub mod simulation;
 mod stream;
+mod tasks;
 
 pub use blocking::blocking;
-pub use calls::carried;
+pub use calls::with_rpc_faults;
 pub use stream::{Listener, Stream, connect};
+pub use tasks::{BlockingTask, spawn, spawn_blocking};
 
 /// Whether a known bug (`simulation::Bug`) is switched on, which only a simulation can do.
 #[cfg(debug_assertions)]

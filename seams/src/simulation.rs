@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 /// Realistic bugs that a simulation can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
-    /// Raft is told that entries are on disk before they are.
+    /// Entries are reported as synced before they are on disk.
     ReplyBeforeSync,
     /// A vote is reported as synced while it is only in memory.
     VoteNotSynced,
@@ -43,7 +43,7 @@ pub enum Bug {
     InstallUnannounced,
     /// An agent acknowledges an assignment before it is in the ledger.
     AcknowledgeBeforeLedger,
-    /// An agent is told that a report is stored when the store did not answer.
+    /// A report is acknowledged although the store did not answer.
     ReportTakenForStored,
     /// A reconnecting agent misses the changes made while it was offline.
     FeedSkipsAbsence,

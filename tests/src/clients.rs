@@ -30,8 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Reconnect delay.
 const REST: Duration = Duration::from_millis(100);
 /// Delay between a client's calls.
-const PAUSE: Duration = Duration::from_millis(25);
-const THROTTLED_PAUSE: Duration = Duration::from_millis(150);
+const PAUSE: Duration = Duration::from_millis(60);
+const THROTTLED_PAUSE: Duration = Duration::from_millis(250);
 /// A longer gap between acknowledged writes counts as an outage, since nine clients write continuously.
 const OUTAGE: Duration = Duration::from_millis(300);
 /// A Link's minimum bandwidth, where register values start.

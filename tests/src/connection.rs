@@ -90,7 +90,15 @@ pub fn client_tls(roots: &[u8], chain: &[u8], key: &[u8]) -> Result<ClientConfig
 
 /// The TLS of a kubeconfig's user.
 pub fn kubeconfig_tls(kubeconfig: &Path) -> Result<ClientConfig> {
-    let config: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(kubeconfig)?)?;
+    user_tls(&read_kubeconfig(kubeconfig)?)
+}
+
+pub(crate) fn read_kubeconfig(path: &Path) -> Result<Value> {
+    Ok(serde_yaml_ng::from_str(&std::fs::read_to_string(path)?)?)
+}
+
+/// As [`kubeconfig_tls`], for a kubeconfig that has been read.
+pub(crate) fn user_tls(config: &Value) -> Result<ClientConfig> {
     let data = |pointer: &str| {
         let text = config.pointer(pointer).and_then(Value::as_str);
         Ok::<_, anyhow::Error>(STANDARD.decode(text.with_context(|| format!("the kubeconfig has no {pointer}"))?)?)

@@ -143,8 +143,8 @@ impl Api {
     /// With its standard error, if it exits with another code than 0.
     pub fn kubectl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(bed_bin("kubectl"));
-        // A short-lived process needs no garbage collection.
-        command.env("GOGC", "off").env("GOMEMLIMIT", "1GiB");
+        // A short-lived process needs neither garbage collection nor a second thread.
+        command.envs([("GOGC", "off"), ("GOMEMLIMIT", "1GiB"), ("GOMAXPROCS", "1")]);
         command.arg("--kubeconfig").arg(&self.kubeconfig).arg("--request-timeout=20s").args(arguments);
         stdout_of(command.output().expect("failed to start kubectl"))
     }

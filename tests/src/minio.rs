@@ -28,6 +28,10 @@ const START_ATTEMPTS: u32 = 3;
 /// The largest object that [`Minio::get_object`] reads into memory.
 const GET_LIMIT_BYTES: u64 = 1 << 30;
 
+/// No console and no update check. The last two save CPU time: a smaller buffer pool, and less garbage collection.
+const SETTINGS: [(&str, &str); 4] =
+    [("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off"), ("MINIO_CI_CD", "1"), ("GOGC", "400")];
+
 const LOG_FILE: &str = "minio.log";
 const DATA_FOLDER: &str = "data";
 
@@ -112,7 +116,7 @@ impl Minio {
         command.args(["server", "--quiet", "--address", self.endpoint.trim_start_matches("http://")]);
         command.arg(self.dir.path().join(DATA_FOLDER)).env_clear().env("HOME", self.dir.path());
         command.envs([("MINIO_ROOT_USER", &self.access_key), ("MINIO_ROOT_PASSWORD", &self.secret_key)]);
-        command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
+        command.envs(SETTINGS);
         self.child =
             command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("failed to start the test bed's minio");
         self.wait_until_ready().expect("failed to restart MinIO");
@@ -229,8 +233,7 @@ impl Minio {
             .env("HOME", dir.path())
             .env("MINIO_ROOT_USER", &access_key)
             .env("MINIO_ROOT_PASSWORD", &secret_key)
-            .env("MINIO_BROWSER", "off")
-            .env("MINIO_UPDATE", "off");
+            .envs(SETTINGS);
         std::fs::create_dir_all(certs.join("CAs")).expect("failed to write to the new directory");
         if let Some(Webhook { url, token, ca_file }) = webhook {
             std::fs::copy(ca_file, certs.join("CAs/hub.crt")).expect("failed to read the CA file");

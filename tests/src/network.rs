@@ -98,11 +98,11 @@ impl Network {
 
     #[track_caller]
     fn inside(&self, machine: usize, program: &str, arguments: &[&str]) {
-        self.asked(machine, program, arguments);
+        self.output_of(machine, program, arguments);
     }
 
     #[track_caller]
-    fn asked(&self, machine: usize, program: &str, arguments: &[&str]) -> String {
+    fn output_of(&self, machine: usize, program: &str, arguments: &[&str]) -> String {
         let output = self.command(machine, program).args(arguments).output();
         stdout_of(output.unwrap_or_else(|error| panic!("nsenter: {error}")))
             .unwrap_or_else(|error| panic!("{program} failed: {error}"))
@@ -155,20 +155,20 @@ impl Network {
     /// Packets that were dropped so far because a direction was cut.
     #[track_caller]
     pub fn dropped(&self) -> u64 {
-        let listed = |machine| self.asked(machine, "nft", &["list chain inet faults in"]);
+        let listed = |machine| self.output_of(machine, "nft", &["list chain inet faults in"]);
         (1..=self.machines).map(|machine| number_after(&listed(machine), "packets ")).sum()
     }
 
     /// Packets from `machine` that were throttled since [`Network::slow`].
     #[track_caller]
     pub fn overlimits(&self, machine: usize) -> u64 {
-        number_after(&self.asked(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "overlimits ")
+        number_after(&self.output_of(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "overlimits ")
     }
 
     /// Bytes that `machine` has sent since [`Network::slow`].
     #[track_caller]
     pub fn sent(&self, machine: usize) -> u64 {
-        number_after(&self.asked(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "Sent ")
+        number_after(&self.output_of(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "Sent ")
     }
 
     /// Removes all injected faults.

@@ -10,7 +10,7 @@ use fluvial_model::resource::Scope;
 use http::{Method, StatusCode};
 use serde_json::Value;
 
-use crate::connection::{CALL_LIMIT, Call, Connection, Protocol, Reply, kubeconfig_tls};
+use crate::connection::{CALL_LIMIT, Call, Connection, Protocol, Reply, read_kubeconfig, user_tls};
 
 /// The path of a kind's objects, in the namespace `default` if it has namespaces.
 fn collection(kind: &str) -> Option<String> {
@@ -32,9 +32,9 @@ fn collection(kind: &str) -> Option<String> {
 
 /// Sends a GET to `server`, or else to the kubeconfig's server.
 fn request(kubeconfig: &Path, server: Option<&str>, path: String, deadline: Duration) -> Result<Reply> {
-    let config: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(kubeconfig)?)?;
+    let config = read_kubeconfig(kubeconfig)?;
     let server = server.or(config["clusters"][0]["cluster"]["server"].as_str()).context("no server")?;
-    let tls = kubeconfig_tls(kubeconfig)?;
+    let tls = user_tls(&config)?;
     let exchange = async {
         let mut connection = Connection::open(server.trim_start_matches("https://"), &tls, Protocol::Http1).await?;
         connection.call(Call { method: Method::GET, path, content_type: "application/json", body: Bytes::new() }).await

@@ -22,7 +22,23 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// When `deadline` has passed, naming `what` and the last `Err`. The probe runs at least once. It must itself be
 /// bounded: a probe that blocks for ever is not interrupted (use [`wait_for_async`] for one that may).
 #[track_caller]
-pub fn wait_for<T, S: Debug>(deadline: Duration, what: &str, mut probe: impl FnMut() -> Result<T, S>) -> T {
+pub fn wait_for<T, S: Debug>(deadline: Duration, what: &str, probe: impl FnMut() -> Result<T, S>) -> T {
+    poll(deadline, MAX_POLL_INTERVAL, what, probe)
+}
+
+/// As [`wait_for`], without backing off: for a state that may pass between two slow polls.
+#[track_caller]
+pub fn wait_for_transient<T, S: Debug>(deadline: Duration, what: &str, probe: impl FnMut() -> Result<T, S>) -> T {
+    poll(deadline, POLL_INTERVAL, what, probe)
+}
+
+#[track_caller]
+fn poll<T, S: Debug>(
+    deadline: Duration,
+    max_pause: Duration,
+    what: &str,
+    mut probe: impl FnMut() -> Result<T, S>,
+) -> T {
     let started = Instant::now();
     let mut polls = 0;
     loop {
@@ -34,7 +50,7 @@ pub fn wait_for<T, S: Debug>(deadline: Duration, what: &str, mut probe: impl FnM
         };
         assert!(started.elapsed() < deadline, "waited {deadline:?} for {what}; last state: {state:?}");
         let pause = (polled.elapsed() * PROBE_BACKOFF_FACTOR.min(polls)).max(started.elapsed() / ELAPSED_DIVISOR);
-        std::thread::sleep(pause.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
+        std::thread::sleep(pause.clamp(POLL_INTERVAL, max_pause));
     }
 }
 

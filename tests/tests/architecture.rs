@@ -55,22 +55,22 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-transfer",
-        to: &["fluvial-model", "fluvial-proto"],
+        to: &["fluvial-model", "fluvial-proto", "fluvial-seams"],
         why: "the transfer layer is below the engines that use it",
     },
     AllowedDependencies {
         from: "fluvial-backup",
-        to: &["fluvial-model", "fluvial-transfer"],
+        to: &["fluvial-model", "fluvial-seams", "fluvial-transfer"],
         why: "backups only read and write storage backends, and sit below the agent",
     },
     AllowedDependencies {
         from: "fluvial-engine",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-transfer"],
+        to: &["fluvial-model", "fluvial-proto", "fluvial-seams", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
     AllowedDependencies {
         from: "fluvial-mount",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-engine", "fluvial-transfer"],
+        to: &["fluvial-model", "fluvial-proto", "fluvial-seams", "fluvial-engine", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
     AllowedDependencies {
@@ -112,6 +112,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-mount",
             "fluvial-operator",
             "fluvial-member-agent",
+            "fluvial-seams",
         ],
         why: "the binary links all production crates and no test crates",
     },

@@ -229,7 +229,7 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     };
     for (name, event) in [("lost", "ClusterLost"), ("ready", "ClusterReady")] {
         federation.api.apply(&on_event(name, event)).unwrap();
-        federation.api.wait_until("dataload", name, "/status/message", |output| output == "waits for its event");
+        federation.api.wait_until("dataload", name, "/status/message", |output| output == "waiting for its event");
     }
 
     // Hang the object store so that the copy cannot finish before it is paused.

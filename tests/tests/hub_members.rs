@@ -7,7 +7,7 @@ use fluvial_tests::clients::Clients;
 use fluvial_tests::faults::{follows, more, other_than, under_fault, under_fault_at, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation, HUBS};
 use fluvial_tests::random::{Random, number, seed};
-use fluvial_tests::wait::wait_for;
+use fluvial_tests::wait::{wait_for, wait_for_transient};
 use serde_json::Value;
 
 /// How long a membership change may stay incomplete after its leader is gone.
@@ -33,7 +33,7 @@ fn snapshot(federation: &Federation, hub: usize) -> u64 {
 /// that the transfer is incomplete.
 #[track_caller]
 fn receives(federation: &Federation, hub: usize) -> u64 {
-    wait_for(DEADLINE, "part of a snapshot to arrive", || {
+    wait_for_transient(DEADLINE, "part of a snapshot to arrive", || {
         let parts = files(federation, hub, "incoming-").into_iter().filter_map(|path| path.metadata().ok());
         parts.map(|part| part.len()).find(|bytes| *bytes > 0).ok_or(())
     })

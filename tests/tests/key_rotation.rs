@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use fluvial_tests::bed::bed_bin;
 use fluvial_tests::clients::Clients;
 use fluvial_tests::faults::more;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
@@ -25,20 +24,15 @@ impl Callers {
     fn start(api: &Api, urls: &[String]) -> Self {
         let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let threads = urls.iter().map(|url| {
-            let (stop, answered, url, kubeconfig) =
-                (stop.clone(), answered.clone(), url.clone(), api.kubeconfig.clone());
+            let (stop, answered, url, api) = (stop.clone(), answered.clone(), url.clone(), api.clone());
             std::thread::spawn(move || {
                 let mut failures = Vec::new();
                 while !stop.load(Ordering::Relaxed) {
-                    let mut kubectl = Command::new(bed_bin("kubectl"));
-                    kubectl.arg("--kubeconfig").arg(&kubeconfig).args(["--request-timeout=20s", "--server", &url]);
-                    let output = kubectl.args(["get", "namespace", "default"]).output().unwrap();
-                    if output.status.success() {
-                        answered.fetch_add(1, Ordering::Relaxed);
-                    } else {
-                        failures.push(format!("{url}: {}", String::from_utf8_lossy(&output.stderr)));
+                    match api.kubectl(&["--server", &url, "get", "--raw", "/api/v1/namespaces/default"]) {
+                        Ok(_) => _ = answered.fetch_add(1, Ordering::Relaxed),
+                        Err(error) => failures.push(format!("{url}: {error}")),
                     }
-                    std::thread::sleep(Duration::from_millis(500));
+                    std::thread::sleep(Duration::from_secs(1));
                 }
                 failures
             })

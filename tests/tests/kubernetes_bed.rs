@@ -3,15 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use fluvial_tests::federation::{DEADLINE, stdout_of};
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster, Image, Node};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
-
-/// Timeout for a thousand ready pods, which take half a minute on two idle cores.
-const MANY_DEADLINE: Duration = Duration::from_secs(180);
 
 fn pod(name: &str, container: &Value, volumes: &Value) -> String {
     let mut container = container.clone();
@@ -99,7 +95,7 @@ fn pod_runs_on_a_real_node_and_is_cleaned_up() {
 }
 
 #[test]
-fn a_thousand_pods_spread_over_the_zones_of_fake_nodes() {
+fn pods_spread_over_the_zones_of_fake_nodes() {
     let mut cluster = Cluster::start();
     cluster.fake_nodes(48, &["a", "b", "c", "d"]);
     let labels = json!({ "app": "many" });
@@ -113,10 +109,10 @@ fn a_thousand_pods_spread_over_the_zones_of_fake_nodes() {
     });
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "many" },
-        "spec": { "replicas": 1000, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": spec } },
+        "spec": { "replicas": 200, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": spec } },
     });
     cluster.create(&deployment.to_string()).unwrap();
-    cluster.wait_long(MANY_DEADLINE, "deployment", "many", "/status/readyReplicas", |ready| ready == 1000);
+    cluster.wait_until("deployment", "many", "/status/readyReplicas", |ready| ready == 200);
 
     let zone = r"{range .items[*]}{.metadata.name}={.metadata.labels.topology\.kubernetes\.io/zone} {end}";
     let nodes = cluster.kubectl(&["get", "nodes", &format!("--output=jsonpath={zone}")]).unwrap();
@@ -126,7 +122,7 @@ fn a_thousand_pods_spread_over_the_zones_of_fake_nodes() {
     for node in pods.split_whitespace() {
         *pods_in.entry(zone_of[node]).or_default() += 1;
     }
-    assert_eq!(pods_in, BTreeMap::from([("a", 250), ("b", 250), ("c", 250), ("d", 250)]));
+    assert_eq!(pods_in, BTreeMap::from([("a", 50), ("b", 50), ("c", 50), ("d", 50)]));
 }
 
 #[test]

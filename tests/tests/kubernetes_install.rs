@@ -90,7 +90,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     assert_eq!(joined.trim(), "cluster \"k\" has joined");
     let may = privileges(&bed.cluster);
     let again = bed.join("k").unwrap_err();
-    assert!(again.contains("member already, as \"k\""), "{again}");
+    assert!(again.contains("already a member, as \"k\""), "{again}");
     let api = &bed.federation.api;
     wait_for(LONG, "the machine to be a node of the cluster", || {
         let nodes = api.get("cluster", "k").map(|cluster| cluster["status"]["nodes"].clone()).unwrap_or_default();

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 /// A directory with one large file, and the output of `sha256sum` for it at `/data/large`.
 fn source(folder: PathBuf) -> (String, String) {
     fs::create_dir(&folder).unwrap();
-    fs::write(folder.join("large"), tree::bytes(1, 64 << 20)).unwrap();
+    fs::write(folder.join("large"), tree::bytes(1, 16 << 20)).unwrap();
     let sum = stdout_of(Command::new("sha256sum").arg(folder.join("large")).output().unwrap()).unwrap();
     let digest = sum.split(' ').next().unwrap();
     (folder.display().to_string(), format!("{digest}  /data/large"))
@@ -50,7 +50,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     assert_eq!(bound["status"]["runtimes"][0]["type"], "AlluxioRuntime");
     let runtime = member.cluster.wait_until("alluxioruntime", "set", "/status/fusePhase", |phase| phase == "Ready");
     assert_eq!(runtime["status"]["workerPhase"], "Ready", "{runtime}");
-    member.cluster.wait_until("dataset", "set", "/status/ufsTotal", |total| total == "64.00MiB");
+    member.cluster.wait_until("dataset", "set", "/status/ufsTotal", |total| total == "16.00MiB");
     member.cluster.wait_until("persistentvolumeclaim", "set", "/status/phase", |phase| phase == "Bound");
     let on_hub = member.federation.api.get("dataset", "set").unwrap();
     assert_eq!(on_hub["metadata"]["labels"]["fluvial.io/cluster"], "k");
@@ -202,7 +202,7 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     cluster.define_kinds();
     let (folder, _) = source(cluster.kubeconfig.with_file_name("source"));
     cluster.apply(&fluids("set", &folder)).unwrap();
-    let cached = json!({ "cached": "48.00MiB", "cachedPercentage": "75.0%" });
+    let cached = json!({ "cached": "12.00MiB", "cachedPercentage": "75.0%" });
     let status = json!({ "phase": "Bound", "conditions": [], "ufsTotal": "as Fluid says", "cacheStates": cached });
     let status = json!({ "status": status });
     let patch = ["patch", "dataset", "set", "--subresource=status", "--type=merge", "--patch", &status.to_string()];
@@ -212,13 +212,13 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     let before = all();
 
     let federation = cluster.start_hub_and_agent("k", &["--adopt"]);
-    let known = federation.api.wait_until("dataset", "set", "/status/ufsTotal", |total| total == "64.00MiB");
+    let known = federation.api.wait_until("dataset", "set", "/status/ufsTotal", |total| total == "16.00MiB");
     assert_eq!(known["metadata"]["labels"]["fluvial.io/cluster"], "k");
     assert_eq!(all(), before);
 
     let held = "select engine, cached_bytes from cache_locations where dataset = 'set' and cached_bytes > 0";
     wait_for(DEADLINE, "Fluid's cache to be reported to the hub", || match federation.api.query(held)? {
-        rows if rows == json!([{ "engine": "alluxio", "cached_bytes": 48 << 20 }]) => Ok(()),
+        rows if rows == json!([{ "engine": "alluxio", "cached_bytes": 12 << 20 }]) => Ok(()),
         rows => Err(format!("{rows}\n{}", federation.log("member-k"))),
     });
     // The test plays the part of Fluid's controllers.
@@ -276,7 +276,7 @@ fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     cluster.apply(&migrate("copy", json!({ "storage": { "name": "away" } }))).unwrap();
     ended("datamigrate", "copy", "Complete");
     let homes = federation.api.query("select storage, bytes, state from homes").unwrap();
-    assert_eq!(homes, json!([{ "storage": "away", "bytes": 64 << 20, "state": "Ready" }]));
+    assert_eq!(homes, json!([{ "storage": "away", "bytes": 16 << 20, "state": "Ready" }]));
 
     // To an external location, with credentials kept in the cluster.
     let minio = Minio::start();

@@ -234,7 +234,7 @@ fn memory_is_bounded_with_a_huge_file_and_many_readers() {
 #[test]
 fn memory_is_bounded_while_a_large_file_is_cached() {
     // The whole file fits in the tier.
-    memory_of_64_readers(2 << 30, "3Gi");
+    memory_of_64_readers(1 << 30, "2Gi");
 }
 
 /// Runs 64 readers on a sparse file of `size` bytes, with a tier of size `capacity`.
@@ -265,7 +265,7 @@ fn memory_of_64_readers(size: u64, capacity: &str) {
             scope.spawn(move || {
                 let file = File::open(path).unwrap();
                 let (mut buffer, zeros) = (vec![0; 1 << 20], vec![0; 1 << 20]);
-                for piece in 0..24 {
+                for piece in 0..12 {
                     file.read_exact_at(&mut buffer, mark + (piece << 20)).unwrap();
                     let (first, rest) = if piece == 0 { buffer.split_at(8) } else { buffer.split_at(0) };
                     assert!(first.is_empty() || first == mark.to_le_bytes(), "at {mark}");

@@ -412,7 +412,7 @@ fn rejected_writable_mount_suggests_a_fix() {
         api.fluvial(&["mount", dataset, &shown, "--cluster", member, "--detach", "--timeout", "20s"]).unwrap_err()
     };
     let output = refused(&api, "set", "a", "two");
-    assert!(output.contains("writes to the dataset already") && output.contains("ReadWriteOnce"), "{output}");
+    assert!(output.contains("already writes to the dataset") && output.contains("ReadWriteOnce"), "{output}");
     assert!(output.contains("--read-only"), "{output}");
     let reader = Mounted { directory: federation.folder().join("two") };
     api.fluvial(&["mount", "set", reader.directory.to_str().unwrap(), "--read-only", "--detach"]).unwrap();

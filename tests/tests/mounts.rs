@@ -224,12 +224,15 @@ fn a_mount_in_the_foreground_ends_with_its_command() {
     up.api.path_dataset("set", &source);
     let directory = up.folder().join("mount");
     let mut command = up.api.command();
-    command.args(["mount", "set", directory.to_str().unwrap()]).stdout(Stdio::piped());
+    command.args(["mount", "set", directory.to_str().unwrap()]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mount = Mounted { directory };
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert!(line.contains("is mounted at"), "{line}");
+    let mut notes = BufReader::new(child.stderr.take().unwrap()).lines();
+    let note = notes.next().unwrap().unwrap();
+    assert!(note.starts_with("it is read-only: the dataset's access mode is ReadOnlyMany"), "{note}");
     assert_eq!(tree::difference(&source, &mount.directory), "");
 
     let pid = child.id().to_string();
@@ -270,7 +273,7 @@ fn failed_mount_reports_why_and_shadows_no_files() {
     );
     api.apply(&second).unwrap();
     let message = api.wait_until("datasetmount", "z", "/status/phase", |phase| phase == "Failed");
-    assert!(message["status"]["message"].as_str().unwrap().contains("has this directory already"), "{message}");
+    assert!(message["status"]["message"].as_str().unwrap().contains("already uses this directory"), "{message}");
     api.fluvial(&["unmount", "z"]).unwrap();
     assert_eq!(tree::difference(&source, &mount.directory), "", "the first mount should be unaffected");
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
@@ -426,8 +429,10 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
     open.read_to_string(&mut text).unwrap();
     assert_eq!(text, "old");
     assert_eq!(kept.len(), mount.directory.join("dir/kept").metadata().unwrap().len());
-    let now = wait_for_mount_status(api, "the new root", |status| status["phase"] == "Mounted");
-    assert_eq!(now["root"], api.get("dataset", "set").unwrap()["status"]["root"]);
+    // The mount serves the new version before its agent reports it.
+    wait_for_mount_status(api, "the new root", |status| {
+        status["phase"] == "Mounted" && status["root"] == api.get("dataset", "set").unwrap()["status"]["root"]
+    });
     drop(open);
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }

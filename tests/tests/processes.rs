@@ -77,7 +77,7 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     let (script, at) = (script.to_str().unwrap(), seen.to_str().unwrap());
     let process = ["process", "tree", "--mount-path", at, "--script", script];
     let planned = api.fluvial(&[&process[..], &["--dry-run"]].concat()).unwrap();
-    assert!(planned.contains("it would run in near, which has all of it"), "{planned}");
+    assert!(planned.contains("it would run in near, which has the whole dataset cached"), "{planned}");
     api.fluvial(&[&process[..], &["--name", "sums", "--wait", "--timeout", "60s"]].concat()).unwrap();
     assert_eq!(api.fluvial(&["op", "logs", "sums"]).unwrap(), shell_output(&source, SUMS));
     let done = api.get("dataprocess", "sums").unwrap();
@@ -90,7 +90,7 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
 
     let again = ["process", "tree", "--name", "fails", "--retries", "1", "--wait", "--timeout", "60s", "--"];
     let failed = api.fluvial(&[&again[..], &["sh", "-c", "echo again; exit 7"]].concat()).unwrap_err();
-    assert!(failed.contains("ExitCode") && failed.contains("in its run 2 with exit code 7"), "{failed}");
+    assert!(failed.contains("ExitCode") && failed.contains("in attempt 2 with exit code 7"), "{failed}");
     assert_eq!(api.fluvial(&["op", "logs", "fails"]).unwrap(), "again\nagain\n");
     let missing = ["process", "tree", "--name", "missing", "--wait", "--timeout", "60s", "--", "no-such-program"];
     let missing = api.fluvial(&missing).unwrap_err();

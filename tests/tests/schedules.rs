@@ -94,7 +94,7 @@ fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
     };
     let on_end = "  policy: OnEvent\n  trigger: { events: [{ event: OperationEnded, operation: { kind: DataLoad, name: first } }] }\n";
     load("second", on_end).unwrap();
-    api.wait_until("dataload", "second", "/status/message", |output| output == "waits for its event");
+    api.wait_until("dataload", "second", "/status/message", |output| output == "waiting for its event");
 
     for count in 1..=2 {
         api.fluvial(&["load", "tree", "--name", "first", "--wait", "--timeout", "60s"]).unwrap();
@@ -139,7 +139,7 @@ fn redelivered_cloud_event_triggers_one_run() {
         "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataLoad", "metadata": { "name": "on-built", "namespace": "default" },
         "spec": { "dataset": { "name": "tree", "namespace": "default" }, "policy": "OnEvent", "trigger": trigger },
     }).to_string()).unwrap();
-    api.wait_until("dataload", "on-built", "/status/message", |output| output == "waits for its event");
+    api.wait_until("dataload", "on-built", "/status/message", |output| output == "waiting for its event");
 
     let notify = |id: &str, kind: &str| {
         let token = format!("authorization: Bearer {}", hook["token"].as_str().unwrap());

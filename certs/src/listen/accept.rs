@@ -40,7 +40,7 @@ pub struct RunningServer {
 }
 
 impl RunningServer {
-    /// Where it listens.
+    /// The listen address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -90,7 +90,7 @@ pub fn serve(
         ending: ending.clone(),
         tasks: tasks.clone(),
     };
-    let accept = tokio::spawn(acceptor.run(listener));
+    let accept = fluvial_seams::spawn(acceptor.run(listener));
     Ok(RunningServer { address, ending, tasks, accept })
 }
 
@@ -139,7 +139,7 @@ impl Acceptor {
                 done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &guard, &handshakes, &unauthenticated_slot))) => match done {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(error)) => return debug!(%address, %error, "handshake failed"),
-                    Err(_) => return debug!(%address, "handshake took too long"),
+                    Err(_) => return debug!(%address, "handshake timed out"),
                 },
             };
             let Some(peer) = identify(&stream, address, &guard) else { return };

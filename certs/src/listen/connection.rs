@@ -32,7 +32,8 @@ const REVOKED_LIFETIME: Duration = Duration::from_secs(5);
 const MAX_DRAIN_BEFORE_EXPIRY: Duration = Duration::from_secs(30);
 /// The grace period for running requests after the certificate is revoked or expires.
 const CLOSE_GRACE: Duration = Duration::from_millis(500);
-/// How often a connection's expiry is compared with the wall clock: timers do not notice a suspend or a clock that was set.
+/// How often a connection's expiry is compared with the wall clock: timers do not notice a suspend or a clock that was
+/// set.
 const CLOCK_CHECK: Duration = Duration::from_secs(30);
 /// How long a client may take to send the head of an HTTP/1 request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,14 +66,14 @@ impl Connection {
     /// Serves requests until either side closes the connection, or it expires or is revoked.
     pub(super) async fn run(self) {
         let Self { stream, peer, guard, handler, ending, tasks, unauthenticated_slot } = self;
-        // Streams of this connection end with it, whoever ends it.
+        // The connection's streams end with it, whichever side closes it.
         let life = ending.now.child_token();
         let _end_streams = life.clone().drop_guard();
         let builder = builder(handler.limits(&peer), TrackedExecutor { tasks, life: life.clone() });
         let service = {
             let peer = peer.clone();
             hyper::service::service_fn(move |request| {
-                let answer = fluvial_seams::carried(handler.answer(&peer, request));
+                let answer = fluvial_seams::with_rpc_faults(handler.answer(&peer, request));
                 async move { Ok::<_, Infallible>(answer.await) }
             })
         };

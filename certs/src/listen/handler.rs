@@ -23,8 +23,8 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The peer's verified certificate, if it presented one.
     pub verified: Option<Arc<Verified>>,
-    /// Set in place of `verified` if the certificate is genuine but had expired at the handshake. Such a connection has the
-    /// limits of an unauthenticated one, and is good for a renewal only.
+    /// Set in place of `verified` if the certificate is genuine but had expired at the handshake. Such a connection has
+    /// the limits of an unauthenticated one, and is good for a renewal only.
     pub expired: Option<Arc<Verified>>,
     /// Set by the request handler once a request has authenticated by token. The connection may then stay open without
     /// a certificate.
@@ -66,8 +66,8 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// Answers one request.
     fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer;
 
-    /// Accepts a [`reverse`](crate::listen::reverse) connection for the given purpose, and returns the stream to connect it to. `None` if no
-    /// such connection is expected.
+    /// Accepts a [`reverse`](crate::listen::reverse) connection for the given purpose, and returns the stream to
+    /// connect it to. `None` if no such connection is expected.
     fn reversed(&self, _peer: &Peer, _purpose: &str) -> Option<DuplexStream> {
         None
     }

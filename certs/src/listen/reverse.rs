@@ -42,19 +42,19 @@ impl Connection {
     /// is revoked.
     pub(super) async fn hand_over(mut self) {
         let address = self.peer.address;
-        let carried = async {
+        let forwarding = async {
             let purpose = tokio::time::timeout(PURPOSE_TIMEOUT, purpose(&mut self.stream)).await;
-            let Ok(Ok(purpose)) = purpose else { return "peer did not state in time what the connection is for" };
+            let Ok(Ok(purpose)) = purpose else { return "timed out waiting for the connection's purpose" };
             if self.peer.verified.as_ref().is_none_or(|verified| self.guard.denied.check(verified).is_err()) {
                 return "peer certificate was revoked, or none was presented";
             }
             match self.handler.reversed(&self.peer, &purpose) {
-                Some(inside) => carry(self.stream, inside).await,
-                None => "nobody waits for it",
+                Some(inside) => forward(self.stream, inside).await,
+                None => "no client is waiting for it",
             }
         };
         let why = tokio::select! {
-            why = carried => why,
+            why = forwarding => why,
             why = until_rejected(&self.peer, &self.guard) => why,
             () = self.ending.graceful.cancelled() => "the server is shutting down",
         };
@@ -68,14 +68,14 @@ async fn purpose(stream: &mut TlsStream<Stream>) -> io::Result<String> {
     String::from_utf8(purpose).map_err(io::Error::other)
 }
 
-async fn carry(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'static str {
+async fn forward(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'static str {
     let (from_peer, mut to_peer) = tokio::io::split(stream);
     let (from_inside, mut to_inside) = tokio::io::split(inside);
     let (mut from_peer, mut from_inside) =
         (BufReader::with_capacity(BUFFER, from_peer), BufReader::with_capacity(BUFFER, from_inside));
     tokio::select! {
-        _ = tokio::io::copy_buf(&mut from_peer, &mut to_inside) => "the other end closed it",
-        _ = tokio::io::copy_buf(&mut from_inside, &mut to_peer) => "it is not needed any more",
+        _ = tokio::io::copy_buf(&mut from_peer, &mut to_inside) => "closed by the peer",
+        _ = tokio::io::copy_buf(&mut from_inside, &mut to_peer) => "it is no longer needed",
     }
 }
 

@@ -138,8 +138,8 @@ fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: V
         fields.remove("status");
     }
     if !kind.is_secret() {
-        let mut noted = body.clone();
-        if let Some(annotations) = noted.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        let mut last_applied = body.clone();
+        if let Some(annotations) = last_applied.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
             annotations.remove(LAST_APPLIED);
         }
         let metadata = body.pointer_mut("/metadata").and_then(Value::as_object_mut).context("metadata")?;
@@ -148,7 +148,7 @@ fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: V
             *annotations = json!({});
         }
         if let Some(annotations) = annotations.as_object_mut() {
-            annotations.insert(LAST_APPLIED.to_owned(), json!(format!("{noted}\n")));
+            annotations.insert(LAST_APPLIED.to_owned(), json!(format!("{last_applied}\n")));
         }
     }
     Ok(Document { at, kind, namespace, name, body })
@@ -238,8 +238,8 @@ fn patch(kind: &Kind, live: &Value, desired: &Value) -> Value {
         plain_into_data(&mut desired);
         json!({ "data": live.get("data") })
     } else {
-        let noted = live.pointer("/metadata/annotations").and_then(|a| a.get(LAST_APPLIED)).and_then(Value::as_str);
-        noted.and_then(|text| serde_json::from_str(text).ok()).unwrap_or(Value::Null)
+        let saved = live.pointer("/metadata/annotations").and_then(|a| a.get(LAST_APPLIED)).and_then(Value::as_str);
+        saved.and_then(|text| serde_json::from_str(text).ok()).unwrap_or(Value::Null)
     };
     let mut patch = Map::new();
     differences(&before, live, &desired, &mut patch);
@@ -308,9 +308,9 @@ mod tests {
 
     #[test]
     fn a_patch_sets_what_differs_and_removes_what_was_applied_before() {
-        let noted = json!({ "spec": { "old": 1, "same": 2, "kept": { "x": 1 } } }).to_string();
+        let last_applied = json!({ "spec": { "old": 1, "same": 2, "kept": { "x": 1 } } }).to_string();
         let live = json!({
-            "metadata": { "annotations": { LAST_APPLIED: noted } },
+            "metadata": { "annotations": { LAST_APPLIED: last_applied } },
             "spec": { "old": 1, "same": 2, "of the hub": 3, "kept": { "x": 1, "y": 2 } },
         });
         let desired = json!({ "spec": { "same": 2, "new": [1], "kept": {}, "empty": {}, "none": [] } });

@@ -25,9 +25,9 @@ pub(crate) struct Backup {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::ScheduleArgs,
+    schedule: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::StartArgs,
+    start: operation::StartArgs,
 }
 
 #[derive(Debug, Args)]
@@ -62,29 +62,29 @@ pub(crate) struct Restore {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::ScheduleArgs,
+    schedule: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::StartArgs,
+    start: operation::StartArgs,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let Backup { dataset, repository, check, dry_run, when, begin } = arguments;
-    let (policy, schedule, trigger) = when.fields();
+    let Backup { dataset, repository, check, dry_run, schedule, start } = arguments;
+    let (policy, schedule, trigger) = schedule.fields();
     let spec = DataBackupSpec {
         dataset: dataset.clone(),
         repository,
         check,
-        priority: begin.priority,
+        priority: start.priority,
         dry_run,
         policy,
         schedule,
         trigger,
         ..DataBackupSpec::default()
     };
-    let begin = operation::StartArgs { wait: begin.wait || dry_run, ..begin };
-    let operation = DataBackup::new(begin.namespace.of(&client), "", spec);
-    create(&client, operation, &dataset, &begin).await
+    let start = operation::StartArgs { wait: start.wait || dry_run, ..start };
+    let operation = DataBackup::new(start.namespace.of(&client), "", spec);
+    create(&client, operation, &dataset, &start).await
 }
 
 pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> Result<()> {
@@ -97,7 +97,7 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         }
         _ => None,
     };
-    let (policy, schedule, trigger) = arguments.when.fields();
+    let (policy, schedule, trigger) = arguments.schedule.fields();
     let spec = DataRestoreSpec {
         dataset: arguments.dataset.clone(),
         repository: arguments.repository,
@@ -108,29 +108,29 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         directory,
         parallelism: arguments.parallelism,
         dry_run: arguments.dry_run,
-        priority: arguments.begin.priority,
+        priority: arguments.start.priority,
         policy,
         schedule,
         trigger,
         ..DataRestoreSpec::default()
     };
-    let begin = operation::StartArgs { wait: arguments.begin.wait || arguments.dry_run, ..arguments.begin };
-    let operation = DataRestore::new(begin.namespace.of(&client), "", spec);
-    create(&client, operation, &arguments.dataset, &begin).await
+    let start = operation::StartArgs { wait: arguments.start.wait || arguments.dry_run, ..arguments.start };
+    let operation = DataRestore::new(start.namespace.of(&client), "", spec);
+    create(&client, operation, &arguments.dataset, &start).await
 }
 
-/// Creates an operation, and follows it if that is asked for.
+/// Creates an operation, and waits for it if requested.
 async fn create<R: Resource>(
     client: &Client,
     mut request: R,
     dataset: &str,
-    begin: &operation::StartArgs,
+    start: &operation::StartArgs,
 ) -> Result<()> {
-    let namespace = in_path("namespace", begin.namespace.of(client))?.to_owned();
-    match &begin.name {
+    let namespace = in_path("namespace", start.namespace.of(client))?.to_owned();
+    match &start.name {
         Some(name) => request.meta_mut().name.clone_from(name),
         None => request.meta_mut().generate_name = format!("{dataset}-"),
     }
     let (name, created) = operation::make(client, &request).await?;
-    operation::report_created(client, (&R::INFO, &namespace, &name), &created, begin).await
+    operation::report_created(client, (&R::INFO, &namespace, &name), &created, start).await
 }

@@ -1,4 +1,4 @@
-//! `fluvial delete`: removes an object, and waits until it is gone if asked to.
+//! `fluvial delete`: removes an object, and optionally waits until it is gone.
 
 pub(crate) mod copies;
 
@@ -53,7 +53,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
             gone(&client, &path, &left, arguments.timeout).await?;
             output::print(&format!("{shown} deleted"))
         }
-        Some(left) => output::print(&format!("{shown} is being deleted: waits for {}", finalizers(&left))),
+        Some(left) => output::print(&format!("{shown} is being deleted: waiting for {}", finalizers(&left))),
     }
 }
 

@@ -157,7 +157,7 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
     show.step("source and target are compared byte by byte, independently of Fluvial")?;
     let home = home(&client).await?;
     let (folder, from) = (endpoint.folder(&home.uri)?, source.to_owned());
-    let same = tokio::task::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
+    let same = fluvial_seams::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
     show.done(&format!("{} files, {}, all the same", same.files, output::bytes(same.bytes)))?;
 
     show.step("three SQL queries on the catalog")?;

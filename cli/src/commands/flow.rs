@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        begin: operation::StartArgs,
+        start: operation::StartArgs,
     },
     /// Show the steps of a flow.
     Get {
@@ -58,8 +58,8 @@ pub(crate) enum Command {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
-        Command::Run { file, parameters, dry_run, begin } => {
-            let namespace = in_path("namespace", begin.namespace.of(&client))?.to_owned();
+        Command::Run { file, parameters, dry_run, start } => {
+            let namespace = in_path("namespace", start.namespace.of(&client))?.to_owned();
             let (mut flow, others) = read(&file)?;
             for (name, value) in parameters {
                 let Some(known) = flow.spec.parameters.get_mut(&name) else {
@@ -77,16 +77,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 };
                 apply::apply(&client, &namespace, others, flow.spec.dry_run, report).await?;
             }
-            flow.spec.priority = begin.priority.or(flow.spec.priority);
+            flow.spec.priority = start.priority.or(flow.spec.priority);
             flow.metadata.namespace.clone_from(&namespace);
-            if let Some(name) = &begin.name {
+            if let Some(name) = &start.name {
                 flow.metadata.name.clone_from(name);
             } else if !flow.metadata.name.is_empty() {
                 // Generate a unique name, so that the same file can be run repeatedly.
                 flow.metadata.generate_name = format!("{}-", std::mem::take(&mut flow.metadata.name));
             }
             let (name, created) = operation::make(&client, &flow).await?;
-            operation::report_created(&client, (&DataFlow::INFO, &namespace, &name), &created, &begin).await
+            operation::report_created(&client, (&DataFlow::INFO, &namespace, &name), &created, &start).await
         }
         Command::Get { name, namespace, output } => show(&client, namespace.of(&client), &name, output).await,
         Command::Retry { name, namespace, wait, timeout } => {

@@ -18,7 +18,7 @@ use crate::args::Namespace;
 use crate::kinds::in_path;
 use crate::{client, objects, output};
 
-/// Under this key the Secret holds the token.
+/// The key of the token in the Secret.
 const KEY: &str = "token";
 /// 256 bits, which cannot be guessed.
 const TOKEN_BYTES: usize = 32;

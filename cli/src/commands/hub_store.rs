@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use fluvial_hub::data_dir::EtcdOptions;
 use secrecy::SecretString;
 
-/// Where the fleet's state is.
+/// Where the fleet's state is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     /// In the hubs, replicated by Raft.

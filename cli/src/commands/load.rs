@@ -35,31 +35,31 @@ pub(crate) struct Arguments {
     /// Rescan the sources first.
     #[arg(long)]
     metadata: bool,
-    /// Only show what would be loaded where; waits 60s for it unless --timeout says otherwise.
+    /// Only show what would be loaded where. --timeout then defaults to 60s.
     #[arg(long, conflicts_with_all = ["wait", "name"])]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::ScheduleArgs,
+    schedule: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::StartArgs,
+    start: operation::StartArgs,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
+    let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
     let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)).await?;
     let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
-        let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
+        let planned = operation::plan(&client, named, arguments.start.timeout).await?;
         let status = serde_json::from_value(planned).context("reading the hub's response")?;
-        return show_plan(&status, arguments.begin.output);
+        return show_plan(&status, arguments.start.output);
     }
-    operation::report_created(&client, named, &created, &arguments.begin).await
+    operation::report_created(&client, named, &created, &arguments.start).await
 }
 
 fn new_operation(namespace: &str, arguments: &Arguments) -> DataLoad {
     let target = |path: &String| LoadTarget { path: path.clone(), replicas: None };
-    let (policy, schedule, trigger) = arguments.when.fields();
+    let (policy, schedule, trigger) = arguments.schedule.fields();
     let spec = DataLoadSpec {
         dataset: DatasetRef { name: arguments.dataset.clone(), ..DatasetRef::default() },
         load_metadata: arguments.metadata,
@@ -69,7 +69,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> DataLoad {
             Tier::Disk => LoadTier::Disk,
             Tier::PageCache => LoadTier::PageCache,
         },
-        priority: arguments.begin.priority,
+        priority: arguments.start.priority,
         dry_run: arguments.dry_run,
         policy,
         schedule,
@@ -77,7 +77,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> DataLoad {
         ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
         ..DataLoadSpec::default()
     };
-    let mut operation = DataLoad::new(namespace, arguments.begin.name.as_deref().unwrap_or_default(), spec);
+    let mut operation = DataLoad::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);
     if operation.metadata.name.is_empty() {
         operation.metadata.generate_name = format!("{}-", arguments.dataset);
     }

@@ -19,7 +19,7 @@ pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Resul
     let call = Call { method: Method::GET, path: &path, content: None, accept: "*/*" };
     let mut body = loop {
         match client::open(client, call.clone()).await {
-            // The hub answers with the first output, which may take hours.
+            // The hub responds only once there is output, which may take hours.
             Err(Failure::Silent) if follow => {}
             answer => break answer?.into_body(),
         }

@@ -71,13 +71,13 @@ pub(crate) struct Arguments {
     /// The cost limit, computed from the prices of the Links on the route.
     #[arg(long, value_name = "AMOUNT")]
     max_cost: Option<f64>,
-    /// Only show the route, the bytes and what else was considered; waits 60s for it unless --timeout says otherwise.
+    /// Only show the route, the size and the alternatives considered. --timeout then defaults to 60s.
     #[arg(long, conflicts_with_all = ["wait", "name"])]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::ScheduleArgs,
+    schedule: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::StartArgs,
+    start: operation::StartArgs,
 }
 
 /// The parameters of a new migration.
@@ -91,14 +91,14 @@ pub(crate) struct CreateParams {
     pub max_cost: Option<f64>,
     pub priority: Option<i32>,
     pub dry_run: bool,
-    pub when: operation::ScheduleArgs,
+    pub schedule: operation::ScheduleArgs,
     /// Generated from the dataset's name if empty.
     pub name: String,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
+    let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
     let request = CreateParams {
         dataset: arguments.dataset,
         to: arguments.to,
@@ -106,21 +106,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         verify: arguments.verify.into(),
         parallelism: arguments.parallelism,
         max_cost: arguments.max_cost,
-        priority: arguments.begin.priority,
+        priority: arguments.start.priority,
         dry_run: arguments.dry_run,
-        when: arguments.when,
-        name: arguments.begin.name.clone().unwrap_or_default(),
+        schedule: arguments.schedule,
+        name: arguments.start.name.clone().unwrap_or_default(),
     };
     let created = create(&client, &namespace, &request).await?;
     let name = created.metadata.name.clone();
     if arguments.dry_run {
         let named = (&DataMigrate::INFO, namespace.as_str(), name.as_str());
-        let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
+        let planned = operation::plan(&client, named, arguments.start.timeout).await?;
         let planned = serde_json::from_value(planned).context("reading the hub's response")?;
-        return show_plan(&planned, arguments.begin.output);
+        return show_plan(&planned, arguments.start.output);
     }
     let created = serde_json::to_value(&created).context("writing the operation")?;
-    operation::report_created(&client, (&DataMigrate::INFO, &namespace, &name), &created, &arguments.begin).await
+    operation::report_created(&client, (&DataMigrate::INFO, &namespace, &name), &created, &arguments.start).await
 }
 
 /// Creates a DataMigrate.
@@ -129,7 +129,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// If the API call fails.
 pub(crate) async fn create(client: &Client, namespace: &str, request: &CreateParams) -> Result<DataMigrate> {
     let dataset = Some(DatasetRef { name: request.dataset.clone(), ..DatasetRef::default() });
-    let (policy, schedule, trigger) = request.when.fields();
+    let (policy, schedule, trigger) = request.schedule.fields();
     let spec = DataMigrateSpec {
         from: DataEnd { dataset, ..DataEnd::default() },
         to: DataEnd { storage: Some(StorageRef { name: request.to.clone() }), ..DataEnd::default() },

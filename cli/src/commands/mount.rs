@@ -8,6 +8,7 @@ use clap::Args;
 use fluvial_member_agent::{mounts, platform};
 use fluvial_model::kinds::{
     CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
+    DatasetMountStatus,
 };
 use fluvial_model::manifest::Digest;
 use fluvial_model::resource::Resource as _;
@@ -106,25 +107,32 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     let (dataset, read_only, node) = (arguments.dataset, arguments.read_only, arguments.node.unwrap_or_default());
     let spec = DatasetMountSpec { dataset, cluster, directory: shown.to_owned(), node, read_only };
     let name = name_of(&spec);
-    match create(&client, &namespace, &name, &spec).await {
+    let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
         // A shared dataset may only be mounted read-only.
         Err(error) if client::is_forbidden(&error) && !spec.read_only => {
             create(&client, &namespace, &name, &DatasetMountSpec { read_only: true, ..spec.clone() }).await?;
+            true
         }
-        created => created?,
-    }
+        created => created.map(|()| false)?,
+    };
     let mounted = tokio::select! {
         mounted = until_mounted(&client, &namespace, &name, arguments.timeout) => mounted,
         () = &mut stop => Err(anyhow::anyhow!("stopped before it was mounted")),
     };
-    let mode = match mounted {
-        Ok(mode) => mode,
+    let status = match mounted {
+        Ok(status) => status,
         Err(error) => {
             delete(&client, &namespace, &name).await?;
             return Err(error);
         }
     };
-    output::print(&format!("{} is mounted at {shown} by {}: {mode}", spec.dataset, spec.cluster))?;
+    let remark = if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
+    output::print(&format!("{} is mounted at {shown} by {}: {}{remark}", spec.dataset, spec.cluster, status.mode))?;
+    if is_forced_read_only {
+        eprintln!("it is read-only: you are not allowed to write to this dataset");
+    } else if !spec.read_only && !status.read_only_reason.is_empty() {
+        eprintln!("it is read-only: {}", output::plain(&status.read_only_reason));
+    }
     if arguments.detach {
         return Ok(());
     }
@@ -189,7 +197,7 @@ fn name_of(spec: &DatasetMountSpec) -> String {
     format!("{}-{}", spec.dataset, &hash[..NAME_DIGITS])
 }
 
-/// The mounts by a name or at a directory, for a user who may not list mounts. The mount table names the dataset.
+/// Finds mounts by name or directory, for a user who may not list mounts. The mount table names the dataset.
 async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
     let resolved = mounts::named(directory).unwrap_or_else(|_| directory.to_owned());
     let line = mounted_at(&resolved).context("reading the mount table")?.filter(|line| line.fs_type == FS_TYPE);
@@ -214,7 +222,7 @@ async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Pa
     Ok(found)
 }
 
-/// Refuses at once a directory that the agent of this machine would refuse.
+/// Fails early for a directory that this machine's agent would reject.
 fn check_directory(directory: &Path) -> Result<()> {
     let resolved = mounts::named(directory).unwrap_or_else(|_| directory.to_owned());
     if mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
@@ -234,7 +242,7 @@ fn check_directory(directory: &Path) -> Result<()> {
 async fn local_clusters(client: &Client, namespace: &str, dataset: &str) -> Result<Vec<String>> {
     let machine = platform::host::machine();
     let mut here = match objects::list::<Cluster>(client, "").await {
-        // Whoever may read a dataset may ask for just these names.
+        // A user who may read the dataset may still look up these cluster names.
         Err(error) if client::is_forbidden(&error) => {
             let path = format!("{}/clusters", super::dataset::path(namespace, dataset)?);
             let answer = client::get(client, &client::with_query(&path, [("machine", machine.as_str())]), JSON).await;
@@ -296,16 +304,15 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
     }
 }
 
-/// Waits until the mount is ready, and returns its mode.
-async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<String> {
+/// Waits until the mount is ready, and returns its status.
+async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<DatasetMountStatus> {
     let (mut last, mut waiting) = (String::new(), WaitReason::new());
-    let waited = objects::until::<DatasetMount, String>(client, namespace, name, limit, "the mount", |mount| {
+    let waited = objects::until::<DatasetMount, _>(client, namespace, name, limit, "the mount", |mount| {
         let Some(mount) = mount else { bail!("DatasetMount {name} was deleted") };
         let status = mount.status.unwrap_or_default();
         last = status.message.clone();
         match status.phase {
-            DatasetMountPhase::Mounted if status.message.is_empty() => Ok(Some(status.mode)),
-            DatasetMountPhase::Mounted => Ok(Some(format!("{} ({})", status.mode, status.message))),
+            DatasetMountPhase::Mounted => Ok(Some(status)),
             DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
             phase => {
                 let lasted = waiting.update(&last);

@@ -128,7 +128,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Resume { name, namespace } => {
             change(&client, namespace.of(&client), &name, "pause", false).await?;
-            output::print(&format!("operation \"{name}\" goes on"))
+            output::print(&format!("operation \"{name}\" is being resumed"))
         }
         Command::Cancel { name, namespace } => {
             let namespace = namespace.of(&client);
@@ -161,7 +161,7 @@ async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: b
                 kind.singular.trim_start_matches("data").to_owned(),
                 operation::dataset_of(item).map_or_else(|| "-".to_owned(), output::plain),
                 output::plain(status["phase"].as_str().unwrap_or("Pending")),
-                // A job does not report how far it is.
+                // A job does not report progress.
                 output::percent(
                     bytes("bytesDone"),
                     if kind.kind == DataProcess::INFO.kind { 0 } else { bytes("bytesTotal") },

@@ -105,18 +105,18 @@ pub(crate) async fn report_created(
     client: &Client,
     named: Named<'_>,
     created: &Value,
-    begin: &StartArgs,
+    start: &StartArgs,
 ) -> Result<()> {
     let (info, namespace, name) = named;
-    let table = begin.output == output::Form::Table;
+    let table = start.output == output::Form::Table;
     if table {
         output::print(&format!("{}.{}/{name} created", info.singular, info.group))?;
     }
-    if begin.wait {
-        return wait(client, named, begin.timeout, begin.output).await;
+    if start.wait {
+        return wait(client, named, start.timeout, start.output).await;
     }
     if !table {
-        return output::value(created, begin.output);
+        return output::value(created, start.output);
     }
     if created["spec"]["schedule"].as_str().is_some_and(|schedule| !schedule.is_empty()) {
         eprintln!("see its runs: fluvial op list -n {namespace}");
@@ -186,7 +186,7 @@ pub(crate) async fn wait(
     }
 }
 
-/// Follows a process and prints its output meanwhile. Trouble with the output does not change the outcome.
+/// Follows a process and prints its output meanwhile. Errors in reading the output do not change the outcome.
 async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration) -> Result<Value> {
     let (info, namespace, name) = named;
     let (path, mut progress) = (path(info, namespace, name)?, Progress::reasons());

@@ -89,7 +89,7 @@ pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, Str
     }
     for (key, value) in hidden {
         if sorted.plain.contains_key(&key) || sorted.secret.contains_key(&key) {
-            bail!("--secret-option {key}: it is given by --option too");
+            bail!("--secret-option {key}: also set with --option");
         }
         let value = secret_value(&value).with_context(|| format!("--secret-option {key}"))?;
         sorted.secret.insert(key, value);
@@ -100,7 +100,7 @@ pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, Str
 /// The value of a secret: itself, or what `env:NAME`, `file:PATH` or `@PATH` names.
 ///
 /// # Errors
-/// If file or variable cannot be read.
+/// If the file or variable cannot be read.
 pub(crate) fn secret_value(text: &str) -> Result<SecretString> {
     if let Some(variable) = text.strip_prefix("env:") {
         let value = std::env::var(variable).ok().with_context(|| format!("the variable {variable} is not set"))?;
@@ -113,7 +113,7 @@ pub(crate) fn secret_value(text: &str) -> Result<SecretString> {
     if size as u64 > MAX_VALUE {
         bail!("{path} has more than {MAX_VALUE} bytes: use a shorter secret");
     }
-    // Editors end files with a line feed that is no part of the secret.
+    // Editors end files with a line feed that is not part of the secret.
     Ok(value.trim_end_matches(['\n', '\r']).into())
 }
 
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn an_option_given_twice_is_refused_without_its_value() {
         let error = sort(map(&[("a", "hunter2")]), map(&[("a", "hunter3")])).unwrap_err();
-        assert_eq!(error.to_string(), "--secret-option a: it is given by --option too");
+        assert_eq!(error.to_string(), "--secret-option a: also set with --option");
         assert_eq!(pairs(&["a=1".to_owned(), "a=2".to_owned()]), None);
         assert_eq!(pairs(&["hunter2".to_owned()]), None);
     }

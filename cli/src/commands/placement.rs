@@ -167,11 +167,10 @@ pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: P
     Placement::from_value(&created).context("reading the hub's response")
 }
 
-/// Waits until the Placement was decided and every cache of the datasets that it names, in the clusters chosen, is
-/// Ready.
+/// Waits until the Placement has selected its clusters and every cache of its datasets in them is Ready.
 ///
 /// # Errors
-/// If a cache fails or it takes too long: the other caches go on filling.
+/// If a cache fails or on timeout; the other caches keep filling.
 pub(crate) async fn filled(
     client: &Client,
     namespace: &str,

@@ -53,13 +53,13 @@ pub(crate) struct Arguments {
     /// Stop it after this time.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     time_limit: Option<Duration>,
-    /// Only say which cluster would run it; waits 60s for it unless --timeout says otherwise.
+    /// Only show which cluster would run it. --timeout then defaults to 60s.
     #[arg(long, conflicts_with_all = ["wait", "name"])]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::ScheduleArgs,
+    schedule: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::StartArgs,
+    start: operation::StartArgs,
 }
 
 /// The supervisor of a DataProcess on a host. Agents start it.
@@ -75,19 +75,19 @@ pub(crate) fn supervise(arguments: &Supervise) -> Result<()> {
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
+    let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
     let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
     let named = (&DataProcess::INFO, namespace.as_str(), name.as_str());
     if !arguments.dry_run {
-        return operation::report_created(&client, named, &created, &arguments.begin).await;
+        return operation::report_created(&client, named, &created, &arguments.start).await;
     }
-    let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
+    let planned = operation::plan(&client, named, arguments.start.timeout).await?;
     let value_of = |field: &str| planned.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     if value_of("phase") != "Complete" {
         bail!("the process cannot be run: {}: {}", value_of("reason"), value_of("message"));
     }
-    if arguments.begin.output != output::Form::Table {
-        return output::value(&planned, arguments.begin.output);
+    if arguments.start.output != output::Form::Table {
+        return output::value(&planned, arguments.start.output);
     }
     output::print(&output::plain(&value_of("message")))
 }
@@ -118,7 +118,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
             Processor { job: Some(JobProcessor { pod_spec: pod }), ..Processor::default() }
         }
     };
-    let (policy, schedule, trigger) = arguments.when.fields();
+    let (policy, schedule, trigger) = arguments.schedule.fields();
     let seconds = |limit: Duration| u32::try_from(limit.as_secs()).unwrap_or(u32::MAX);
     let spec = DataProcessSpec {
         dataset: MountedDataset {
@@ -131,7 +131,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
         cluster: arguments.cluster.clone().unwrap_or_default(),
         retries: Some(arguments.retries),
         timeout_seconds: arguments.time_limit.map(seconds),
-        priority: arguments.begin.priority,
+        priority: arguments.start.priority,
         dry_run: arguments.dry_run,
         ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
         policy,
@@ -139,7 +139,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
         trigger,
         ..DataProcessSpec::default()
     };
-    let mut operation = DataProcess::new(namespace, arguments.begin.name.as_deref().unwrap_or_default(), spec);
+    let mut operation = DataProcess::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);
     if operation.metadata.name.is_empty() {
         operation.metadata.generate_name = format!("{}-", arguments.dataset);
     }

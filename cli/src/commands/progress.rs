@@ -39,7 +39,7 @@ impl Progress {
         Self { bar: None, lines: false, reason: None, last: None }
     }
 
-    /// Only the reasons for waiting, beside a process whose own output is shown.
+    /// Displays only the reasons for waiting, for a process whose own output is shown.
     pub(crate) fn reasons() -> Self {
         Self { reason: Some(WaitReason::new()), ..Self::silent() }
     }
@@ -88,7 +88,7 @@ impl Progress {
         }
     }
 
-    /// Takes the bar away.
+    /// Clears the bar.
     pub(crate) fn end(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();

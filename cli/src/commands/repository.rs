@@ -75,7 +75,7 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     name: String,
-    /// Where it is: s3://bucket/prefix, file:///dir or a local folder.
+    /// The location: s3://bucket/prefix, file:///dir or a local folder.
     #[arg(long)]
     uri: String,
     /// The cluster that accesses it; required for file://.
@@ -199,15 +199,15 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
         return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &created);
     }
     let mut waiting = WaitReason::new();
-    let judge = |found: Option<BackupRepository>| {
+    let evaluate = |found: Option<BackupRepository>| {
         let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let Some(ready) = ready else { return Ok(None) };
         match ready.status {
             ConditionStatus::True => Ok(Some(status)),
             ConditionStatus::False if ready.reason != "Locked" => bail!(
-                "repository \"{name}\" is created but cannot be used: {}; check --uri, --option endpoint=URL, the keys and \
-                 the password. To start over: fluvial repository delete {name}",
+                "repository \"{name}\" was created but cannot be used: {}; check --uri, --option endpoint=URL, \
+                 the keys and the password. To start over: fluvial repository delete {name}",
                 ready.message
             ),
             _ => {
@@ -216,7 +216,7 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
             }
         }
     };
-    let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", judge));
+    let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", evaluate));
     let status = interruptible(&format!("repository {name}"), opened).await?;
     let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
     let created = BackupRepository { status: Some(status), ..created };
@@ -274,14 +274,14 @@ async fn request_and_wait(
     let patch: Value = json!({ "metadata": { "annotations": { annotation: text } } });
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
     let mut waiting = WaitReason::new();
-    let judge = |found: Option<BackupRepository>| {
+    let evaluate = |found: Option<BackupRepository>| {
         let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
         if let Some(problem) = status.conditions.iter().find(|condition| condition.status != ConditionStatus::True) {
             waiting.update(&problem.message);
         }
         Ok(handled(&status, text).then_some(status))
     };
-    let done = Box::pin(objects::until(client, "", name, within, "it", judge));
+    let done = Box::pin(objects::until(client, "", name, within, "it", evaluate));
     let status = interruptible(&format!("repository {name}"), done).await?;
     let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
     // The caller reports the problems that a check found.

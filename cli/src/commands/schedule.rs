@@ -45,7 +45,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         bail!("there is no dataset \"{name}\" in namespace \"{namespace}\"");
     };
     if dataset.status.as_ref().is_none_or(|status| status.root.is_none()) {
-        bail!("dataset \"{name}\" was not listed yet: its size is unknown");
+        bail!("dataset \"{name}\" has not been scanned yet: its size is unknown");
     }
     let choice = ClusterChoice {
         selector: arguments.cluster_selector,

@@ -21,17 +21,17 @@ const SECRETS_IN: &str = "default";
 pub(crate) enum Command {
     /// Create a Storage, and check that its cluster can write to it.
     Create(Box<Create>),
-    /// Have the cluster of a Storage write and delete a small test file in it.
+    /// Check a Storage: its cluster writes and deletes a small test file.
     Check { name: String },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     name: String,
-    /// Where it is: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder.
+    /// The location: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder.
     #[arg(long)]
     uri: String,
-    /// The cluster that it belongs to; for file:// the only one that reaches it.
+    /// The cluster that it belongs to; for file://, the only one that can access it.
     #[arg(long)]
     cluster: String,
     #[command(flatten)]

@@ -71,7 +71,7 @@ pub(crate) struct Down {
 }
 
 fn in_home(path: &str) -> Result<PathBuf> {
-    Ok(PathBuf::from(std::env::var_os("HOME").context("$HOME is not set: give --data-dir")?).join(path))
+    Ok(PathBuf::from(std::env::var_os("HOME").context("$HOME is not set: pass --data-dir")?).join(path))
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
@@ -164,7 +164,7 @@ impl Drop for DefaultKubeconfig {
     }
 }
 
-/// Call it once the hubs run: they have shown that no other process uses the directory.
+/// Call this after the hubs have started, which proves that no other process uses the directory.
 fn lock_pid_file(data_dir: &Path) -> Result<File> {
     let mut file = tempfile::NamedTempFile::new_in(data_dir)?;
     writeln!(file, "{}", std::process::id())?;

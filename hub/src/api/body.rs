@@ -111,7 +111,7 @@ impl BodyFormat {
             "application/yaml" | "application/x-yaml" | "text/yaml" => Ok(Self::Yaml),
             other => Err(ApiError::UnsupportedMediaType {
                 message: format!(
-                    "the body of the request was in an unknown format ({}): application/json and application/yaml are read",
+                    "the body of the request was in an unknown format ({}): use application/json or application/yaml",
                     fluvial_model::names::printable(other)
                 ),
             }),

@@ -1,7 +1,7 @@
 //! ① Warns of the copies left behind when a dataset, a namespace, a Storage or a cluster is deleted.
 //!
-//! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted, because the
-//! caller may have no right to list others.
+//! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted,
+//! because the caller may have no right to list others.
 
 use fluvial_model::audit::Entry;
 use fluvial_model::dataset_controller::human_bytes;
@@ -17,7 +17,7 @@ use crate::audit::{AuditAction, Origin};
 use crate::catalog::{Format, RowFilter};
 use crate::status::ApiError;
 
-/// Warnings in one answer: clients limit the number and size of headers.
+/// Maximum warnings per response: clients limit the number and size of headers.
 const MAX_WARNINGS: usize = 20;
 
 /// The copies in one Storage.
@@ -53,7 +53,8 @@ pub(super) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entr
     of_dataset(info, object).into_iter().map(entry).collect()
 }
 
-/// One line for each Storage with copies that belong to a namespace, a Storage or a cluster. Ask before deleting it.
+/// One line for each Storage with copies that belong to a namespace, a Storage or a cluster. Call it before the
+/// deletion.
 pub(super) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec<String> {
     if ![Namespace::INFO.kind, Storage::INFO.kind, Cluster::INFO.kind].contains(&info.kind) {
         return Vec::new();
@@ -65,7 +66,7 @@ pub(super) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec
     };
     match totals(state, info.singular, name).await {
         Ok(totals) => totals.into_iter().map(line).collect(),
-        // A busy catalog must not keep anybody from removing a cluster.
+        // A busy catalog must not block the removal of a cluster.
         Err(error) => vec![format!("dataset copies may stay in Storages; they could not be counted: {error}")],
     }
 }
@@ -82,7 +83,7 @@ async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>
     serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
 }
 
-/// The lines as warnings of one answer.
+/// Converts the lines to response warnings.
 pub(super) fn warnings(mut lines: Vec<String>) -> Vec<String> {
     let omitted = lines.len().saturating_sub(MAX_WARNINGS);
     lines.truncate(MAX_WARNINGS);

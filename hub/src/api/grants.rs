@@ -87,7 +87,7 @@ fn check_may_bind(
     object: &Value,
     role: &RoleRef,
 ) -> Result<(), ApiError> {
-    let (plural, home) =
+    let (plural, scope) =
         if role.kind == "Role" { (Role::INFO.plural, namespace) } else { (ClusterRole::INFO.plural, "") };
     // `bind` in a namespace is enough to bind a ClusterRole there.
     if authorize(rights, caller, Verb::Bind, role_on(plural, namespace, &role.name)).is_ok() {
@@ -95,21 +95,21 @@ fn check_may_bind(
     }
     let rules = rights.policy().rules_of(namespace, role).map(<[PolicyRule]>::to_vec);
     let Some(rules) = rules else {
-        let info = if home.is_empty() { ClusterRole::INFO } else { Role::INFO };
+        let info = if scope.is_empty() { ClusterRole::INFO } else { Role::INFO };
         return Err(ApiError::NotFound(Subject::new(&info, &role.name)));
     };
     let name = stored::meta(object, "name");
     within(rights, caller, namespace, &rules).map_err(|missing| refused(target, name, caller, &missing))
 }
 
-/// Checks that the caller's permissions in namespace `place` cover `rules`.
+/// Checks that the caller's permissions in `namespace` cover `rules`.
 fn within(
     rights: &AuthorizationCache,
     caller: &Caller,
     namespace: &str,
     rules: &[PolicyRule],
 ) -> Result<(), Ungranted> {
-    let Some(who) = caller.who() else { return Err(Ungranted::Parts(rules.to_vec())) };
+    let Some(who) = caller.user_info() else { return Err(Ungranted::Parts(rules.to_vec())) };
     if who.is_master() {
         return Ok(());
     }
@@ -120,7 +120,7 @@ fn within(
 
 fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) -> ApiError {
     let subject = Subject::new(&target.kind.info, name);
-    let user = caller.who().map(|who| printable(who.user)).unwrap_or_default();
+    let user = caller.user_info().map(|who| printable(who.user)).unwrap_or_default();
     let what = match missing {
         Ungranted::TooLarge { parts } => {
             format!("the rules are too large to compare with the user's permissions ({parts} parts)")

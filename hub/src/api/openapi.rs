@@ -140,7 +140,7 @@ fn parameters(verb: &str) -> Vec<Value> {
     let validation = parameter(
         "fieldValidation",
         "string",
-        "Unknown fields: Strict refuses, Warn warns, Ignore drops them. Strict unless given.",
+        "Unknown fields: Strict refuses, Warn warns, Ignore drops them. Default: Strict.",
     );
     let labels = parameter("labelSelector", "string", "Only objects with these labels.");
     let fields = parameter("fieldSelector", "string", "Only objects with these fields.");

@@ -1,9 +1,10 @@
 //! ① Field ownership for server-side apply: which manager set which fields of an object.
 //!
-//! Tracking starts with an object's first apply. Invariants: an apply removes only fields that its manager alone applied before; it
-//! changes another manager's field only with `force`; repeating it changes nothing.
+//! Tracking starts with an object's first apply. Invariants: an apply removes only fields that its manager alone
+//! applied before; it changes another manager's field only with `force`; repeating it changes nothing.
 //!
-//! Deliberately absent: owners of the status, of finalizers and of owner references. An apply only adds to the last two.
+//! Deliberately absent: owners of the status, of finalizers and of owner references. An apply only adds to the last
+//! two.
 
 use fluvial_model::names::printable;
 use serde::{Deserialize, Serialize};
@@ -87,7 +88,7 @@ impl Manager {
         entry.manager == self.name && entry.operation == self.operation()
     }
 
-    /// Removes the fields that an apply no longer lists and that nobody else owns.
+    /// Removes the fields that an apply no longer lists and that no other manager owns.
     pub(super) fn prune(&self, object: &mut Value) {
         let Some(applied) = &self.applied else { return };
         let (own, others): (Vec<_>, Vec<_>) = entries(object).into_iter().partition(|entry| self.is(entry));

@@ -49,7 +49,7 @@ impl Review<'_> {
 
 /// The review that a path asks for.
 #[must_use]
-pub fn asked<'a>(group: &str, version: &str, rest: &[&'a str]) -> Option<Review<'a>> {
+pub fn requested_review<'a>(group: &str, version: &str, rest: &[&'a str]) -> Option<Review<'a>> {
     if version != "v1" {
         return None;
     }
@@ -121,7 +121,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
     let spec: Spec = serde_json::from_value(spec)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid {kind}: spec: {error}")))?;
     let (caller, rights) = caller(&parts.extensions);
-    let own = caller.who().ok_or(ApiError::Unauthorized)?;
+    let own = caller.user_info().ok_or(ApiError::Unauthorized)?;
     let status = match review {
         Review::SelfAccess => may(&rights, own, &spec, None)?,
         Review::Access | Review::LocalAccess { .. } => {

@@ -1,7 +1,8 @@
 //! ① Mounts of one shared dataset, for users who may not mount the other datasets of its namespace.
 //!
-//! RBAC cannot limit `create` by a field of the object. So a rule on `datasetmounts` with the resource name `dataset:NAME`,
-//! which no mount can have, stands for the caller's own read-only mounts of that dataset. They are named `NAME-SUFFIX`.
+//! RBAC cannot limit `create` by a field of the object. So a rule on `datasetmounts` with the resource name
+//! `dataset:NAME`, which no mount can have, stands for the caller's own read-only mounts of that dataset. They are
+//! named `NAME-SUFFIX`.
 
 use axum::body::Body;
 use fluvial_model::access::ActionTarget;
@@ -21,7 +22,7 @@ use crate::status::ApiError;
 /// The annotation in which the hub records who created such a mount.
 const MOUNTED_BY: &str = "fluvial.io/mounted-by";
 
-/// For a request that ordinary rules deny: the body to go on with, if a share allows it.
+/// For a request that ordinary rules deny: the body to use, if a share allows the request.
 pub(super) async fn admit(
     objects: &Objects,
     parts: &Parts,
@@ -32,7 +33,7 @@ pub(super) async fn admit(
     let (info, namespace) = (&DatasetMount::INFO, target.namespace_text());
     let (caller, rights) = caller(&parts.extensions);
     let is_mount = target.kind.info.kind == info.kind && target.part == Part::Whole;
-    let Some(user) = caller.who().filter(|_| is_mount).map(|who| who.user) else { return Ok(None) };
+    let Some(user) = caller.user_info().filter(|_| is_mount).map(|who| who.user) else { return Ok(None) };
     let shared_dataset = |mount: &str| {
         let (dataset, _) = mount.rsplit_once('-')?;
         let name = &format!("dataset:{dataset}");

@@ -37,8 +37,8 @@ enum Freshness {
     Stale,
 }
 
-/// `POST` of a query: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `row_filter` is the
-/// caller's row-level filter.
+/// `POST` of a query: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `row_filter` is
+/// the caller's row-level filter.
 ///
 /// # Errors
 /// 400 for a forbidden or invalid statement, 422 if it exceeds a limit, 429 if too many queries are running.

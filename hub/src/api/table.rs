@@ -16,7 +16,7 @@ pub enum Include {
 }
 
 impl Include {
-    /// Reads `includeObject`; metadata unless told otherwise.
+    /// Reads `includeObject`; defaults to metadata.
     #[must_use]
     pub fn parse(text: Option<&str>) -> Self {
         match text {

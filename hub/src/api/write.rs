@@ -179,7 +179,7 @@ async fn insert(
         let name = stored::meta(&object, "name").to_owned();
         let info = &target.kind.info;
         subject = Subject::new(info, &name);
-        admission::complete(info, &mut object, None);
+        admission::apply_defaults(info, &mut object, None);
         validate(target, &name, &object, None)?;
         grants::check(&parts.extensions, target, &object, None)?;
         manager
@@ -415,7 +415,7 @@ async fn apply(
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
     let (info, validation) = (&target.kind.info, options.field_validation()?);
-    // Most clients send JSON, not all of whose escapes the YAML parser reads.
+    // Most clients send JSON, and the YAML parser does not support all JSON escapes.
     let parse = |format| body::parse(bytes, format, info.secret);
     let mut configuration = parse(BodyFormat::Json).or_else(|_| parse(BodyFormat::Yaml))?;
     body::drop_nulls(&mut configuration);
@@ -581,6 +581,6 @@ fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Re
             return Err(ApiError::invalid(subject.clone(), "metadata.finalizers", message));
         }
     }
-    admission::complete(&target.kind.info, &mut new, Some(old));
+    admission::apply_defaults(&target.kind.info, &mut new, Some(old));
     Ok(new)
 }

@@ -42,7 +42,7 @@ impl Call {
             };
             return Self { origin, act, is_grpc, changes: issues.is_some() };
         }
-        let act = act(method, uri);
+        let act = audit_action(method, uri);
         let reads = matches!(act.verb.as_str(), "get" | "list" | "watch" | "query");
         Self { origin, act, is_grpc, changes: !reads }
     }
@@ -56,7 +56,7 @@ impl Call {
     }
 
     /// The audit entry for a denial, a failed mutation, a Secret read or the download of a hub snapshot.
-    pub(crate) fn note(&self, response: &Response<Body>, now: Timestamp) -> Option<Entry> {
+    pub(crate) fn audit_entry(&self, response: &Response<Body>, now: Timestamp) -> Option<Entry> {
         let code = if self.is_grpc { grpc_code(response)? } else { u32::from(response.status().as_u16()) };
         let refused = matches!(code, 401 | 403);
         let failed = self.changes && code >= 400;
@@ -91,7 +91,7 @@ pub(crate) fn http_code(code: Code) -> u32 {
 }
 
 /// Derives verb and target from the method and path alone, since the request may have been rejected before routing.
-fn act(method: &Method, uri: &Uri) -> AuditAction {
+fn audit_action(method: &Method, uri: &Uri) -> AuditAction {
     let path = uri.path();
     // Decode the path as the API does, or percent-encoding could evade the audit.
     let parts = segments(path).unwrap_or_else(|_| path.trim_matches('/').split('/').map(str::to_owned).collect());
@@ -187,22 +187,22 @@ mod tests {
         ] {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::from_u16(code).unwrap();
-            let noted = call(method, uri).note(&response, Timestamp::UNIX_EPOCH);
-            assert_eq!(noted.is_some(), expected, "{method} {uri} {code}");
+            let audited = call(method, uri).audit_entry(&response, Timestamp::UNIX_EPOCH);
+            assert_eq!(audited.is_some(), expected, "{method} {uri} {code}");
             assert!(!expected || Call::may_need_audit(false, &uri.parse().unwrap(), &response), "{uri}");
-            assert!(noted.is_none_or(|entry| entry.code == u32::from(code)));
+            assert!(audited.is_none_or(|entry| entry.code == u32::from(code)));
         }
     }
 
     #[test]
     fn denied_grpc_calls_and_failed_renewals_are_audited() {
-        let noted = |path: &str, code: Code| {
+        let audited = |path: &str, code: Code| {
             let response = tonic::Status::new(code, "no").into_http::<Body>();
             let call = Call::new(Origin::default(), true, &Method::POST, &path.parse().unwrap());
-            call.note(&response, Timestamp::UNIX_EPOCH).map(|entry| (entry.verb, entry.code))
+            call.audit_entry(&response, Timestamp::UNIX_EPOCH).map(|entry| (entry.verb, entry.code))
         };
-        assert_eq!(noted("/fluvial.v1.PeerService/Vote", Code::PermissionDenied), Some(("call".to_owned(), 403)));
-        assert_eq!(noted("/fluvial.v1.AgentService/Session", Code::InvalidArgument), None);
-        assert_eq!(noted("/fluvial.v1.AgentService/Renew", Code::InvalidArgument), Some(("renew".to_owned(), 400)));
+        assert_eq!(audited("/fluvial.v1.PeerService/Vote", Code::PermissionDenied), Some(("call".to_owned(), 403)));
+        assert_eq!(audited("/fluvial.v1.AgentService/Session", Code::InvalidArgument), None);
+        assert_eq!(audited("/fluvial.v1.AgentService/Renew", Code::InvalidArgument), Some(("renew".to_owned(), 400)));
     }
 }

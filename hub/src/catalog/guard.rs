@@ -204,7 +204,7 @@ impl GuardedConnection {
             connection.set_limit(*limit, *value)?;
         }
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, limits.value_bytes)?;
-        // The schema is read now, before the authorizer could ask about it.
+        // Load the schema before the authorizer is installed.
         connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get::<_, i64>(0))?;
         let denied = Arc::new(Mutex::new(None));
         let note = Arc::clone(&denied);

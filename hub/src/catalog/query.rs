@@ -62,7 +62,7 @@ pub enum QueryError {
     /// A syntax error or an unknown name.
     #[error("invalid statement: {message}")]
     Sql { message: String },
-    #[error("{running} statements are running already; waited {waited:?} for one to end")]
+    #[error("{running} statements are already running; waited {waited:?} for one to finish")]
     Busy { running: usize, waited: Duration },
     #[error("opening the catalog {path:?} for reading")]
     Open {

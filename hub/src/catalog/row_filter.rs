@@ -42,7 +42,7 @@ impl RowFilter {
     /// Computes the filter for a caller.
     #[must_use]
     pub fn of(rights: &AuthorizationCache, caller: &Caller) -> Self {
-        let Some(who) = caller.who() else { return Self::Some(Vec::new()) };
+        let Some(who) = caller.user_info() else { return Self::Some(Vec::new()) };
         if who.is_master() {
             return Self::All;
         }

@@ -148,7 +148,7 @@ async fn anything_but_reading_public_tables_is_denied_with_a_reason() {
         ("PRAGMA query_only = 0", "PRAGMA query_only"),
         ("PRAGMA hard_heap_limit = 1", "PRAGMA hard_heap_limit"),
         ("SELECT * FROM pragma_database_list", "pragma_database_list"),
-        ("VACUUM INTO '/tmp/x'", "no SELECT"),
+        ("VACUUM INTO '/tmp/x'", "not a SELECT"),
         ("SELECT count(*) FROM fv_objects", "it reads fv_objects"),
         ("SELECT count(*) FROM sqlite_schema", "it reads sqlite_"),
         ("SELECT count(*) FROM FV_OBJECTS", "it reads"),

@@ -1,7 +1,8 @@
 //! ② Makes `created_at > datetime('now', '-1 hour')` compare times.
 //!
-//! Time columns hold RFC 3339 text, whose `T` sorts after the space in SQLite's own format. A time column that is compared directly
-//! with a value in that format is therefore converted to it. The authorizer checks the rewritten statement like any other.
+//! Time columns hold RFC 3339 text, whose `T` sorts after the space in SQLite's own format. A time column that is
+//! compared directly with a value in that format is therefore converted to it. The authorizer checks the rewritten
+//! statement like any other.
 
 use std::borrow::Cow;
 

@@ -121,7 +121,7 @@ impl Issuer {
     /// A new certificate, in PEM, for the agent or node that sent `request`.
     ///
     /// # Errors
-    /// If its present certificate is revoked, and as [`Self::issue`].
+    /// If its current certificate is revoked, and as [`Self::issue`].
     pub async fn renew<T>(&self, csr: &Csr, request: &Request<T>) -> Result<String, Status> {
         let leaf = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_deref());
         let leaf = leaf.ok_or_else(|| Status::unauthenticated("a renewal needs a client certificate"))?;

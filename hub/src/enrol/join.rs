@@ -42,7 +42,7 @@ pub struct Joins {
     membership: Arc<dyn Membership>,
     cluster_id: String,
     rate: JoinRate,
-    notes: AuditBuffer,
+    audit: AuditBuffer,
 }
 
 /// The identity admitted by a valid token.
@@ -72,7 +72,7 @@ impl Admitted {
 }
 
 /// The audit action for consuming a token.
-fn act(token: &str) -> AuditAction {
+fn audit_action(token: &str) -> AuditAction {
     AuditAction::of_fleet("consume", "jointokens", token)
 }
 
@@ -85,8 +85,8 @@ enum Step {
 
 impl Joins {
     #[must_use]
-    pub fn new(issuer: Issuer, membership: Arc<dyn Membership>, cluster_id: String, notes: AuditBuffer) -> Self {
-        Self { objects: issuer.objects.clone(), issuer, membership, cluster_id, rate: JoinRate::default(), notes }
+    pub fn new(issuer: Issuer, membership: Arc<dyn Membership>, cluster_id: String, audit: AuditBuffer) -> Self {
+        Self { objects: issuer.objects.clone(), issuer, membership, cluster_id, rate: JoinRate::default(), audit }
     }
 
     async fn admit(&self, request: &v1::JoinRequest, origin: &Origin) -> Result<(Csr, Admitted), Status> {
@@ -145,7 +145,7 @@ impl Joins {
     /// Atomically marks the token as used and applies `writes`.
     async fn consume(&self, with: Consumption<'_>, admitted: Admitted, mut writes: Txn) -> Result<Step, Status> {
         let Consumption { token, csr, now, origin } = with;
-        let mut entry = origin.entry(&act(&token.object.metadata.name), 200, now);
+        let mut entry = origin.entry(&audit_action(&token.object.metadata.name), 200, now);
         entry.add(&admitted.identity().path());
         writes.audit.push(entry);
         let mut used = token.object;
@@ -196,7 +196,7 @@ impl Joins {
         Ok(Txn { compares: vec![compare], ops: vec![Op::Put { key, value }], ..Txn::default() })
     }
 
-    /// A node's join writes nothing, but requires that its cluster has joined.
+    /// A node's join writes nothing, but its cluster must already have joined.
     async fn node_writes(&self, cluster: &str) -> Result<Txn, Status> {
         let stored = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await.map_err(unavailable)?;
         match stored {
@@ -245,9 +245,9 @@ impl Joins {
     /// Audits a rejected token.
     fn audit_rejection(&self, origin: &Origin, token: &str, status: &Status) {
         let code = http_code(status.code());
-        let mut entry = origin.entry(&act(token), code, self.issuer.clock.now());
+        let mut entry = origin.entry(&audit_action(token), code, self.issuer.clock.now());
         entry.add(status.message());
-        self.notes.put(entry);
+        self.audit.put(entry);
     }
 
     async fn welcome(&self, csr: &Csr, admitted: Admitted, origin: &Origin) -> Result<v1::JoinResponse, Status> {
@@ -310,7 +310,7 @@ impl JoinService for Joins {
     }
 }
 
-/// The node that the caller becomes.
+/// The node identity that the caller requests.
 fn node(cluster: &str, request: &v1::JoinRequest) -> Admitted {
     Admitted::Node { cluster: cluster.to_owned(), name: request.node.clone() }
 }
@@ -321,7 +321,7 @@ fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
         let named = Identity::Node { cluster: "any".to_owned(), name: request.node.clone() };
         named.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
         if !request.hub_address.is_empty() {
-            return Err(Status::invalid_argument("either a node or a hub joins, not both at once"));
+            return Err(Status::invalid_argument("cannot join as both a node and a hub"));
         }
     }
     match (request.cluster.as_str(), request.hub_address.as_str()) {
@@ -334,7 +334,7 @@ fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
             Some(problem) => Err(Status::invalid_argument(format!("cluster \"{}\": {problem}", printable(name)))),
             None => Ok(Some(Purpose::Cluster(name.to_owned()))),
         },
-        _ => Err(Status::invalid_argument("either a cluster or a hub joins, not both at once")),
+        _ => Err(Status::invalid_argument("cannot join as both a cluster and a hub")),
     }
 }
 

@@ -26,7 +26,7 @@ impl NodeCalls {
         Self { objects: issuer.objects.clone(), issuer }
     }
 
-    /// The cluster of a node that calls.
+    /// The calling node's cluster.
     async fn cluster<T>(&self, request: &Request<T>) -> Result<Cluster, Status> {
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let Some(Identity::Node { cluster, .. }) = peer.map(|verified| &verified.identity) else {

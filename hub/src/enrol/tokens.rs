@@ -1,4 +1,4 @@
-//! Hands out join tokens.
+//! Issues join tokens.
 
 use std::time::Duration;
 

@@ -60,7 +60,7 @@ impl Hooks {
         let given = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         let given = given.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
         let unknown = || ApiError::BadToken;
-        // Ceph and Amazon SNS can be given only a URL.
+        // Ceph and Amazon SNS can be configured only with a URL.
         let query = Options::parse(uri.query()).unwrap_or_default();
         let given = given.or_else(|| query.text("token")).ok_or_else(unknown)?;
         let hook: Option<Stored<SourceHook>> = self.objects.get(namespace, name, Consistency::Stale).await?;

@@ -11,7 +11,7 @@ use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
 use secrecy::SecretString;
 
-use super::{KEYS, KeyError, Keys, Trust, holding_key, is_of, stored};
+use super::{KEYS, KeyError, Keys, Trust, is_of, key_report_key, stored};
 use crate::data_dir::read_data_key;
 use crate::keys::own_certificate::OwnCertificate;
 use crate::objects::Objects;
@@ -174,7 +174,7 @@ impl Follower {
 
     /// Reports the keys that this hub holds, if they changed.
     async fn publish(&self, holdings: &BTreeMap<SharedKey, HubKeyState>) -> Result<(), KeyError> {
-        let key = holding_key(self.own);
+        let key = key_report_key(self.own);
         let value = serde_json::to_vec(holdings).map_err(KeyError::Json)?;
         let reported = self.objects.store.get(&key, Consistency::Stale).await?;
         if reported.is_none_or(|kv| kv.value != value) {

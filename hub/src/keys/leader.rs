@@ -10,7 +10,7 @@ use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use jiff::Timestamp;
 
-use super::{KEY_REPORTS, KeyError, act, rotation_key, stored};
+use super::{KEY_REPORTS, KeyError, audit_action, rotation_key, stored};
 use crate::audit::Origin;
 use crate::clock::SharedClock;
 use crate::hub_registry::admitted_hubs;
@@ -167,7 +167,7 @@ async fn finish(
         let (key, value) = authority_revocation(&rotation.former, now);
         txn.ops.push(Op::Put { key, value });
     }
-    let mut entry = Origin::system("keys").entry(&act("retire", key), 200, now);
+    let mut entry = Origin::system("keys").entry(&audit_action("retire", key), 200, now);
     entry.add(&format!("{} in place of {}", rotation.next, rotation.former));
     txn.audit.push(entry);
     if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
@@ -195,7 +195,7 @@ pub async fn request_finish(objects: &Objects, key: SharedKey, when: Finish) -> 
 /// If the store does not answer.
 pub async fn undo(objects: &Objects, key: SharedKey) -> Result<bool, KeyError> {
     while let Some((rotation, revision)) = stored(objects, key).await? {
-        let done = match rotation.undone() {
+        let done = match rotation.rollback() {
             Some(back) => change(objects, key, revision, &back).await?,
             None => {
                 let outcome = objects.store.txn(Txn::delete(rotation_key(key), revision)).await?;

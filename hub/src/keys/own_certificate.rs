@@ -14,7 +14,7 @@ use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::keys::{Keys, Trust};
 
-/// The longest sleep: after a suspend or a clock jump, nobody can connect until the hub has noticed.
+/// The longest sleep: after a suspend or a clock jump, an expired certificate blocks connections until the next check.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause after a renewal that failed, for example because the disk is full.
 const RETRY: Duration = Duration::from_secs(60);
@@ -133,8 +133,8 @@ impl OwnCertificate {
     }
 }
 
-/// The kept certificate, or a new one if it is due by `jitter`, lives longer than is wanted now, is of another authority, or
-/// cannot be used.
+/// The saved certificate, or a new one if it is due for renewal (given `jitter`), exceeds the configured lifetime, is
+/// from another CA, or is unusable.
 fn usable(
     data_dir: &DataDirectory,
     Trust { issuing, certificates }: &Trust,

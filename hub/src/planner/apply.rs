@@ -64,7 +64,7 @@ impl Change {
         Ok(())
     }
 
-    /// Cancels an operation, unless it is cancelled already.
+    /// Cancels an operation, unless it is already cancelled.
     pub(super) fn cancel(
         &mut self,
         context: &PlannerContext,

@@ -57,18 +57,18 @@ pub(super) async fn update_liveness(
         let (previous, silence) = (cluster.state(), context.liveness.time_since_heartbeat(name));
         let leaving = cluster.metadata.deletion_timestamp.is_some();
         let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
-        let judged = LivenessUpdate { cluster, revision: *revision, state, silence };
+        let update = LivenessUpdate { cluster, revision: *revision, state, silence };
         let seen = cluster.status.as_ref().and_then(|s| s.last_seen);
-        let heard = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
+        let is_alive = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
         if state != previous {
             info!(cluster = name, from = previous.as_str(), to = state.as_str(), "cluster state");
-            changed.push(judged);
-        } else if heard && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_INTERVAL) {
-            refreshed.push(judged);
+            changed.push(update);
+        } else if is_alive && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_INTERVAL) {
+            refreshed.push(update);
         }
     }
-    // Those that became stale together are spread, so that a fleet does not write all at once.
-    refreshed.sort_by_key(|judged| judged.cluster.status.as_ref().and_then(|s| s.last_seen));
+    // Spread the refreshes over several ticks, so that the whole fleet is not written at once.
+    refreshed.sort_by_key(|update| update.cluster.status.as_ref().and_then(|s| s.last_seen));
     refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
     changed.append(&mut refreshed);
     for batch in changed.chunks(STATUS_BATCH) {
@@ -76,8 +76,8 @@ pub(super) async fn update_liveness(
         for _ in 0..STATUS_ATTEMPTS {
             // A cluster that its agent updated concurrently is left to the next tick, so that it does not delay the
             // others.
-            let Some(overtaken) = write(context, &batch, now).await? else { break };
-            batch.retain(|judged| judged.cluster.key() != overtaken);
+            let Some(conflict) = write(context, &batch, now).await? else { break };
+            batch.retain(|update| update.cluster.key() != conflict);
         }
     }
     Ok(())
@@ -94,11 +94,11 @@ struct LivenessUpdate<'a> {
 /// Writes all the states atomically, or returns the conflicting key.
 async fn write(
     context: &PlannerContext,
-    judged: &[&LivenessUpdate<'_>],
+    updates: &[&LivenessUpdate<'_>],
     now: Timestamp,
 ) -> Result<Option<String>, ObjectError> {
     let mut change = Change::default();
-    for LivenessUpdate { cluster, revision, state, silence } in judged {
+    for LivenessUpdate { cluster, revision, state, silence } in updates {
         let mut object = (*cluster).clone();
         let mut status = object.status.take().unwrap_or_default();
         if status.state != *state {

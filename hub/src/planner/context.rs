@@ -8,7 +8,7 @@ use crate::clock::SharedClock;
 use crate::liveness::Liveness;
 use crate::objects::Objects;
 
-/// What the planner works with.
+/// The planner's dependencies.
 #[derive(Clone)]
 pub struct PlannerContext {
     pub objects: Objects,

@@ -130,16 +130,16 @@ async fn write_statuses(
         let known = informer.locations.get(name.namespace(), &location.metadata.name);
         known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
     };
-    let mut news: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
-    let is_all = news.len() <= LOCATION_BATCH;
-    news.truncate(LOCATION_BATCH);
-    news.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+    let mut changed: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
+    let is_all = changed.len() <= LOCATION_BATCH;
+    changed.truncate(LOCATION_BATCH);
+    changed.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     let is_known =
         |location: &&CacheLocation| informer.locations.get(name.namespace(), &location.metadata.name).is_some();
-    let keys: Vec<String> = news.iter().filter(is_known).map(Resource::key).collect();
+    let keys: Vec<String> = changed.iter().filter(is_known).map(Resource::key).collect();
     let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
     let mut reported = Change::default();
-    for mut location in news {
+    for mut location in changed {
         let known = stored.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
         if known.as_ref().is_some_and(|known| informer.locations.have_same_status(&known.object, &location)) {
             continue;

@@ -1,8 +1,8 @@
 //! The planner's informer cache: a view of the store kept current by watch events, which also feed the work queue.
 //!
 //! Reading order: [`names`], [`datasets`], [`work`] and [`locations`] are compact indexes of up to a million entries
-//! each; this file applies events and caches all other objects whole; [`enqueue`] decides what to enqueue; [`work_queue`] is
-//! the work queue.
+//! each; this file applies events and caches all other objects whole; [`enqueue`] decides what to enqueue;
+//! [`work_queue`] is the work queue.
 //!
 //! Deliberately absent: decisions. An undecodable object is logged and skipped so that it does not block the others.
 
@@ -102,7 +102,7 @@ pub(super) struct InformerCache {
     work_by_owner: BTreeSet<(String, NamespacedName)>,
     /// … and its report.
     pub(super) reports: BTreeMap<NamespacedName, StoredReport>,
-    /// What each Placement chose, as last decided here.
+    /// The latest decision for each Placement.
     pub(super) decisions: BTreeMap<NamespacedName, Decision>,
     pub(super) work_queue: WorkQueue,
 }
@@ -166,7 +166,8 @@ impl InformerCache {
             || self.reports.contains_key(&(cluster.to_owned(), id.to_owned()))
     }
 
-    /// Cluster and id of the assignments of an operation (`owner` is its uid) or a repository (see [`repository_owner`]).
+    /// Cluster and id of the assignments of an operation (`owner` is its uid) or a repository (see
+    /// [`repository_owner`]).
     pub(super) fn work_keys<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = &'a NamespacedName> {
         let from = self.work_by_owner.range((owner.to_owned(), NamespacedName::default())..);
         from.take_while(move |(of, _)| of == owner).map(|(_, key)| key)
@@ -281,11 +282,11 @@ impl InformerCache {
             self.migrations_of(&name).into_iter().map(|m| (DataMigrate::INFO.kind, named(m))).collect();
         self.work_queue.operations.extend(waiting);
         self.work_queue.dataset(name.clone());
-        let news = self.datasets.put(name.clone(), dataset);
-        for storage in news.storages {
+        let changes = self.datasets.put(name.clone(), dataset);
+        for storage in changes.storages {
             self.work_queue.storage(&storage);
         }
-        if news.labels {
+        if changes.labels {
             let of = self.placements.range((name.namespace().to_owned(), String::new())..);
             let of = of.map(|(named, _)| named).take_while(|named| named.0 == name.namespace());
             self.work_queue.placements.extend(of.cloned());

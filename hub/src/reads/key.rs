@@ -1,7 +1,7 @@
 //! Access keys for reading from one cluster's agent.
 //!
-//! The access key ID is the key's own record, encrypted with the hubs' data key and bound to the cluster. Invariant: a key
-//! expires, and is revoked, no later than the certificate or token that requested it.
+//! The access key ID is the key's own record, encrypted with the hubs' data key and bound to the cluster. Invariant: a
+//! key expires, and is revoked, no later than the certificate or token that requested it.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ fn context(cluster: &str) -> String {
 impl AccessKey {
     /// A new key for the caller, valid until `expires` at the latest.
     pub(crate) fn new(extensions: &Extensions, now: Timestamp, expires: Timestamp) -> Result<Self, ApiError> {
-        let who = extensions.get().and_then(Caller::who);
+        let who = extensions.get().and_then(Caller::user_info);
         let (who, (parent, until)) = who.zip(Parent::of(extensions)).ok_or(ApiError::Unauthorized)?;
         Ok(Self {
             user: who.user.to_owned(),

@@ -88,7 +88,7 @@ impl ReadService for ReadCalls {
         let found = self.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await;
         let dataset = found.map_err(unavailable)?.ok_or_else(|| Status::not_found(about("does not exist")))?.object;
         let root = Some(root).filter(|root| !root.is_empty()).or_else(|| dataset.status.as_ref()?.root.clone());
-        let root = root.ok_or_else(|| Status::failed_precondition(about("was not scanned yet")))?;
+        let root = root.ok_or_else(|| Status::failed_precondition(about("has not been scanned yet")))?;
         let no_version = || Status::not_found(about(&format!("has no source with version \"{}\"", printable(&root))));
         let root: Root = root.parse().map_err(|_| no_version())?;
         let sources = sources(&self.objects, &dataset, root).await.map_err(unavailable)?;
@@ -96,7 +96,7 @@ impl ReadService for ReadCalls {
             return Err(no_version());
         }
         let source = route::nearest(&sources, &cluster).ok_or_else(|| {
-            let advice = "`fluvial dataset s3` finds an endpoint that can";
+            let advice = "`fluvial dataset s3` finds an endpoint that can read it";
             Status::failed_precondition(about(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
         })?;
         Ok(Response::new(ReadGrant {
@@ -130,7 +130,7 @@ impl ReadService for ReadCalls {
                 if self.may_get(&caller, "file", namespace, name).is_ok() {
                     names.insert(if of_namespaces { namespace } else { name }.to_owned());
                 }
-                // One readable dataset settles a namespace. "~" sorts after every name.
+                // After one readable dataset, skip the rest of the namespace. "~" sorts after every name.
                 let settled = of_namespaces && names.contains(namespace);
                 after = Some(Dataset::INFO.key(namespace, if settled { "~" } else { name }));
             }

@@ -28,18 +28,18 @@ impl Registrar<'_> {
     ///
     /// # Errors
     /// If the object is rejected, its name is taken, or the cluster is not authorized.
-    pub(crate) async fn take_operation(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
+    pub(crate) async fn register_operation(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
         match registration.kind {
-            OperationKind::DataLoad => Box::pin(self.operate::<DataLoad>(registration)).await,
-            OperationKind::DataMigrate => Box::pin(self.operate::<DataMigrate>(registration)).await,
-            OperationKind::DataBackup => Box::pin(self.operate::<DataBackup>(registration)).await,
+            OperationKind::DataLoad => Box::pin(self.create_or_update::<DataLoad>(registration)).await,
+            OperationKind::DataMigrate => Box::pin(self.create_or_update::<DataMigrate>(registration)).await,
+            OperationKind::DataBackup => Box::pin(self.create_or_update::<DataBackup>(registration)).await,
             OperationKind::DataProcess => {
                 Err(ApiError::BadRequest("a cluster runs its DataProcesses itself".to_owned()))
             }
         }
     }
 
-    async fn operate<O: HubOperation>(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
+    async fn create_or_update<O: HubOperation>(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
         let desired = || -> Result<O, ApiError> {
             registration.object(self.cluster).map_err(|error| ApiError::BadRequest(error.to_string()))
         };
@@ -47,30 +47,30 @@ impl Registrar<'_> {
         for _ in 0..MAX_ATTEMPTS {
             let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
             let known = record.and_then(|record| {
-                let taken: RegisteredOperation = serde_json::from_slice(&record.value).ok()?;
-                Some((taken, record.mod_revision))
+                let registered: RegisteredOperation = serde_json::from_slice(&record.value).ok()?;
+                Some((registered, record.mod_revision))
             });
-            let Some((taken, known_at)) = known else {
+            let Some((registered, known_at)) = known else {
                 let desired = desired()?;
                 valid(&desired, None)?;
                 self.permit(&desired).await?;
-                self.make_operation(&key, desired, &offered).await?;
+                self.create_operation(&key, desired, &offered).await?;
                 continue;
             };
             let Some(Stored { object: existing, revision }) =
-                self.read_registered::<O>(&registration.namespace, &taken.taken).await?
+                self.read_registered::<O>(&registration.namespace, &registered.record).await?
             else {
                 return Ok(deleted());
             };
-            if taken.offered == offered {
+            if registered.offered == offered {
                 return status_of(&existing);
             }
             let next = with_spec_of(&existing, &desired()?)?;
             valid(&next, Some(&existing))?;
             let mut txn = Txn::replace(next.key(), revision, self.objects.encode(&next)?);
             txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: known_at });
-            let taken = RegisteredOperation { offered: offered.clone(), ..taken };
-            txn.ops.push(Op::Put { key: key.clone(), value: serde_json::to_vec(&taken).map_err(no_json)? });
+            let registered = RegisteredOperation { offered: offered.clone(), ..registered };
+            txn.ops.push(Op::Put { key: key.clone(), value: serde_json::to_vec(&registered).map_err(no_json)? });
             self.objects.store.txn(txn).await?;
         }
         let message = format!("the object changed {MAX_ATTEMPTS} times during this update; try again");
@@ -109,7 +109,7 @@ impl Registrar<'_> {
         }
         // Do not reveal whether the target exists.
         Err(refused(format!(
-            "the hub has no {kind} \"{name}\" that is open to this cluster: the annotation {SHARED_WITH} names the \
+            "the hub has no {kind} \"{name}\" that this cluster may use: the annotation {SHARED_WITH} names the \
              clusters it is shared with"
         )))
     }
@@ -119,7 +119,7 @@ impl Registrar<'_> {
     }
 
     /// Creates the operation. A conflict is left to the caller's retry.
-    async fn make_operation<O: HubOperation>(
+    async fn create_operation<O: HubOperation>(
         &self,
         key: &str,
         mut operation: O,
@@ -132,39 +132,43 @@ impl Registrar<'_> {
         }
         let existing = self.namespace(namespace).await?;
         let mut object = operation.to_value().map_err(no_json)?;
-        admission::complete(&O::INFO, &mut object, None);
+        admission::apply_defaults(&O::INFO, &mut object, None);
         let admitted = admission::check_create(self.objects, &O::INFO, &object).await;
         let admitted = admitted.map_err(|error| refused(Subject::new(&O::INFO, name), error))?;
         let operation = O::from_value(&object).map_err(|error| ApiError::BadRequest(error.to_string()))?;
         let counted = quota::admit(self.objects, &O::INFO, namespace, name).await?;
-        let taken = RegistrationRecord { name: name.clone(), uid: uid.clone() };
-        let taken = RegisteredOperation { taken, kind: O::KIND, offered: offered.to_owned() };
+        let record = RegistrationRecord { name: name.clone(), uid: uid.clone() };
+        let registered = RegisteredOperation { record, kind: O::KIND, offered: offered.to_owned() };
         let mut txn = Txn::create(operation.key(), self.objects.encode(&operation)?);
         let first = Compare::Absent { key: key.to_owned() };
         txn.compares.extend([first, existing].into_iter().chain(admitted.compares).chain(counted.0));
-        txn.ops.push(Op::Put { key: key.to_owned(), value: serde_json::to_vec(&taken).map_err(no_json)? });
+        txn.ops.push(Op::Put { key: key.to_owned(), value: serde_json::to_vec(&registered).map_err(no_json)? });
         txn.ops.extend(admitted.ops.into_iter().chain(counted.1));
         self.objects.store.txn(txn).await?;
         Ok(())
     }
 
     /// Deletes a registered operation, which stops it.
-    pub(super) async fn end_operation(&self, namespace: &str, taken: &RegisteredOperation) -> Result<(), ApiError> {
-        match taken.kind {
-            OperationKind::DataLoad => self.end::<DataLoad>(namespace, &taken.taken).await,
-            OperationKind::DataMigrate => self.end::<DataMigrate>(namespace, &taken.taken).await,
-            OperationKind::DataBackup => self.end::<DataBackup>(namespace, &taken.taken).await,
+    pub(super) async fn end_operation(
+        &self,
+        namespace: &str,
+        registered: &RegisteredOperation,
+    ) -> Result<(), ApiError> {
+        match registered.kind {
+            OperationKind::DataLoad => self.end::<DataLoad>(namespace, &registered.record).await,
+            OperationKind::DataMigrate => self.end::<DataMigrate>(namespace, &registered.record).await,
+            OperationKind::DataBackup => self.end::<DataBackup>(namespace, &registered.record).await,
             OperationKind::DataProcess => Ok(()),
         }
     }
 
-    async fn end<O: HubOperation>(&self, namespace: &str, taken: &RegistrationRecord) -> Result<(), ApiError> {
-        if self.read_registered::<O>(namespace, taken).await?.is_none() {
+    async fn end<O: HubOperation>(&self, namespace: &str, registered: &RegistrationRecord) -> Result<(), ApiError> {
+        if self.read_registered::<O>(namespace, registered).await?.is_none() {
             return Ok(());
         }
-        let this = Preconditions { uid: Some(taken.uid.clone()), resource_version: None };
+        let this = Preconditions { uid: Some(registered.uid.clone()), resource_version: None };
         let how = Deletion { preconditions: this, ..Deletion::default() };
-        match delete_object(self.objects, self.clock.now(), &Kind::of::<O>(), namespace, &taken.name, &how).await {
+        match delete_object(self.objects, self.clock.now(), &Kind::of::<O>(), namespace, &registered.name, &how).await {
             Ok(_) | Err(ApiError::NotFound(_)) => Ok(()),
             Err(error) => Err(error),
         }

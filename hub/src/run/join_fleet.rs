@@ -51,14 +51,14 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
         let token: JoinToken = options.token.expose_secret().parse().map_err(RunError::Token)?;
         let advertise = advertised(options.advertise, options.listen)?;
         let hub = hub_address(&options.hub_url)?;
-        let home = DataDirectory::new(&options.data_dir);
-        home.prepare()?;
+        let dir = DataDirectory::new(&options.data_dir);
+        dir.prepare()?;
         // Persist the key first: a retry can reuse the token only with the same key.
-        let key = match home.key() {
+        let key = match dir.key() {
             Ok(key) => key,
             Err(_) => {
                 let key = KeyPair::generate().map_err(RunError::Key)?;
-                home.write_key(&key)?;
+                dir.write_key(&key)?;
                 key
             }
         };
@@ -72,10 +72,10 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
         let response = ask(hub, Arc::new(pinned), request).await?;
         let (mut record, authority, data_key) = checked(&token, &key, &response, options.listen, advertise)?;
         record.etcd = options.etcd;
-        home.write_authority(&authority, &response.ca)?;
-        home.write_data_key(&data_key)?;
-        home.write_certificate(&response.certificate)?;
-        home.write_record(&record)?;
+        dir.write_authority(&authority, &response.ca)?;
+        dir.write_data_key(&data_key)?;
+        dir.write_certificate(&response.certificate)?;
+        dir.write_record(&record)?;
         Ok(record)
     }
     .boxed()

@@ -22,13 +22,13 @@ const ADMIN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 /// # Errors
 /// If the directory holds no hub.
 pub fn admin_kubeconfig(data_dir: &Path, url: &str) -> Result<String, RunError> {
-    let home = DataDirectory::new(data_dir);
-    let authority = home.authority()?;
+    let dir = DataDirectory::new(data_dir);
+    let authority = dir.authority()?;
     let key = KeyPair::generate().map_err(RunError::Key)?;
     let admin = Identity::User { name: "admin".to_owned(), groups: vec!["system:masters".to_owned()] };
     let leaf =
         authority.issue_for_key(&key, &admin, &[], SystemClock.now(), ADMIN_LIFETIME).map_err(RunError::Issue)?;
-    kubeconfig(url, home.certificates()?.as_bytes(), "admin", &by_certificate(&leaf.cert_pem, &key), "default")
+    kubeconfig(url, dir.certificates()?.as_bytes(), "admin", &by_certificate(&leaf.cert_pem, &key), "default")
 }
 
 /// The kubeconfig `user` entry for a certificate and key.

@@ -5,7 +5,8 @@
 //! and then one transaction revokes its certificates and deletes its record. The order matters because a store of two
 //! hubs needs both to remove one. A departing leader first transfers leadership, and its successor removes it.
 //!
-//! Invariant: a removal begins before its deadline or is cancelled, and only while a majority of the remaining voters answers.
+//! Invariant: a removal begins before its deadline or is cancelled, and only while a majority of the remaining voters
+//! answers.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -81,7 +82,7 @@ async fn reconcile_once(
     let mut leaves = false;
     for hub in hubs {
         let is_safe = hub.leaving && quorum_remains(own, hub.id, store, dialler).await;
-        // Earlier versions stored no deadline: nobody is waiting for such a removal any more.
+        // Earlier versions stored no deadline; treat such a removal as expired.
         let is_overdue = hub.removal_deadline.is_none_or(|deadline| deadline <= clock.now());
         let change = match (hub.leaving, members.get(&hub.id)) {
             (false, Some(Role::Voter)) => Ok(()),
@@ -107,8 +108,8 @@ async fn reconcile_once(
     first_error.map_or(Ok(()), Err)
 }
 
-/// Whether a majority of the voters other than `leaving` answers. Without one, the change of membership would stop all writes
-/// halfway, and complete whenever the missing hubs came back.
+/// Whether a majority of the voters other than `leaving` answers. Without one, the change of membership would stop all
+/// writes halfway, and complete whenever the missing hubs came back.
 async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dialler) -> bool {
     if store.registers_itself() {
         return true;

@@ -24,7 +24,7 @@ use crate::sessions::EPOCH_KEY;
 use crate::status::ApiError;
 use crate::vault::KEY_BYTES;
 
-/// The number of the first hub.
+/// The id of the first hub.
 const FIRST_HUB: u64 = 1;
 /// Retry delay: about one election.
 const RETRY: Duration = Duration::from_millis(200);
@@ -37,7 +37,7 @@ pub struct InitOptions {
     /// The advertised `host:port`; defaults to the listen address.
     pub advertise: Option<String>,
     pub trust_domain: TrustDomain,
-    /// The etcd that keeps the fleet's state, if the hubs shall not do so themselves.
+    /// The etcd that keeps the fleet's state, if it replaces the built-in Raft store.
     pub etcd: Option<EtcdOptions>,
 }
 
@@ -56,11 +56,11 @@ pub struct InitReport {
 pub fn init(options: InitOptions) -> Result<InitReport, RunError> {
     let advertise = advertised(options.advertise, options.listen)?;
     let now = SystemClock.now();
-    let home = DataDirectory::new(&options.data_dir);
-    home.prepare()?;
+    let dir = DataDirectory::new(&options.data_dir);
+    dir.prepare()?;
     let authority = Authority::generate(options.trust_domain, now).map_err(RunError::Issue)?;
-    home.write_authority(&authority, &authority.cert_pem())?;
-    home.write_data_key(&Zeroizing::new(rand::random::<[u8; KEY_BYTES]>()))?;
+    dir.write_authority(&authority, &authority.cert_pem())?;
+    dir.write_data_key(&Zeroizing::new(rand::random::<[u8; KEY_BYTES]>()))?;
     let record = HubRecord {
         node_id: FIRST_HUB,
         cluster_id: fresh_uid(),
@@ -69,17 +69,17 @@ pub fn init(options: InitOptions) -> Result<InitReport, RunError> {
         first: true,
         etcd: options.etcd,
     };
-    own_certificate::issue(&home, &authority, &authority.cert_pem(), &record, now, LEAF_LIFETIME)?;
-    home.write_record(&record)?;
+    own_certificate::issue(&dir, &authority, &authority.cert_pem(), &record, now, LEAF_LIFETIME)?;
+    dir.write_record(&record)?;
     Ok(InitReport { record, pin: authority.spki_pin() })
 }
 
 /// Why bootstrapping the store failed.
 #[derive(Debug, Error)]
 enum BootstrapError {
-    #[error("writing the first keys")]
+    #[error("writing the initial store keys")]
     Store(#[source] StoreError),
-    #[error("writing the first objects")]
+    #[error("writing the default objects")]
     Defaults(#[source] ApiError),
     #[error("the first hub's record is not valid JSON")]
     Encode(#[source] serde_json::Error),

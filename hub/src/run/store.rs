@@ -152,7 +152,7 @@ impl HubStore {
         }
     }
 
-    /// Closes it.
+    /// Closes the store.
     pub async fn shutdown(&self) {
         match self {
             Self::Raft(store) => store.shutdown().await,

@@ -27,7 +27,7 @@ pub(super) enum Expired {
 impl Expired {
     pub(super) fn code(&self) -> StatusCode {
         match self {
-            // Agents retry this soon; they take 401 to mean that an administrator must act.
+            // Agents retry this error quickly; they take 401 to mean that an administrator must act.
             Self::RenewFirst { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::TooLate { .. } | Self::NotRenewable { .. } => StatusCode::UNAUTHORIZED,
         }

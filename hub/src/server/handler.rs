@@ -44,7 +44,7 @@ pub(super) struct RequestHandler {
     pub(super) services: Arc<Services>,
     pub(super) rights: AuthorizationCache,
     pub(super) providers: Arc<Providers>,
-    pub(super) notes: AuditBuffer,
+    pub(super) audit: AuditBuffer,
     pub(super) clock: SharedClock,
     pub(super) grace_period: Duration,
 }
@@ -75,9 +75,10 @@ impl listen::RequestHandler for RequestHandler {
             };
             handler.services.requests.record(is_grpc, &response, started.elapsed());
             if Call::may_need_audit(is_grpc, &uri, &response)
-                && let Some(entry) = Call::new(origin, is_grpc, &method, &uri).note(&response, handler.clock.now())
+                && let Some(entry) =
+                    Call::new(origin, is_grpc, &method, &uri).audit_entry(&response, handler.clock.now())
             {
-                handler.notes.put(entry);
+                handler.audit.put(entry);
             }
             response
         })

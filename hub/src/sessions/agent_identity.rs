@@ -55,7 +55,7 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
                 "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
             )));
         }
-        let after = described(before.clone(), report);
+        let after = merge_report(before.clone(), report);
         if after == before {
             return Ok(());
         }
@@ -106,7 +106,7 @@ async fn is_alive(context: &SessionContext, cluster: &str, instance: &str) -> bo
 }
 
 /// Merges the agent's self-report into the status. The planner owns the other fields.
-fn described(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatus {
+fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatus {
     let sum = |of: fn(&MediumUsage) -> u64| {
         report.nodes.iter().flat_map(|node| &node.media).map(of).fold(0, u64::saturating_add)
     };
@@ -157,6 +157,6 @@ mod tests {
             used_bytes: 7,
             ..before.clone()
         };
-        assert_eq!(described(before, &report), expected);
+        assert_eq!(merge_report(before, &report), expected);
     }
 }

@@ -176,7 +176,7 @@ impl Session {
         let mut denied = self.context.denied.current();
         control.deny(&denied.identities, &BTreeMap::new());
         let mut rates = self.context.rates.subscribe();
-        control.rates.note(&rates.borrow_and_update(), &self.cluster);
+        control.rates.enqueue(&rates.borrow_and_update(), &self.cluster);
         let mut authorities = self.context.issuer.keys.changed();
         if self.authority != Some(authorities.borrow_and_update().issuing.spki_pin()) {
             control.renew_after_ms = Some(self.renewal_wait());
@@ -195,7 +195,7 @@ impl Session {
                     self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
                     self.receive(received, &inbox, &mut control)?;
                 }
-                events = watch.next() => queue.note(&events.map_err(|error| store_status(&error))?),
+                events = watch.next() => queue.enqueue_changed(&events.map_err(|error| store_status(&error))?),
                 change = secrets.recv() => match change {
                     Ok(key) => queue.enqueue_secret_users(key.as_deref()),
                     Err(broadcast::error::RecvError::Lagged(_)) => queue.enqueue_secret_users(None),
@@ -209,7 +209,7 @@ impl Session {
                 }
                 question = entry.questions.recv(), if control.pending_requests.len() < MAX_PENDING_REQUESTS => {
                     // The registry drops the sender only when this session is replaced.
-                    let Some(question) = question else { return Err(taken_over()) };
+                    let Some(question) = question else { return Err(superseded()) };
                     control.ask(question.ask, question.answer);
                 }
                 status = writing.as_mut() => return Err(status.into()),
@@ -226,8 +226,8 @@ impl Session {
                     denied = now;
                 }
                 Ok(()) = authorities.changed() => control.renew_after_ms = Some(self.renewal_wait()),
-                Ok(()) = rates.changed() => control.rates.note(&rates.borrow_and_update(), &self.cluster),
-                () = entry.replaced.cancelled() => return Err(taken_over()),
+                Ok(()) = rates.changed() => control.rates.enqueue(&rates.borrow_and_update(), &self.cluster),
+                () = entry.replaced.cancelled() => return Err(superseded()),
                 () = life.as_mut() => return Ok(End::Move),
                 // The recovery is over: make the agent reconnect and resync.
                 () = caught_up.as_mut() => return Ok(End::Move),
@@ -284,7 +284,7 @@ async fn caught_up(mut recovering: watch::Receiver<bool>, welcomed_so: bool) {
     }
 }
 
-fn taken_over() -> End {
+fn superseded() -> End {
     End::Refused(Status::aborted("a newer session of this agent took over"))
 }
 

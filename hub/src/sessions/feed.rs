@@ -27,7 +27,7 @@ pub(super) struct Feed {
     pub(super) full: bool,
 }
 
-/// The ids that wait to be sent to one agent.
+/// The ids waiting to be sent to one agent.
 pub(super) struct Queue {
     objects: Objects,
     cluster: String,
@@ -128,7 +128,7 @@ impl Queue {
     }
 
     /// Enqueues changed assignments.
-    pub(super) fn note(&mut self, events: &[std::sync::Arc<Event>]) {
+    pub(super) fn enqueue_changed(&mut self, events: &[std::sync::Arc<Event>]) {
         for event in events {
             self.enqueue(&event.key, event.revision);
         }
@@ -147,7 +147,7 @@ impl Queue {
         self.sync_pending = true;
     }
 
-    /// Whether [`Queue::next`] has something.
+    /// Whether [`Queue::next`] has a message.
     pub(super) fn has_work(&self, at: Revision) -> bool {
         !self.pending.is_empty() || (self.sync_pending && self.synced.is_none_or(|synced| synced < at))
     }
@@ -194,7 +194,7 @@ async fn read(objects: &Objects, key: &str) -> Result<Option<(KeyValue, Option<R
     }
 }
 
-/// The generation and the secrets of a stored assignment; nothing if it cannot be read, which is logged.
+/// The generation and the secrets of a stored assignment; `None` if it cannot be read, which is logged.
 async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, ObjectError> {
     let work: Work = match serde_json::from_slice(&kv.value) {
         Ok(work) => work,

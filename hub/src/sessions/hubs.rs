@@ -21,7 +21,7 @@ use super::grpc_status::store_status;
 use super::{AskError, block_status, origin};
 use crate::blocks::block_hash;
 use crate::hub_registry::admitted_hubs;
-use crate::keys::act;
+use crate::keys::audit_action;
 use crate::liveness::Liveness;
 use crate::peers::Peers;
 
@@ -123,10 +123,10 @@ impl HubService for HubCalls {
             Status::internal("the key cannot be read")
         })?;
         let secret = secret.ok_or_else(|| Status::not_found("key not found"))?;
-        let mut entry = origin(&request).entry(&act("read", key), 200, self.context.issuer.clock.now());
+        let mut entry = origin(&request).entry(&audit_action("read", key), 200, self.context.issuer.clock.now());
         entry.add(id);
-        let noted = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
-        noted.map_err(|error| store_status(&error))?;
+        let audited = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
+        audited.map_err(|error| store_status(&error))?;
         Ok(Response::new(v1::SharedKeyResponse { secret: secret.expose_secret().to_owned() }))
     }
 }
@@ -138,8 +138,8 @@ pub async fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
     loop {
         tick.tick().await;
         let age_ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let heard = liveness.within(HEARTBEAT_TIMEOUT);
-        let beats: Vec<_> = heard.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
+        let seen = liveness.within(HEARTBEAT_TIMEOUT);
+        let beats: Vec<_> = seen.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
         if beats.is_empty() {
             continue;
         }

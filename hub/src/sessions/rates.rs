@@ -59,7 +59,7 @@ pub(super) struct RateSender {
 impl RateSender {
     /// Schedules a message if the cluster's allocations changed or were renewed. An agent without transfers gets no
     /// renewals.
-    pub(super) fn note(&mut self, computed: &Allocations, cluster: &str) {
+    pub(super) fn enqueue(&mut self, computed: &Allocations, cluster: &str) {
         let own = computed.shares.get(cluster).cloned().unwrap_or_default();
         let changes = own != self.last_sent.0 || (!own.is_empty() && computed.confirmed != self.last_sent.1);
         self.last_sent = (own, computed.confirmed);
@@ -256,27 +256,27 @@ mod tests {
     async fn agent_gets_its_own_rate_changes_and_renewals_with_remaining_lease() {
         let mut sender = RateSender::default();
         let start = Instant::now();
-        sender.note(&computed(&[("m", Some(7))], Some(start)), "b");
+        sender.enqueue(&computed(&[("m", Some(7))], Some(start)), "b");
         assert_eq!(sender.take(), None, "another cluster's allocations cause no update");
 
         tokio::time::advance(Duration::from_secs(4)).await;
-        sender.note(&computed(&[("m", Some(7)), ("n", None)], Some(start)), "a");
+        sender.enqueue(&computed(&[("m", Some(7)), ("n", None)], Some(start)), "a");
         let reported = sender.take().unwrap();
         assert_eq!(reported.lease_ms, 26_000);
         let rates: Vec<_> = reported.rates.iter().map(|r| (r.operation.as_str(), r.bytes_per_second)).collect();
         assert_eq!(rates, [("m", Some(7)), ("n", None)]);
-        sender.note(&computed(&[("m", Some(7)), ("n", None)], Some(start)), "a");
+        sender.enqueue(&computed(&[("m", Some(7)), ("n", None)], Some(start)), "a");
         assert_eq!(sender.take(), None, "nothing is new");
 
         let renewed = Instant::now();
-        sender.note(&computed(&[("m", Some(7)), ("n", None)], Some(renewed)), "a");
+        sender.enqueue(&computed(&[("m", Some(7)), ("n", None)], Some(renewed)), "a");
         assert_eq!(sender.take().unwrap().lease_ms, 30_000);
         tokio::time::advance(LEASE * 2).await;
-        sender.note(&computed(&[("m", Some(9))], Some(renewed)), "a");
+        sender.enqueue(&computed(&[("m", Some(9))], Some(renewed)), "a");
         assert_eq!(sender.take().unwrap().lease_ms, 0, "a partitioned hub grants no leases");
-        sender.note(&computed(&[], Some(renewed)), "a");
+        sender.enqueue(&computed(&[], Some(renewed)), "a");
         assert_eq!(sender.take().unwrap().rates, []);
-        sender.note(&computed(&[], Some(Instant::now())), "a");
+        sender.enqueue(&computed(&[], Some(Instant::now())), "a");
         assert_eq!(sender.take(), None, "an agent without transfers gets no messages");
     }
 }

@@ -26,11 +26,11 @@ use tonic::Status;
 use super::agent_identity;
 use super::context::{Outgoing, SessionContext};
 
-/// How often progress alone is written.
+/// Write interval for reports that only update progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Concurrent writes, which share the store's group commits.
 const PARALLEL: usize = 16;
-/// The most assignments with an unwritten report; an agent with more work than this is told to slow down.
+/// Maximum assignments with an unwritten report; more are rejected with `ResourceExhausted`.
 const MAX_WAITING: usize = 10_000;
 /// Attempts per write before backing off for a second.
 const TRIES: usize = 3;
@@ -95,7 +95,7 @@ enum Outcome {
     Stored,
     /// Obsolete: the assignment is gone, or a newer report is stored.
     Obsolete,
-    Later,
+    Deferred,
 }
 
 impl Writer<'_> {
@@ -147,7 +147,7 @@ impl Writer<'_> {
             .buffer_unordered(PARALLEL);
         while let Some((id, stored, outcome)) = writes.next().await {
             match outcome {
-                Outcome::Later => {
+                Outcome::Deferred => {
                     self.inbox.waiting().reports.entry(id).or_insert(stored);
                     again_at = Some(Instant::now() + RETRY);
                     continue;
@@ -197,11 +197,11 @@ impl Writer<'_> {
                 Err(_) if known_bug!(ReportTakenForStored) => return Outcome::Stored,
                 Err(error) => {
                     tracing::debug!(cluster = self.cluster, id, %error, "report not stored yet; waiting");
-                    return Outcome::Later;
+                    return Outcome::Deferred;
                 }
             }
         }
-        Outcome::Later
+        Outcome::Deferred
     }
 
     /// Returns `None` if it must be retried with a fresher read.

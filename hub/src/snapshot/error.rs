@@ -42,7 +42,7 @@ pub enum SnapshotError {
     Derive { reason: String },
     #[error("{path} is not empty: a hub must be restored into its own directory")]
     Taken { path: PathBuf },
-    #[error("making the store")]
+    #[error("creating the store")]
     Seed(#[from] fluvial_raft::SeedError),
     #[error("storing manifest blocks")]
     Blocks(#[from] crate::blocks::BlockError),

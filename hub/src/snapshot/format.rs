@@ -45,7 +45,7 @@ const NONCE_PREFIX: usize = 15;
 const DIGEST: usize = 32;
 /// The longest record: the store's largest transaction (2 MiB), a key, and framing.
 const MAX_RECORD: u64 = 4 << 20;
-/// A fast level: catalogs shrink to a tenth by it.
+/// A fast level that compresses catalogs about tenfold.
 const LEVEL: i32 = 3;
 
 /// The plaintext header of a snapshot.
@@ -56,7 +56,7 @@ pub struct Header {
     pub fluvial: String,
     pub created: Timestamp,
     pub trust_domain: String,
-    /// The id of the cluster of hubs that it was taken of.
+    /// The id of the fleet that it was taken from.
     pub cluster: String,
     /// Everything in it is as it was at this revision.
     pub revision: u64,
@@ -226,7 +226,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// The fleet that a snapshot is taken of, and the point in its history.
+/// The fleet that a snapshot is taken from, and the point in its history.
 #[derive(Debug)]
 pub struct Source {
     pub trust_domain: String,

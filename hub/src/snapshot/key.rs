@@ -14,7 +14,7 @@ pub const KEY_BYTES: usize = 32;
 const SALT_BYTES: usize = 16;
 const ALGORITHM: &str = "argon2id";
 
-/// The second recommendation of RFC 9106, section 4, with one lane: 64 MiB, three times.
+/// The second recommendation of RFC 9106, section 4, with one lane: 64 MiB, three passes.
 const MEMORY_KIB: u32 = 64 * 1024;
 const ITERATIONS: u32 = 3;
 /// Upper bounds on a file's parameters, so that it cannot exhaust the reader's machine.

@@ -67,7 +67,7 @@ pub struct RestoreOptions {
     pub listen: SocketAddr,
     /// The advertised `host:port`; defaults to the listen address.
     pub advertise: Option<String>,
-    /// Grace period from the hub's first start, during which agents keep data that it does not know.
+    /// Grace period from the hub's first start, during which agents keep data unknown to the hub.
     pub settle: Duration,
 }
 

@@ -94,9 +94,9 @@ impl Saver {
         let first = self.objects.store.list(ListRequest { limit: Some(PAGE), ..ListRequest::default() }).await?;
         let (chunks, taken) = mpsc::channel(CHUNKS);
         let (saver, runtime) = (self.clone(), Handle::current());
-        tokio::task::spawn_blocking(move || {
-            let outlet = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
-            if let Err(error) = saver.write(outlet, (derivation, key), epoch, first, &runtime, permit) {
+        fluvial_seams::spawn_blocking(move || {
+            let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
+            if let Err(error) = saver.write(writer, (derivation, key), epoch, first, &runtime, permit) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot download was interrupted");
                 // The client may be gone, and detects the truncation in any case.
                 let _ = chunks.try_send(Err(io::Error::other(error)));
@@ -108,7 +108,7 @@ impl Saver {
     /// Runs on the blocking pool.
     fn write(
         &self,
-        outlet: ChunkWriter,
+        writer: ChunkWriter,
         (derivation, key): (Derivation, Zeroizing<[u8; KEY_BYTES]>),
         epoch: u64,
         first: Listing,
@@ -123,7 +123,7 @@ impl Saver {
             epoch,
         };
         let header = header(derivation, self.clock.now(), source);
-        let mut writer = Writer::begin(outlet, &header, &key)?;
+        let mut writer = Writer::begin(writer, &header, &key)?;
         let trust = self.keys.trust();
         let data_key = self.keys.data_key().map_err(|error| SaveError::Keys(Box::new(error)))?;
         // Re-encrypt Secrets with the one saved key, even during a rotation.

@@ -1,4 +1,5 @@
-//! A dataset's copies in Storages: marks them so that the planner has agents delete the files, or gives them to another dataset.
+//! A dataset's copies in Storages: marks them so that the planner has agents delete the files, or gives them to another
+//! dataset.
 
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
@@ -56,7 +57,8 @@ pub(super) async fn remove(
     Ok((StatusCode::ACCEPTED, axum::Json(json!({ "removing": uris }))).into_response())
 }
 
-/// `POST datasets/NAME/copies?to=&dryRun=`. One transaction changes both datasets, so a copy always has exactly one owner.
+/// `POST datasets/NAME/copies?to=&dryRun=`. One transaction changes both datasets, so a copy always has exactly one
+/// owner.
 pub(super) async fn transfer(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -65,7 +67,7 @@ pub(super) async fn transfer(
 ) -> Result<Response, ApiError> {
     let options = Options::parse(query.as_deref())?;
     let Some(recipient) = options.text("to").filter(|to| !to.is_empty()) else {
-        return Err(ApiError::BadRequest("`to` must name the dataset that takes the copies".to_owned()));
+        return Err(ApiError::BadRequest("`to` must name the dataset that receives the copies".to_owned()));
     };
     // The files become readable through the recipient.
     for (verb, subresource, name) in [(Verb::Get, "file", name.as_str()), (Verb::Update, "", recipient)] {

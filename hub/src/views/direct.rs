@@ -91,7 +91,7 @@ pub(super) async fn create(
     })))
 }
 
-/// `None` if the agent serves no reads, is too old to, or does not answer.
+/// `None` if the agent serves no reads, is too old to support them, or does not answer.
 async fn endpoint(state: &ViewsState, cluster: &str) -> Option<ReadEndpoint> {
     let asked = ask(state, cluster, Question::DescribeEndpoint(DescribeEndpoint {}));
     serde_json::from_slice(&tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()?.ok()?).ok()

@@ -107,7 +107,7 @@ async fn body(
     let mut failure = None;
     for Candidate { cluster, source, .. } in candidates(&state.objects, dataset, root, client).await? {
         let mut version = DatasetVersion::new(dataset, root, &source);
-        // The digest is the better check, unless the path may be another file on that machine.
+        // Prefer the digest to the mtime, unless the path may name a different file on that machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
         let request = v1::ReadFile {
             secrets: secrets(&state.objects, &source.endpoints).await?,

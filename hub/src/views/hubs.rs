@@ -64,7 +64,7 @@ pub(super) async fn leave(
             joined => format!("; joined, but not voting until started: {}", joined.join(", ")),
         };
         return Err(ApiError::BadRequest(format!(
-            "hub {id} is the last one that votes, and a fleet without hubs cannot be used any more{others}"
+            "hub {id} is the last one that votes, and removing it would make the fleet unusable{others}"
         )));
     }
     let missing = || ApiError::NoSuchPath { path: format!("hub {id}") };

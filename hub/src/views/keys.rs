@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::state::ViewsState;
 use crate::audit::Origin;
-use crate::keys::{KeyError, act, leader, stored};
+use crate::keys::{KeyError, audit_action, leader, stored};
 use crate::status::ApiError;
 
 /// Maximum request size.
@@ -91,7 +91,7 @@ pub(super) async fn change(
         return Err(ApiError::BadRequest("now: is only valid with finish".into()));
     }
     let clock = &state.issuer.clock;
-    let objects = state.objects.recorded(&origin, act(request.action.verb(), key), 200, clock);
+    let objects = state.objects.recorded(&origin, audit_action(request.action.verb(), key), 200, clock);
     let none = || ApiError::NotNow { message: format!("no rotation of the {key} key is under way") };
     match request.action {
         Action::Rotate => {

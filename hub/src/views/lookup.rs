@@ -26,7 +26,10 @@ pub(super) fn version(dataset: &Dataset, asked: Option<&str>) -> Result<Root, Ap
             text.parse().map_err(|error| ApiError::BadRequest(format!("root \"{}\": {error}", printable(text))))
         }
         None => Err(ApiError::Unavailable {
-            message: format!("dataset \"{}\" was not scanned yet: its content is not known", dataset.metadata.name),
+            message: format!(
+                "dataset \"{}\" has not been scanned yet: its contents are unknown",
+                dataset.metadata.name
+            ),
             retry_after_seconds: 1,
         }),
     }

@@ -26,7 +26,7 @@ pub(super) async fn check(request: Request, next: Next) -> Response {
 fn may(request: &Request) -> Result<(), ApiError> {
     let segments = segments(request.uri().path())?;
     let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
-    let (verb, on) = needed(request.method(), &texts).ok_or_else(|| {
+    let (verb, on) = required_permission(request.method(), &texts).ok_or_else(|| {
         let message = format!("the server does not allow {} on {}", request.method(), printable(request.uri().path()));
         ApiError::MethodNotAllowed { message }
     })?;
@@ -34,7 +34,7 @@ fn may(request: &Request) -> Result<(), ApiError> {
 }
 
 /// The permission that a request requires.
-fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
     let of_fleet = |resource, name| ActionTarget::Resource {
         group: FLUVIAL_GROUP,
         resource,
@@ -115,7 +115,7 @@ mod tests {
     fn each_endpoint_maps_to_a_permission_and_unknown_ones_are_denied() {
         let right = |method: Method, path: &'static str| {
             let segments: Vec<&str> = path.split('/').collect();
-            needed(&method, &segments)
+            required_permission(&method, &segments)
                 .map(|(verb, on)| fluvial_model::access::Action { verb: verb.as_str(), on }.to_string())
         };
         for (method, path, expected) in [

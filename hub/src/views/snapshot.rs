@@ -66,7 +66,7 @@ pub(super) async fn recovery(State(state): State<ViewsState>) -> Result<Response
     Ok(axum::Json(json!({ "recovering": recovery.is_some(), "until": until })).into_response())
 }
 
-/// `DELETE hubs/recovery`: agents drop what this hub does not know.
+/// `DELETE hubs/recovery`: agents drop work that is no longer assigned.
 pub(super) async fn settle(State(state): State<ViewsState>) -> Result<Response, ApiError> {
     let was = recovery::end(&state.objects).await?;
     Ok(axum::Json(json!({ "recovering": false, "ended": was })).into_response())

@@ -62,7 +62,7 @@ impl ViewsState {
     }
 }
 
-/// What a scrape reads beside the state that all views share.
+/// What a scrape reads besides the state that all views share.
 pub struct MetricSources {
     pub started: Timestamp,
     pub credentials: Arc<Reloadable>,

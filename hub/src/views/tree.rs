@@ -70,7 +70,7 @@ pub(super) async fn reading<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let permit = permit(state).await?;
-    let done = tokio::task::spawn_blocking(move || {
+    let done = fluvial_seams::spawn_blocking(move || {
         let _permit = permit;
         work()
     });
@@ -139,7 +139,7 @@ fn entry(entry: &Entry) -> Value {
     }
 }
 
-/// `GET diff`: one JSON object a line, in path order; the last line is `{"error": …}` if it broke off.
+/// `GET diff`: one JSON object a line, in path order; the last line is `{"error": …}` if the diff was interrupted.
 pub(super) async fn diff(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -151,7 +151,7 @@ pub(super) async fn diff(
     let (lines, reader) = mpsc::channel(BUFFERED_LINES);
     let get = state.blocks.getter();
     // Ends when the diff is complete or the client disconnects.
-    tokio::task::spawn_blocking(move || {
+    fluvial_seams::spawn_blocking(move || {
         let _permit = permit;
         compare(from, to, &get, |line| lines.blocking_send(line).is_ok());
     });

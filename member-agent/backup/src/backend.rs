@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use crate::files::{Files, Folder, RepositoryPath};
 use crate::stop::Stop;
 
-/// Packs that are written at once: with packs of at most 64 MiB, 256 MiB at the very most, 64 MiB as a rule.
+/// Maximum concurrent pack writes. They usually buffer 64 MiB, and at most 256 MiB (64 MiB per pack).
 const WRITES: usize = 4;
 
 pub(crate) struct Backend {

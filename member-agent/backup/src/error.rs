@@ -66,7 +66,7 @@ pub enum BackupError {
         wanted: String,
     },
     /// Several snapshots match the id prefix.
-    #[error("repository {backend}: more than one snapshot begins with {wanted}; write more of its id")]
+    #[error("repository {backend}: more than one snapshot begins with {wanted}; use a longer id prefix")]
     Ambiguous {
         /// The repository.
         backend: String,
@@ -105,7 +105,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Whether the same call may succeed later without anybody changing anything.
+    /// Whether a retry may succeed without intervention.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {

@@ -66,7 +66,7 @@ impl Files {
     /// Opens the location without contacting it. Store requests run on `handle`.
     pub(crate) fn open(location: &Location, handle: Handle) -> Result<Self, TransferError> {
         let root = location.open()?;
-        let backend = location.shown();
+        let backend = location.redacted();
         let at = match location.uri.strip_prefix("file://") {
             Some(directory) => At::Directory(PathBuf::from(directory)),
             None => {
@@ -145,7 +145,7 @@ impl Files {
         }
     }
 
-    /// `length` bytes from `offset`: all of them, or it is an error.
+    /// Reads exactly `length` bytes from `offset`.
     pub(crate) fn read_range(
         &self,
         path: RepositoryPath<'_>,
@@ -186,7 +186,7 @@ impl Files {
         }
     }
 
-    /// Removes a file; it is no error when there is none.
+    /// Removes a file. Succeeds if it does not exist.
     pub(crate) fn remove(&self, path: RepositoryPath<'_>) -> Result<(), TransferError> {
         let path = path.text();
         match &self.at {

@@ -183,7 +183,7 @@ impl Repository {
         self.convert_error("read the index", again.and_then(|open| open.to_indexed())).map(Arc::new)
     }
 
-    /// The newest snapshots, the newest first, and how many there are at all.
+    /// The most recent snapshots, newest first, and the total number of snapshots.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -197,7 +197,7 @@ impl Repository {
         let summarize = |snapshot: &SnapshotFile| {
             let mut summary = summarize(snapshot);
             if let (Some(indexed), Some(dataset)) = (&indexed, &summary.dataset) {
-                // One that cannot be read is shown without its root: `check` says what is wrong with it.
+                // An unreadable snapshot is listed without its root; `check` reports the cause.
                 if let Ok(Some(entry)) = entry(indexed, snapshot, dataset, self.backend()) {
                     (summary.files, summary.bytes) = (entry.totals.files, entry.totals.bytes);
                     summary.root = Some(entry.root);

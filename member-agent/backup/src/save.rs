@@ -82,7 +82,8 @@ pub fn save<'a>(
         let (blocks, child) = (blocks.clone(), cancel.child_token());
         // Cancel the library's threads if this future is dropped.
         let guard = child.clone().drop_guard();
-        let saved = tokio::task::spawn_blocking(move || run(job, mounts, listing, blocks, meter, handle, child)).await;
+        let saved =
+            fluvial_seams::spawn_blocking(move || run(job, mounts, listing, blocks, meter, handle, child)).await;
         drop(guard);
         let _ = std::fs::remove_dir_all(&scratch);
         saved.map_err(|_| TransferError::Cancelled { op: "back up" })?

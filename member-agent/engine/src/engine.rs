@@ -169,7 +169,7 @@ pub enum EngineError {
         path: String,
     },
     /// The file at the source no longer matches the version.
-    #[error("load {dataset}: file {path:?} does not match the version any more: {why}")]
+    #[error("load {dataset}: file {path:?} no longer matches the version: {why}")]
     SourceDiffers {
         /// The dataset.
         dataset: String,

@@ -56,7 +56,7 @@ use tokio::sync::{Semaphore, watch};
 use self::blocking::blocking;
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
 use self::context::FetchContext;
-use self::share::{Peers, Proofs, SharedRange};
+use self::share::{PartHashes, Peers, SharedRange};
 use self::state::{MaintenanceTask, Shared};
 use self::store::Store;
 use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, PrefetchProgress, PrefetchRequest};
@@ -121,7 +121,7 @@ impl NodeCache {
             parts,
             peers,
             asked: Arc::new(Semaphore::new(in_flight.asked.max(1))),
-            proofs: Proofs::default(),
+            part_hashes: PartHashes::default(),
             mounts: Mutex::default(),
             source_bytes: AtomicU64::new(0),
             peer_bytes: AtomicU64::new(0),
@@ -253,7 +253,7 @@ impl Engine for NodeCache {
             let partial_files = shared.partials.present_bytes();
             let (held, partial) = {
                 let inner = shared.store.lock();
-                (store::held(&inner, &uid, partial_files)?, inner.partial.contains_key(&uid))
+                (store::totals(&inner, &uid, partial_files)?, inner.partial.contains_key(&uid))
             };
             let Some(held) = held else { return Ok(None) };
             let complete = held.cached_files == held.total_files;
@@ -311,7 +311,7 @@ impl Engine for NodeCache {
         self.shared.stopped.send_replace(true);
         maintenance::end(&self.shared).await;
         let last = |shared: &Shared| {
-            maintenance::note(shared)?;
+            maintenance::checkpoint(shared)?;
             pattern_prefetch::write(shared)?;
             shared.store.sync(true)
         };

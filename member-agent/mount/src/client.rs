@@ -106,7 +106,7 @@ impl Client {
         let open: Vec<Arc<Complete>> = self.complete().values().filter_map(Weak::upgrade).collect();
         for complete in open {
             if complete.handle().is_none_or(|(number, _)| number != link.number) {
-                complete.pin_on(link).await;
+                complete.pin(link).await;
             }
         }
     }
@@ -236,7 +236,7 @@ impl AgentFileHandle {
         self.complete || (offset / PART_BYTES..end.div_ceil(PART_BYTES)).all(present_parts)
     }
 
-    fn note(&mut self, offset: u64, end: u64) {
+    fn mark_present(&mut self, offset: u64, end: u64) {
         for part in offset / PART_BYTES..end.div_ceil(PART_BYTES) {
             let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
             if self.present_parts.len() <= word {
@@ -303,13 +303,13 @@ struct RemoteHandle {
 }
 
 impl Remote {
-    fn held(&self) -> MutexGuard<'_, AgentFileHandle> {
+    fn agent_handle(&self) -> MutexGuard<'_, AgentFileHandle> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the cache file if it already contains the range. Needs no agent.
     fn cached_file(&self, offset: u64, end: u64) -> Option<Arc<File>> {
-        let held = self.held();
+        let held = self.agent_handle();
         if held.has(offset, end) { held.file.clone() } else { None }
     }
 
@@ -320,7 +320,7 @@ impl Remote {
         loop {
             let link = self.client.link().await?;
             let (number, handle, file) = {
-                let held = self.held();
+                let held = self.agent_handle();
                 (held.link, held.handle, held.file.clone())
             };
             if number == link.number && lost != Some((number, handle)) {
@@ -328,7 +328,7 @@ impl Remote {
             }
             let opened = self.client.open(self.root, &self.path).await?;
             self.client.close((number, handle));
-            *self.held() = opened;
+            *self.agent_handle() = opened;
         }
     }
 
@@ -350,9 +350,9 @@ impl Remote {
             let fill = |request| FromMount::Fill { request, handle: number, offset, length };
             match self.client.ask(&handle.link, fill).await? {
                 Some(Answer::Filled { complete }) => {
-                    let mut current = self.held();
+                    let mut current = self.agent_handle();
                     if (current.link, current.handle) == (handle.link.number, number) {
-                        current.note(offset, end);
+                        current.mark_present(offset, end);
                         current.complete |= complete;
                     }
                     return Ok(Some(file));
@@ -394,7 +394,7 @@ impl ReadAt for Arc<Remote> {
             return Ok(Bytes::new());
         }
         let length = u32::try_from(end - offset).unwrap_or(MAX_READ_BYTES);
-        if self.held().opened == OpenedAs::Filling {
+        if self.agent_handle().opened == OpenedAs::Filling {
             let readahead = self.readahead.lock().unwrap_or_else(PoisonError::into_inner).step(offset, end, self.size);
             if let Some((from, to)) = readahead {
                 self.clone().read_ahead(from, to);
@@ -415,7 +415,7 @@ impl ReadAt for Arc<Remote> {
 impl Remote {
     /// Reads ahead in the background. Errors are ignored: the real read retries and reports them.
     fn read_ahead(self: Arc<Self>, from: u64, to: u64) {
-        tokio::spawn(async move {
+        fluvial_seams::spawn(async move {
             if let Err(error) = self.fill(from, to).await {
                 tracing::debug!(%error, "readahead failed");
             }
@@ -438,7 +438,7 @@ impl Complete {
         *self.handle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn pin_on(&self, link: &Link) {
+    async fn pin(&self, link: &Link) {
         let keep = |request| FromMount::Keep { request, root: self.root, path: self.path.clone() };
         match self.client.ask(link, keep).await {
             Ok(Some(Answer::Opened { handle, .. })) => {
@@ -468,7 +468,7 @@ struct Lease(Arc<Remote>);
 impl Drop for Lease {
     fn drop(&mut self) {
         let handle = {
-            let held = self.0.held();
+            let held = self.0.agent_handle();
             (held.link, held.handle)
         };
         self.0.client.close(handle);
@@ -556,7 +556,7 @@ mod tests {
             present_parts: Vec::new(),
             complete: false,
         };
-        held.note(70 * MIB, 72 * MIB);
+        held.mark_present(70 * MIB, 72 * MIB);
         assert!(held.has(70 * MIB, 72 * MIB) && held.has(71 * MIB + 5, 71 * MIB + 6));
         assert!(!held.has(69 * MIB, 71 * MIB) && !held.has(71 * MIB, 72 * MIB + 1));
     }

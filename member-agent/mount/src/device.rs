@@ -83,7 +83,7 @@ impl Device {
 
     /// A mount that another process has served.
     #[must_use]
-    pub fn taken_over(file: OwnedFd, init: Vec<u8>) -> Self {
+    pub fn inherit(file: OwnedFd, init: Vec<u8>) -> Self {
         Self { file: file.into(), init, fresh: false }
     }
 

@@ -340,7 +340,7 @@ impl DatasetFs {
             }
             if looked < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        siblings.asked(to);
+        siblings.mark_requested(to);
         drop(siblings);
         let (shared, root) = (self.shared.clone(), inode.tree.root);
         self.runtime.spawn(async move {
@@ -648,7 +648,7 @@ impl Filesystem for DatasetFs {
         _: u32,
         reply: ReplyIoctl,
     ) {
-        // Python asks of every file that it opens whether it is a terminal.
+        // Python checks whether each file it opens is a terminal.
         reply.error(Errno::ENOTTY);
     }
 

@@ -165,7 +165,7 @@ impl<R: Reply> Pending<R> {
         }
     }
 
-    /// Blocks until earlier changes of these inodes that were interrupted have ended. Their deadlines are this wait's.
+    /// Blocks until earlier changes of these inodes that were interrupted have ended. Their timeouts bound this wait.
     pub(crate) fn wait_for_interrupted(&self, inodes: &[INodeNo]) {
         let is_before = |(number, other): (&u64, &InFlight)| {
             *number < self.number && other.interrupt.is_none() && other.changes.iter().any(|ino| inodes.contains(ino))

@@ -1,5 +1,5 @@
-//! ⑥ The mount: a version of a dataset as a read-only file system, at the speed of the underlying disk, or its homes as
-//! a writable one.
+//! ⑥ The mount: a version of a dataset as a read-only file system, at the speed of the underlying disk, or its sources
+//! as a writable one.
 //!
 //! Each mount is a separate process, so that an upgrade or crash of the agent does not disrupt readers.
 //! It knows the tree (manifest blocks on disk) and asks the agent, over a socket, for the contents of files:

@@ -12,16 +12,16 @@ use serde::{Deserialize, Serialize};
 pub enum Mode {
     /// By the kernel, from the cache file.
     Passthrough,
-    /// Through this process; why.
+    /// Through this process, for this reason.
     Daemon(String),
-    /// And written, at the home.
+    /// Read and written directly at the write target.
     ReadWrite,
 }
 
 /// What the kernel has answered so far.
 #[derive(Default)]
 pub(crate) struct Passthrough {
-    /// Why this kernel takes no file at all.
+    /// Why passthrough is unavailable on this kernel.
     pub(crate) unsupported: Option<&'static str>,
     /// Why it refused the last file.
     refusal: Option<io::Error>,

@@ -31,9 +31,9 @@ use crate::tree::{Nodes, Tree, Versions};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
 use crate::write::debounce::WriteNotifier;
 use crate::write::fs::{WritableFs, WritableFsProbe};
-use crate::write::homes::WriteTargets;
 use crate::write::spec::{self, StagingSpec, WriteTargetSpec};
 use crate::write::staging::Staging;
+use crate::write::targets::WriteTargets;
 
 /// How long a mount without an agent and without open files stays.
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,8 +71,8 @@ pub enum ProcessError {
     /// The blocks cannot be read.
     #[error("open blocks")]
     Blocks(#[source] fluvial_transfer::TransferError),
-    /// A home cannot be written.
-    #[error("open homes")]
+    /// A write target cannot be opened.
+    #[error("open the sources for writing")]
     WriteTargets(#[source] spec::OpenError),
     /// The mount cannot be created.
     #[error("mount {directory}")]
@@ -106,7 +106,7 @@ enum Served {
     WriteTargets(WritableFsProbe, Arc<WriteNotifier>, Staging),
 }
 
-/// A list of homes being received from the agent.
+/// A list of write targets being received from the agent.
 #[derive(Default)]
 struct PendingWriteTargets {
     count: usize,
@@ -150,12 +150,13 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             connected.map_err(|source| ProcessError::Agent { socket: socket.display().to_string(), source })?;
         let welcome = wire::receive(&connection).await.ok().flatten().ok_or(ProcessError::NoWelcome)?;
         let Received { message, file } = welcome;
-        let FromAgent::Welcome { directory, source, blocks, versions: numbered, init, homes, for_all } = message else {
+        let FromAgent::Welcome { directory, source, blocks, versions: numbered, init, targets, for_all } = message
+        else {
             return Err(ProcessError::NoWelcome);
         };
         let table = match file {
             None => None,
-            Some(_) if homes.is_some() => None,
+            Some(_) if targets.is_some() => None,
             Some(_) => match wire::receive(&connection).await {
                 Ok(Some(Received { message: FromAgent::OpenFiles, file: Some(table) })) => Some(table),
                 _ => return Err(ProcessError::NoWelcome),
@@ -168,15 +169,15 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         }
         let runtime = tokio::runtime::Handle::current();
         let client = Arc::new(Client::new(runtime.clone()));
-        let access = match homes {
+        let access = match targets {
             None => Access::Read,
             Some(_) if for_all => Access::WriteForAll,
             Some(_) => Access::Write,
         };
         let at = MountParams { directory: directory.clone(), source, access };
-        let taken_over = file.map(|file| (file, init));
-        let started = if let Some((staging, count)) = homes {
-            let (homes, staging) = match open_write_targets(&connection, count, &staging).await {
+        let inherited = file.map(|file| (file, init));
+        let started = if let Some((staging, count)) = targets {
+            let (targets, staging) = match open_write_targets(&connection, count, &staging).await {
                 Ok(opened) => opened,
                 Err(error) => {
                     report_startup_failure(&connection, chain(&error)).await;
@@ -185,17 +186,17 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             };
             let serve = move |_: &Device| {
                 let write_notifier = Arc::new(WriteNotifier::default());
-                let fs = WritableFs::new(homes, write_notifier.clone(), runtime);
+                let fs = WritableFs::new(targets, write_notifier.clone(), runtime);
                 let served = Served::WriteTargets(fs.probe(), write_notifier, staging);
                 Ok((fs, served))
             };
-            begin(at, taken_over, serve).await
+            begin(at, inherited, serve).await
         } else {
             let owner = (nix::unistd::getuid().as_raw(), nix::unistd::getgid().as_raw());
             let (versions, files) = (versions.clone(), Arc::new(RemoteFiles(client.clone())));
             let serve = move |device: &Device| {
                 let (table, found) = match table {
-                    Some(table) => Table::taken_over(table)?,
+                    Some(table) => Table::inherit(table)?,
                     None => (Table::new()?, Found::default()),
                 };
                 let kernel =
@@ -204,7 +205,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                 let served = Served::Versions(fs.probe());
                 Ok((fs, served))
             };
-            begin(at, taken_over, serve).await
+            begin(at, inherited, serve).await
         };
         let (RunningSession { device, notifier, end, serving }, served) = match started {
             Ok(started) => started,
@@ -228,7 +229,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             notifier,
             served,
         };
-        tokio::task::spawn_blocking(move || device::raise_read_ahead(&directory));
+        fluvial_seams::spawn_blocking(move || device::raise_read_ahead(&directory));
         let served = process.serve(connection, end).await;
         // Does not block: the session has already ended.
         let _ = serving.join();
@@ -242,7 +243,7 @@ async fn report_startup_failure(connection: &UnixSeqpacket, problem: String) {
     let _ = wire::send(connection, &FromMount::Ended { problem }, None::<&File>).await;
 }
 
-/// Receives the home specs and opens them.
+/// Receives the write target specs and opens them.
 async fn open_write_targets(
     connection: &UnixSeqpacket,
     count: usize,
@@ -251,7 +252,7 @@ async fn open_write_targets(
     let mut specs: Vec<WriteTargetSpec> = Vec::new();
     while specs.len() < count {
         match wire::receive(connection).await {
-            Ok(Some(Received { message: FromAgent::Home(spec), .. })) => specs.push(spec),
+            Ok(Some(Received { message: FromAgent::WriteTarget(spec), .. })) => specs.push(spec),
             _ => return Err(ProcessError::NoWelcome),
         }
     }
@@ -268,10 +269,10 @@ struct MountParams {
 /// Mounts, or takes over, and serves.
 async fn begin<F: Filesystem + 'static>(
     at: MountParams,
-    taken_over: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
+    inherited: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
 ) -> io::Result<(RunningSession, Served)> {
-    let started = tokio::task::spawn_blocking(move || begin_session(&at, taken_over, serve)).await;
+    let started = fluvial_seams::spawn_blocking(move || begin_session(&at, inherited, serve)).await;
     let (device, session, served) =
         started.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))?;
     let notifier = session.notifier();
@@ -284,12 +285,12 @@ async fn begin<F: Filesystem + 'static>(
 
 fn begin_session<F: Filesystem>(
     at: &MountParams,
-    taken_over: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
+    inherited: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)>,
 ) -> io::Result<(Device, fuser::Session<F>, Served)> {
-    let fresh = taken_over.is_none();
-    let device = match taken_over {
-        Some((file, init)) => Device::taken_over(file, init),
+    let fresh = inherited.is_none();
+    let device = match inherited {
+        Some((file, init)) => Device::inherit(file, init),
         None => Device::mount(&at.directory, &at.source, at.access)?,
     };
     let session = serve(&device).and_then(|(fs, served)| Ok((device.serve(fs)?, served)));
@@ -393,12 +394,12 @@ impl Process {
             };
             match self.client.answered(received) {
                 Some(FromAgent::Version(version)) => self.show(version),
-                Some(FromAgent::Welcome { versions, homes, .. }) => {
+                Some(FromAgent::Welcome { versions, targets, .. }) => {
                     versions.into_iter().for_each(|version| self.show(version));
-                    pending = PendingWriteTargets { count: homes.map_or(0, |(_, count)| count), specs: Vec::new() };
+                    pending = PendingWriteTargets { count: targets.map_or(0, |(_, count)| count), specs: Vec::new() };
                 }
                 Some(FromAgent::WriteTargets(count)) => pending = PendingWriteTargets { count, specs: Vec::new() },
-                Some(FromAgent::Home(spec)) => {
+                Some(FromAgent::WriteTarget(spec)) => {
                     pending.specs.push(spec);
                     if pending.specs.len() == pending.count {
                         self.write_to(&std::mem::take(&mut pending).specs).await;
@@ -410,13 +411,13 @@ impl Process {
         }
     }
 
-    /// Switches to new homes. Open files keep their original ones.
+    /// Switches to new write targets. Open files keep their original ones.
     async fn write_to(&self, specs: &[WriteTargetSpec]) {
         let Served::WriteTargets(probe, _, staging) = &self.served else { return };
         match spec::place(specs, staging, &[]).await {
-            Ok(homes) => probe.replace(homes),
+            Ok(targets) => probe.replace(targets),
             Err(error) => {
-                tracing::error!(error = %chain(&error), "cannot update homes; the mount keeps the previous ones")
+                tracing::error!(error = %chain(&error), "cannot update the mount; it keeps its previous sources")
             }
         }
     }
@@ -431,7 +432,7 @@ impl Process {
         self.versions.add(version.number, Arc::new(Tree::new(version.root, version.top_mode, self.nodes.clone())));
         let notifier = self.notifier.clone();
         // Invalidation can block on FUSE requests to this process, so use another thread.
-        tokio::task::spawn_blocking(move || {
+        fluvial_seams::spawn_blocking(move || {
             if let Some((_, tree)) = before {
                 invalidate_root_entries(&notifier, &tree);
             }
@@ -440,7 +441,7 @@ impl Process {
 
     async fn remove_mount(&self) {
         let directory = self.directory.clone();
-        let unmounted = tokio::task::spawn_blocking(move || device::unmount(&directory)).await;
+        let unmounted = fluvial_seams::spawn_blocking(move || device::unmount(&directory)).await;
         if let Ok(Err(error)) = unmounted {
             tracing::warn!(%error, directory = %self.directory.display(), "cannot unmount");
         }

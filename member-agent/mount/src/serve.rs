@@ -47,10 +47,10 @@ const MAX_CONCURRENT_PREFETCHES: usize = 32;
 pub enum MountContent {
     /// A version of the dataset, read-only, and the mode of its top directory unless that is the default.
     Version(Root, Option<u32>),
-    /// The dataset's homes (replicas of record), writable.
+    /// The dataset's sources, or an engine's mount.
     WriteTargets {
-        /// The homes.
-        homes: Vec<WriteTargetSpec>,
+        /// The write targets.
+        targets: Vec<WriteTargetSpec>,
         /// Where files are staged.
         staging: StagingSpec,
         /// Skips permission checks for every user who can reach the mount.
@@ -72,8 +72,8 @@ pub struct Slot {
     pub blocks: PathBuf,
     /// All versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
-    /// A writable mount's homes.
-    homes: watch::Sender<Vec<WriteTargetSpec>>,
+    /// Where a writable mount writes.
+    targets: watch::Sender<Vec<WriteTargetSpec>>,
     /// Where it stages files, and whether it is for all users.
     writes: Option<(StagingSpec, bool)>,
     /// Whether an unmount was requested.
@@ -117,13 +117,13 @@ impl Slot {
         directory: PathBuf,
         source: String,
         blocks: PathBuf,
-        shows: MountContent,
+        content: MountContent,
     ) -> Self {
-        let (versions, homes, writes) = match shows {
+        let (versions, targets, writes) = match content {
             MountContent::Version(root, top_mode) => {
                 (vec![NumberedVersion { number: 1, root, top_mode }], Vec::new(), None)
             }
-            MountContent::WriteTargets { homes, staging, for_all } => (Vec::new(), homes, Some((staging, for_all))),
+            MountContent::WriteTargets { targets, staging, for_all } => (Vec::new(), targets, Some((staging, for_all))),
         };
         Self {
             id,
@@ -132,7 +132,7 @@ impl Slot {
             source,
             blocks,
             versions: watch::Sender::new(versions),
-            homes: watch::Sender::new(homes),
+            targets: watch::Sender::new(targets),
             writes,
             unwanted: watch::Sender::new(false),
             state: watch::Sender::new(SlotState::default()),
@@ -147,13 +147,13 @@ impl Slot {
     }
 
     /// Switches the mount's content. Returns false if that would change its access mode.
-    pub fn show(&self, shows: &MountContent) -> bool {
-        match (&self.writes, shows) {
+    pub fn show(&self, content: &MountContent) -> bool {
+        match (&self.writes, content) {
             (None, MountContent::Version(root, top_mode)) => self.show_version(*root, *top_mode),
-            (Some((_, requester)), MountContent::WriteTargets { homes, for_all, .. }) if requester == for_all => {
-                self.homes.send_if_modified(|known| {
-                    let changed = known != homes;
-                    known.clone_from(homes);
+            (Some((_, requester)), MountContent::WriteTargets { targets, for_all, .. }) if requester == for_all => {
+                self.targets.send_if_modified(|known| {
+                    let changed = known != targets;
+                    known.clone_from(targets);
                     changed
                 });
             }
@@ -299,10 +299,10 @@ impl Connection {
         slot.state.send_modify(|state| (state.process, state.serving, state.ended) = (Some(pid), serving, None));
         let mut versions = slot.versions.subscribe();
         let mut unwanted = slot.unwanted.subscribe();
-        let mut homes = slot.homes.subscribe();
+        let mut targets = slot.targets.subscribe();
         let first = versions.borrow_and_update().clone();
-        let first_homes = homes.borrow_and_update().clone();
-        self.welcome(serving, first, &first_homes).await?;
+        let first_targets = targets.borrow_and_update().clone();
+        self.welcome(serving, first, &first_targets).await?;
         let mut requests = JoinSet::new();
         let mut reported = false;
         loop {
@@ -314,8 +314,8 @@ impl Connection {
                         self.send(&FromAgent::Version(version)).await?;
                     }
                 }
-                Ok(()) = homes.changed() => {
-                    let now = homes.borrow_and_update().clone();
+                Ok(()) = targets.changed() => {
+                    let now = targets.borrow_and_update().clone();
                     self.send(&FromAgent::WriteTargets(now.len())).await?;
                     self.send_write_targets(&now).await?;
                 }
@@ -357,9 +357,9 @@ impl Connection {
         wire::send(&self.socket, message, None::<&File>).await
     }
 
-    async fn send_write_targets(&self, homes: &[WriteTargetSpec]) -> io::Result<()> {
-        for home in homes {
-            self.send(&FromAgent::Home(home.clone())).await?;
+    async fn send_write_targets(&self, targets: &[WriteTargetSpec]) -> io::Result<()> {
+        for target in targets {
+            self.send(&FromAgent::WriteTarget(target.clone())).await?;
         }
         Ok(())
     }
@@ -368,7 +368,7 @@ impl Connection {
         &self,
         serving: bool,
         versions: Vec<NumberedVersion>,
-        homes: &[WriteTargetSpec],
+        targets: &[WriteTargetSpec],
     ) -> io::Result<()> {
         let slot = &self.slot;
         let (device, table, init) = {
@@ -387,14 +387,14 @@ impl Connection {
             blocks: slot.blocks.clone(),
             versions,
             init,
-            homes: slot.writes.as_ref().map(|(staging, _)| (staging.clone(), homes.len())),
+            targets: slot.writes.as_ref().map(|(staging, _)| (staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|(_, for_all)| *for_all),
         };
         wire::send(&self.socket, &welcome, device.as_ref()).await?;
         if let Some(table) = table {
             wire::send(&self.socket, &FromAgent::OpenFiles, Some(&table)).await?;
         }
-        self.send_write_targets(homes).await
+        self.send_write_targets(targets).await
     }
 
     async fn request(&self, message: FromMount) {

@@ -36,7 +36,7 @@ impl Siblings {
     }
 
     /// Records how far prefetch has been requested.
-    pub(crate) fn asked(&mut self, preorder: u64) {
+    pub(crate) fn mark_requested(&mut self, preorder: u64) {
         self.asked = self.asked.max(preorder);
     }
 }
@@ -52,7 +52,7 @@ mod tests {
         for preorder in 10..200 {
             if let Some(start) = siblings.step(1, 5, preorder) {
                 from.push(start);
-                siblings.asked(start + BATCH as u64);
+                siblings.mark_requested(start + BATCH as u64);
             }
         }
         assert_eq!(from, [12, 76, 140, 204]);

@@ -84,7 +84,7 @@ impl Table {
     ///
     /// # Errors
     /// If the format is not recognized.
-    pub(crate) fn taken_over(file: OwnedFd) -> io::Result<(Self, Found)> {
+    pub(crate) fn inherit(file: OwnedFd) -> io::Result<(Self, Found)> {
         let file = File::from(file);
         let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX)];
         file.read_exact_at(&mut bytes, 0)?;
@@ -203,7 +203,7 @@ mod tests {
     }
 
     fn successor(table: &Table) -> (Table, Found) {
-        Table::taken_over(table.file().try_clone().unwrap().into()).unwrap()
+        Table::inherit(table.file().try_clone().unwrap().into()).unwrap()
     }
 
     #[test]
@@ -234,7 +234,7 @@ mod tests {
     fn invalid_table_file_is_rejected() {
         let file = File::from(memfd_create("other", MFdFlags::empty()).unwrap());
         file.write_all_at(&[1; 64], 0).unwrap();
-        assert_eq!(Table::taken_over(file.into()).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(Table::inherit(file.into()).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]

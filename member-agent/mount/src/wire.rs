@@ -2,8 +2,8 @@
 //! attached.
 //!
 //! The `SOCK_SEQPACKET` socket is in the agent's data directory, which is private to the agent's user. For reads, the
-//! agent opens the files and passes descriptors. A writable mount's process gets credentials and writes to the homes
-//! directly.
+//! agent opens the files and passes descriptors. A writable mount's process gets credentials and writes to the write
+//! targets directly.
 
 use std::io;
 use std::io::{IoSlice, IoSliceMut};
@@ -158,17 +158,19 @@ pub enum FromAgent {
         versions: Vec<NumberedVersion>,
         /// The device's recorded INIT request.
         init: Vec<u8>,
-        /// For a writable mount: the staging settings, and the number of `Home` messages that follow.
-        homes: Option<(StagingSpec, usize)>,
+        /// For a writable mount: the staging settings, and the number of `WriteTarget` messages that follow.
+        #[serde(rename = "homes")]
+        targets: Option<(StagingSpec, usize)>,
         /// For a writable mount: whether to skip permission checks.
         #[serde(default)]
         for_all: bool,
     },
-    /// The homes or their credentials changed. This many `Home` messages follow.
+    /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
     #[serde(rename = "Homes")]
     WriteTargets(usize),
-    /// A home of a writable mount.
-    Home(WriteTargetSpec),
+    /// One write target.
+    #[serde(rename = "Home")]
+    WriteTarget(WriteTargetSpec),
     /// Attached: the previous process's open-file table.
     OpenFiles,
     /// A newer version is current.

@@ -36,7 +36,7 @@ pub struct DatasetState {
     /// The cache assignment, once the sources have been scanned.
     pub cache: Option<CacheWork>,
     /// What the cache holds.
-    pub held: Option<CacheReport>,
+    pub cache_report: Option<CacheReport>,
     /// How many of its worker nodes are present.
     pub workers: usize,
     /// Why the sources cannot be listed.

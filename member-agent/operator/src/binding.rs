@@ -76,7 +76,7 @@ impl Context {
         Ok(Binding::Pending)
     }
 
-    /// Has the volume controller look at a pending claim again when it is 1, 2, 4, … seconds old.
+    /// Makes the volume controller recheck a pending claim when it is 1, 2, 4, … seconds old.
     async fn retry_binding(&self, dataset: &Dataset, claim: &PersistentVolumeClaim) -> Result<(), Error> {
         let age = claim.creation_timestamp().map_or(0, |created| now().as_second().abs_diff(created.0.as_second()));
         let attempt = age.checked_ilog2().map(|attempt| attempt.to_string());
@@ -88,7 +88,7 @@ impl Context {
         Error::unless_stale(patched, "annotate the pending claim")
     }
 
-    /// Deletes the claim and the volume of a Dataset. Pods that read keep both until they end.
+    /// Deletes a Dataset's claim and volume. Both remain until the pods that use them exit.
     pub(crate) async fn unbind(&self, dataset: &Dataset) -> Result<(), Error> {
         if let Some(claim) = self.claim_for(dataset) {
             delete_by_uid(&self.claims_api(dataset), &claim, "delete the claim").await?;
@@ -99,7 +99,7 @@ impl Context {
         }
     }
 
-    /// Whether a pod that is not ending uses the claim of a Dataset.
+    /// Whether a non-terminating pod uses a Dataset's claim.
     pub(crate) async fn is_claim_in_use(&self, dataset: &Dataset) -> Result<bool, Error> {
         if self.claim_for(dataset).is_none_or(|claim| claim.metadata.deletion_timestamp.is_some()) {
             return Ok(false);
@@ -133,7 +133,7 @@ impl Context {
         let meta = &dataset.metadata;
         let is_its = |volume: &PersistentVolume| claimed_by(volume) == Some((&meta.namespace, &meta.name));
         let named = |name: &String| self.volumes.get(&ObjectRef::new(name)).filter(|volume| is_its(volume));
-        // One of a Dataset before it may have another name.
+        // The volume of an earlier Dataset may have a different name.
         dataset::volume_names(dataset).iter().find_map(named).or_else(|| self.volumes.find(is_its))
     }
 

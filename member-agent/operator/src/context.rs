@@ -76,7 +76,7 @@ pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
     Ok(Dataset::from_value(&serde_json::to_value(object)?)?)
 }
 
-/// When a Dataset is reconciled again whose claim is in this state.
+/// The requeue delay for a Dataset whose claim is in this state.
 pub(crate) fn check_again(binding: &Binding) -> Duration {
     match binding {
         Binding::Bound => REREGISTER_INTERVAL,

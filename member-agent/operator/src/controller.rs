@@ -64,7 +64,7 @@ impl Context {
         let offer = DatasetRegistration::new(meta, spec);
         let dataset_states = self.dataset_states();
         let is_fresh = |known: &LastRegistration| {
-            // With a runtime it has a scan or a cache here, unless it was deleted on the hub.
+            // A dataset with a runtime has a scan or cache assignment here, unless it was deleted on the hub.
             let is_lost = runtime.is_some() && !dataset_states.contains_key(&(named.0.clone(), known.name.clone()));
             known.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
         };
@@ -121,7 +121,7 @@ impl Context {
         let is_served = |object: Arc<DynamicObject>| {
             object.labels().contains_key(FROM_HUB)
                 || self.runtime(namespace, name).is_some()
-                || self.shows(namespace, name).is_some()
+                || self.source_of(namespace, name).is_some()
         };
         self.datasets.get(&reference(&self.kind, namespace, name)).is_some_and(is_served)
     }
@@ -151,7 +151,7 @@ impl Context {
             None if self.service == Service::Fluids => return Ok(self.register_adopted(&dataset).await),
             None => {}
         }
-        let gives = self.reconcile_pvc_exporter(&dataset).await;
+        let exporter = self.reconcile_pvc_exporter(&dataset).await;
         for (kind, runtime) in self.runtimes_named(&meta.namespace, &meta.name) {
             self.adopt(kind, &runtime, &meta.name).await;
         }
@@ -208,11 +208,11 @@ impl Context {
         for (other, _) in &showing {
             self.wake(other).await;
         }
-        gives?;
+        exporter?;
         Ok(Action::requeue(again))
     }
 
-    /// Who is to serve a Dataset; `None` while that is unknown, because falling back would stop a running engine.
+    /// The engine choice for a Dataset; `None` while that is unknown, because falling back would stop a running engine.
     fn choose_engine(&self, dataset: &Dataset, runtime: Option<&(&ApiResource, Arc<DynamicObject>)>) -> Option<Choice> {
         let Some((kind, object)) = runtime.filter(|_| !is_from_hub(dataset)) else { return Some(Choice::Native) };
         let runtime = engines::Runtime::new(&kind.kind, &dataset.metadata.name, &object.data["spec"]);
@@ -284,7 +284,7 @@ impl Context {
         if self.recently_written(&uid, &status) {
             return Ok(());
         }
-        // First, so that whoever sees the status finds its event.
+        // Record the event first, so that it exists once the status is visible.
         self.record_status(kind, object, &status).await;
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, kind);
         let reported = json!({

@@ -54,7 +54,7 @@ pub enum Binding {
     Pending,
     /// The previous claim is not gone yet.
     Terminating,
-    /// The API server refuses the claim or its volume; why.
+    /// The API server rejected the claim or its volume, for this reason.
     Refused(String),
 }
 
@@ -113,7 +113,7 @@ impl Inputs<'_> {
         self.is_to_be_served()
             && self
                 .dataset_state
-                .is_some_and(|dataset_state| dataset_state.cache.is_some() && dataset_state.held.is_some())
+                .is_some_and(|dataset_state| dataset_state.cache.is_some() && dataset_state.cache_report.is_some())
     }
 
     /// Whether it should be served and is known to the hub.
@@ -214,7 +214,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
     let problem = dataset_state.and_then(|dataset_state| dataset_state.problem.as_ref());
-    let held = dataset_state.and_then(|dataset_state| dataset_state.held.as_ref());
+    let held = dataset_state.and_then(|dataset_state| dataset_state.cache_report.as_ref());
     let reported = |reason: &str, message: String| (reason.to_owned(), message);
     let engine = choice.engine(dataset_state);
     let down = engine.as_ref().filter(|engine| engine.ready_workers == 0 && inputs.is_to_be_served());
@@ -340,7 +340,7 @@ pub(crate) mod tests {
 
     fn ready() -> DatasetState {
         let held = CacheReport { root: "r".into(), total_bytes: 2048, total_files: 3, ..CacheReport::default() };
-        DatasetState { cache: Some(cache()), held: Some(held), workers: 1, ..DatasetState::default() }
+        DatasetState { cache: Some(cache()), cache_report: Some(held), workers: 1, ..DatasetState::default() }
     }
 
     /// Phase, and the reason of the one condition.

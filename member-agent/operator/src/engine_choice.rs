@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use crate::agent::{DatasetState, EnabledEngines};
 
-/// Who is to serve a Dataset.
+/// Which engine should serve a Dataset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Choice {
     /// No runtime of this cluster asks for an external engine.
@@ -60,7 +60,7 @@ impl Choice {
         Some(status)
     }
 
-    /// Sets or removes the condition that says who serves, from `status.engines`.
+    /// Sets or removes the condition that names the serving engine, from `status.engines`.
     pub(crate) fn set_condition(&self, status: &mut DatasetStatus, now: Timestamp) {
         let fallbacks = match self {
             Self::Fallback(why) => std::slice::from_ref(why),

@@ -57,7 +57,7 @@ pub struct EnginePods {
     /// The DNS suffix of Services, such as `svc.cluster.local`.
     service_domain: String,
     pods: Informer<Pod>,
-    /// With the prefix of their engines' names.
+    /// The profile and class informers, each with the prefix of its engines' names.
     templates: Vec<(&'static str, ApiResource, Informer<DynamicObject>)>,
     templates_changed: watch::Sender<()>,
     _watches: JoinSet<()>,
@@ -205,7 +205,7 @@ impl EnginePods {
     /// If a request to the API server fails.
     pub async fn remove(&self, uid: &str) -> kube::Result<()> {
         let labelled = ListParams::default().labels(&format!("{DATASET_UID}={uid}"));
-        // Pods come last, because an interrupted removal is found by them.
+        // Delete pods last: leftover pods are how an interrupted removal is detected.
         for kind in companion_kinds().into_iter().chain([ApiResource::erase::<Pod>(&())]) {
             self.api(&kind).delete_collection(&DeleteParams::default(), &labelled).await?;
         }

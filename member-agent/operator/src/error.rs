@@ -36,7 +36,7 @@ impl Error {
     }
 }
 
-/// The result of a write, for which it is no error that the object has changed, exists already or is gone.
+/// Treats a write as successful if the object has changed, already exists or is gone.
 pub(crate) fn ignore_stale<T>(written: kube::Result<T>) -> kube::Result<()> {
     match written {
         Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),

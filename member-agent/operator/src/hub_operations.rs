@@ -175,12 +175,12 @@ mod tests {
             dependency_state(OperationKind::DataLoad, load, |_, _| first.map(Predecessor::of))
         };
         assert_eq!(dependency_state(&first, None), None);
-        assert!(matches!(dependency_state(&second, Some(&first)), Some(DependencyState::Later { known: true, .. })));
+        assert!(matches!(dependency_state(&second, Some(&first)), Some(DependencyState::Waiting { known: true, .. })));
         idle(&mut first, OperationPhase::Complete, "Loaded", "", Timestamp::UNIX_EPOCH);
-        assert_eq!(dependency_state(&second, Some(&first)), Some(DependencyState::Now));
+        assert_eq!(dependency_state(&second, Some(&first)), Some(DependencyState::Satisfied));
         assert!(matches!(
             dependency_state(&load("other", Some(after("DataMigrate"))), None),
-            Some(DependencyState::Later { .. })
+            Some(DependencyState::Waiting { .. })
         ));
     }
 

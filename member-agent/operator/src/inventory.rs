@@ -139,7 +139,7 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
         if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own)
             && !brought.contains_key(name)
         {
-            make(&context.client, context, name, cache).await?;
+            create_local_dataset(&context.client, context, name, cache).await?;
         }
     }
     for (name, object) in brought {
@@ -202,7 +202,7 @@ async fn clear_volumes(context: &Context) -> Result<(), Error> {
 }
 
 /// Creates the local Dataset for one placed by the hub, if its namespace exists.
-async fn make(
+async fn create_local_dataset(
     client: &Client,
     context: &Context,
     (namespace, name): &NamespacedName,
@@ -219,7 +219,7 @@ async fn make(
     }
     let mount = |source: &fluvial_model::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
-    let access = if cache.homes.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
+    let access = if cache.write_targets.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
     let desired = json!({
         "apiVersion": context.kind.api_version, "kind": context.kind.kind,
         "metadata": {

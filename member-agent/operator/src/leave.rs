@@ -84,8 +84,8 @@ pub fn leave<'a>(
     .boxed()
 }
 
-/// Deletes the hub-created objects of a kind and, if `unsay`, clears the status of the others.
-async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<(), Error> {
+/// Deletes the hub-created objects of a kind and, if `clear_status`, clears the status of the others.
+async fn forget_kind(client: &Client, info: &KindInfo, clear_status: bool) -> Result<(), Error> {
     let kind = resource(info);
     for object in list(client, &kind).await? {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
@@ -96,8 +96,8 @@ async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<()
                 .await?;
         }
         if object.labels().contains_key(FROM_HUB) {
-            delete(&of, &name, "delete an object of the hub").await?;
-        } else if unsay && object.data.get("status").is_some() {
+            delete(&of, &name, "delete an object created by the hub").await?;
+        } else if clear_status && object.data.get("status").is_some() {
             let cleared =
                 of.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({ "status": null }))).await;
             match cleared {

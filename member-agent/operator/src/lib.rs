@@ -78,9 +78,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 pub enum Error {
     #[error("discover the API server's kinds")]
     Discovery(#[source] Box<kube::Error>),
-    #[error(
-        "the API server does not know Datasets: apply the definitions, `fluvial member crds | kubectl apply --server-side -f -`"
-    )]
+    #[error("the Dataset CRD is not installed: run `fluvial member crds | kubectl apply --server-side -f -`")]
     NoDatasets,
 }
 
@@ -221,7 +219,7 @@ async fn place_pods(context: Arc<Context>, nodes: Informer<Node>, config: Option
                 Err(error) => error.into(),
             },
         };
-        tracing::error!(%error, "new pods are not steered to their data");
+        tracing::error!(%error, "the pod admission webhook failed; retrying");
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -95,7 +95,7 @@ mod tests {
 
     use super::*;
 
-    fn asked(terms: Option<Value>, tolerations: &[Value]) -> WorkerNodes {
+    fn constraints(terms: Option<Value>, tolerations: &[Value]) -> WorkerNodes {
         let fields = |value: &Value| value.as_object().unwrap().clone();
         WorkerNodes {
             required: terms.map(|terms| NodeSelector(fields(&json!({ "nodeSelectorTerms": terms })))),
@@ -120,13 +120,13 @@ mod tests {
         ];
         let ssd = || Some(json!([{ "matchExpressions": [{ "key": "disk", "operator": "In", "values": ["ssd"] }] }]));
         for (nodes, without) in [
-            (asked(None, &[]), vec!["gpu"]),
-            (asked(None, &[json!({ "operator": "Exists" })]), vec![]),
-            (asked(None, &[json!({ "key": "gpu", "value": "a100" })]), vec![]),
-            (asked(None, &[json!({ "key": "gpu", "value": "h100" })]), vec!["gpu"]),
-            (asked(None, &[json!({ "key": "gpu", "operator": "Exists", "effect": "NoExecute" })]), vec!["gpu"]),
-            (asked(ssd(), &[]), vec!["busy", "drained", "gpu", "plain"]),
-            (asked(ssd(), &[json!({ "key": "gpu", "operator": "Exists" })]), vec!["busy", "drained", "plain"]),
+            (constraints(None, &[]), vec!["gpu"]),
+            (constraints(None, &[json!({ "operator": "Exists" })]), vec![]),
+            (constraints(None, &[json!({ "key": "gpu", "value": "a100" })]), vec![]),
+            (constraints(None, &[json!({ "key": "gpu", "value": "h100" })]), vec!["gpu"]),
+            (constraints(None, &[json!({ "key": "gpu", "operator": "Exists", "effect": "NoExecute" })]), vec!["gpu"]),
+            (constraints(ssd(), &[]), vec!["busy", "drained", "gpu", "plain"]),
+            (constraints(ssd(), &[json!({ "key": "gpu", "operator": "Exists" })]), vec!["busy", "drained", "plain"]),
         ] {
             let found = unmet(&BTreeMap::from([(nodes.rule(), &nodes)]), &machines);
             assert!(found.values().all(|rules| rules.iter().eq([&nodes.rule()])));

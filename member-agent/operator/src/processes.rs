@@ -107,7 +107,7 @@ impl Context {
             return Ok(POLL_INTERVAL);
         }
         if status.started_time.is_some() {
-            let message = format!("its Job {name} was deleted before it had ended");
+            let message = format!("its Job {name} was deleted before it finished");
             status.finish(Failed, "JobDeleted", &message, now());
             return Ok(POLL_INTERVAL);
         }

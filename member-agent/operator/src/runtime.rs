@@ -31,7 +31,7 @@ const SELECTOR: &str = "app.kubernetes.io/name=fluvial-node";
 pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
     let reported = |pointer: &str| runtime.data.pointer(pointer);
     let workers = match kind {
-        // It has no workers unless they are asked for.
+        // A ThinRuntime has no workers unless they are enabled.
         "ThinRuntime" if reported("/spec/worker/enabled") != Some(&Value::Bool(true)) => None,
         "CacheRuntime" => reported("/spec/worker/replicas"),
         _ => reported("/spec/replicas"),
@@ -195,7 +195,7 @@ fn workers(dataset_state: Option<&DatasetState>) -> [i32; 2] {
     if let Some(replicas) = dataset_state.cache.as_ref().and_then(|cache| cache.replicas) {
         return [i32::try_from(replicas).unwrap_or(i32::MAX), number(dataset_state.workers)];
     }
-    let nodes = dataset_state.held.iter().flat_map(|held| &held.nodes).map(|usage| usage.node.as_str());
+    let nodes = dataset_state.cache_report.iter().flat_map(|held| &held.nodes).map(|usage| usage.node.as_str());
     [number(nodes.collect::<BTreeSet<_>>().len()); 2]
 }
 
@@ -251,7 +251,7 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         let usage = |node: &str| NodeUsage { node: node.into(), ..NodeUsage::default() };
         let held = CacheReport { nodes: vec![usage("a"), usage("b"), usage("a")], ..CacheReport::default() };
-        let dataset_state = DatasetState { held: Some(held), ..DatasetState::default() };
+        let dataset_state = DatasetState { cache_report: Some(held), ..DatasetState::default() };
         for kind in [AlluxioRuntime::INFO.kind, CacheRuntime::INFO.kind] {
             let first = Runtime { kind, generation: 2, created: Some(at(10)), status: None };
             let waits = dataset(DatasetPhase::NotBound, ConditionStatus::False);

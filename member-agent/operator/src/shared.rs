@@ -53,7 +53,11 @@ fn is_shared(source: &Dataset, namespace: &str) -> bool {
 }
 
 /// The source's status, if a reference from `namespace` can be served.
-fn shown<'a>(source: Option<&'a Dataset>, of: &NamespacedName, namespace: &str) -> Result<&'a DatasetStatus, Refused> {
+fn source_status<'a>(
+    source: Option<&'a Dataset>,
+    of: &NamespacedName,
+    namespace: &str,
+) -> Result<&'a DatasetStatus, Refused> {
     let (its, name) = of;
     // Do not reveal whether an unshared Dataset exists.
     let Some(source) = source.filter(|source| is_shared(source, namespace)) else {
@@ -133,9 +137,9 @@ impl Context {
         };
         let source = source.map(|source| read(&source)).transpose()?;
         let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
-            let status = shown(source.as_ref(), of, &meta.namespace)?;
+            let status = source_status(source.as_ref(), of, &meta.namespace)?;
             let known_as = self.hub_name_of(&of.0, &of.1).ok_or_else(|| not_bound(of))?;
-            // The kubelet takes two volumes with one handle for the same, and a pod that has both never starts.
+            // The kubelet treats two volumes with the same handle as one, so a pod with both never starts.
             Ok((status, format!("{}/{known_as}#{}/{}", of.0, meta.namespace, meta.name)))
         });
         let is_served = shown.is_ok();
@@ -171,7 +175,7 @@ impl Context {
     }
 
     /// The source of a served reference Dataset.
-    pub(crate) fn shows(&self, namespace: &str, name: &str) -> Option<NamespacedName> {
+    pub(crate) fn source_of(&self, namespace: &str, name: &str) -> Option<NamespacedName> {
         let by = (namespace.to_owned(), name.to_owned());
         let showing = self.references().get(&by).filter(|showing| showing.is_served).cloned()?;
         self.still_references(&by, &showing.of).then_some(showing.of)
@@ -228,7 +232,7 @@ mod tests {
         let mut source = dataset("b", "set", &["s3://bucket/"]);
         source.status = Some(DatasetStatus { phase: DatasetPhase::Bound, ..DatasetStatus::default() });
         let of = ("b".to_owned(), "set".to_owned());
-        let see = |source: Option<&Dataset>, namespace| shown(source, &of, namespace).map(drop);
+        let see = |source: Option<&Dataset>, namespace| source_status(source, &of, namespace).map(drop);
         assert_eq!(see(Some(&source), "b"), Ok(()));
         assert_eq!(see(Some(&source), "a"), see(None, "a"));
         assert_eq!(see(None, "a").unwrap_err().0, "NotShared");

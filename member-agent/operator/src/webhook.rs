@@ -155,9 +155,9 @@ impl Webhook {
         let dataset_states = self.context.dataset_states();
         let read = |name: &str| {
             let (namespace, dataset) =
-                self.context.shows(namespace, name).unwrap_or_else(|| (namespace.to_owned(), name.to_owned()));
+                self.context.source_of(namespace, name).unwrap_or_else(|| (namespace.to_owned(), name.to_owned()));
             let known_as = self.context.hub_name_of(&namespace, &dataset)?;
-            let held = dataset_states.get(&(namespace, known_as))?.held.as_ref()?;
+            let held = dataset_states.get(&(namespace, known_as))?.cache_report.as_ref()?;
             let mut nodes: BTreeMap<String, u64> = BTreeMap::new();
             for usage in &held.nodes {
                 *nodes.entry(usage.node.clone()).or_default() +=
@@ -246,15 +246,15 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &C
     tokio::select! {
         ended = server.serve(routes.with_state(webhook.clone()).into_make_service()) => ended,
         () = profiles => Ok(()),
-        () = introduce(&client, &way, first, &tls) => Ok(()),
+        () = keep_registered(&client, &way, first, &tls) => Ok(()),
     }
 }
 
 /// Keeps the webhook registered, and adds each new certificate to the CA bundle before serving it.
-async fn introduce(client: &Client, way: &WebhookEndpoint, mut shown: Certificate, tls: &RustlsConfig) {
+async fn keep_registered(client: &Client, way: &WebhookEndpoint, mut current: Certificate, tls: &RustlsConfig) {
     let mut next = None;
     loop {
-        let known: String = std::iter::once(&shown).chain(&next).map(Certificate::pem).collect();
+        let known: String = std::iter::once(&current).chain(&next).map(Certificate::pem).collect();
         if let Err(error) = register(client, way, &known).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
@@ -268,16 +268,16 @@ async fn introduce(client: &Client, way: &WebhookEndpoint, mut shown: Certificat
             match certificate.server() {
                 Ok(server) => {
                     tls.reload_from_config(server);
-                    shown = certificate;
+                    current = certificate;
                 }
-                Err(error) => tracing::error!(%error, "the webhook keeps its certificate"),
+                Err(error) => tracing::error!(%error, "cannot renew the webhook's certificate"),
             }
         }
         tokio::time::sleep(RESYNC_INTERVAL).await;
-        if shown.is_due() {
+        if current.is_due() {
             match Certificate::new(way.host()) {
                 Ok(certificate) => next = Some(certificate),
-                Err(error) => tracing::error!(%error, "the webhook keeps its certificate"),
+                Err(error) => tracing::error!(%error, "cannot renew the webhook's certificate"),
             }
         }
     }

@@ -51,7 +51,7 @@ pub(super) fn refused(error: &Error) -> Status {
 /// Runs a mount query or change on a blocking thread. It can hang on an unserved mount; the caller retries.
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
     let done =
-        tokio::task::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
+        fluvial_seams::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
     done.map_err(|error| Status::internal(error.to_string()))
 }
 
@@ -64,7 +64,7 @@ fn mounted(directory: &Path) -> io::Result<Option<MountLine>> {
 }
 
 /// Returns the Fluvial mount, or the bound directory of an engine's socket, at a directory.
-fn ours(directory: &Path) -> io::Result<Option<MountLine>> {
+fn own_mount(directory: &Path) -> io::Result<Option<MountLine>> {
     let is_socket = |root: &str| root.contains("/engines/") && root.ends_with("/mount");
     Ok(mounted(directory)?.filter(|line| line.fs_type == FS_TYPE || is_socket(&line.root)))
 }
@@ -72,7 +72,7 @@ fn ours(directory: &Path) -> io::Result<Option<MountLine>> {
 /// Bind-mounts a staged volume at a pod's target path.
 fn publish(staged: &Path, target: &Path) -> Result<(), Status> {
     let failed = |error: io::Error| Status::internal(format!("publish at {}: {error}", target.display()));
-    let Some(volume) = ours(staged).map_err(failed)? else {
+    let Some(volume) = own_mount(staged).map_err(failed)? else {
         return Err(Status::failed_precondition(format!("nothing is staged at {}", staged.display())));
     };
     match mounted(target).map_err(failed)? {
@@ -175,7 +175,7 @@ impl node_server::Node for Node {
         required("volume_id", &volume_id)?;
         let path = PathBuf::from(required("volume_path", &volume_path)?);
         let table = path.clone();
-        let line = blocking(move || ours(&table)).await?;
+        let line = blocking(move || own_mount(&table)).await?;
         let state =
             dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.volume_status(dataset, &line));
         let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use super::registry::{Engines, Serving};
 
 const NAME: &str = "the dataset's engine";
-/// How often a call is made while its client restarts, and the pause in which the supervisor notices that.
+/// Attempts per call while the client restarts, and the delay that lets the supervisor detect the restart.
 const ATTEMPTS: usize = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -39,7 +39,7 @@ pub(super) async fn check_mounted(serving: &Serving) -> Result<(), TransferError
         nix::sys::statvfs::statvfs(&directory).err() != Some(nix::errno::Errno::ENOTCONN)
             && device::devices_below(&directory).is_ok_and(|now| !now.is_empty() && now == devices)
     };
-    let is_alive = tokio::task::spawn_blocking(is_alive).await.unwrap_or(false);
+    let is_alive = fluvial_seams::spawn_blocking(is_alive).await.unwrap_or(false);
     if is_alive { Ok(()) } else { Err(unreachable("its client has stopped".to_owned())) }
 }
 

@@ -41,7 +41,7 @@ struct Range {
 impl Range {
     fn read(&self) -> io::Result<()> {
         let mut file = File::open(&self.file)?;
-        // Pages that the kernel has would never reach the engine.
+        // Drop cached pages: reads served from the page cache would never reach the engine.
         let (offset, length) = (self.offset.cast_signed(), self.length.cast_signed());
         posix_fadvise(&file, offset, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         file.seek(SeekFrom::Start(self.offset))?;
@@ -84,7 +84,7 @@ impl Prefetch<'_> {
     ) -> Result<(), TransferError> {
         let (path, is_first, length) = (range.file.clone(), range.offset == 0, range.length);
         if pass == Pass::Read
-            && let Err(error) = tokio::task::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
+            && let Err(error) = fluvial_seams::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
             // The dataset is live, so a file may be deleted meanwhile.
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -116,7 +116,7 @@ impl Prefetch<'_> {
         let (mount, target) = (self.serving.directory.clone(), root.clone());
         let inspect =
             move || if is_below(&target, &mount) { target.metadata() } else { Err(io::ErrorKind::NotFound.into()) };
-        let metadata = tokio::task::spawn_blocking(inspect).await.map_err(io::Error::from).flatten();
+        let metadata = fluvial_seams::spawn_blocking(inspect).await.map_err(io::Error::from).flatten();
         let is_file = metadata.map_err(|error| self.failed(&root, error))?.is_file();
         let (sender, entries) = mpsc::channel(LISTING_QUEUE);
         let ranges = ReceiverStream::new(entries).flat_map(|found: Found| {

@@ -1,4 +1,4 @@
-//! Asks running engines whether they serve and how much they hold.
+//! Probes running engines for readiness and cache usage.
 
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -52,7 +52,7 @@ impl Prober {
 
     async fn blocking(&self, call: impl FnOnce() -> io::Result<String> + Send + 'static) -> io::Result<String> {
         let permit = self.threads.clone().acquire_owned().await.map_err(io::Error::other)?;
-        tokio::task::spawn_blocking(move || (call(), permit).0).await?
+        fluvial_seams::spawn_blocking(move || (call(), permit).0).await?
     }
 }
 

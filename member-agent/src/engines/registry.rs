@@ -33,7 +33,7 @@ pub struct Serving {
 impl Serving {
     /// The engine's mount, as the directory that one of Fluvial's mounts forwards to.
     #[must_use]
-    pub fn home(&self, read_only: bool) -> WriteTargetSpec {
+    pub fn write_target(&self, read_only: bool) -> WriteTargetSpec {
         let mut options = BTreeMap::from([(MOUNTED_DEVICES.to_owned(), self.devices.clone())]);
         options.extend(self.control_file.map(|name| (HIDDEN_NAME.to_owned(), name.to_owned())));
         let uri = format!("file://{}", self.directory.display());
@@ -209,7 +209,7 @@ impl Engines {
     pub async fn remove(&self, uid: &str) -> io::Result<()> {
         self.stop(uid).await?;
         let directory = self.directory(uid);
-        tokio::task::spawn_blocking(move || directory.remove()).await??;
+        fluvial_seams::spawn_blocking(move || directory.remove()).await??;
         self.data_changed.send_replace(());
         self.instances().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
         Ok(())

@@ -59,7 +59,7 @@ pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>
             let has_joined = config.data_dir.join("agent.json").exists();
             if !std::mem::replace(&mut reported, true) {
                 let error = &error as &dyn std::error::Error;
-                tracing::warn!(error, has_joined, "the agent of the cluster has not admitted this pod yet");
+                tracing::warn!(error, has_joined, "the cluster's agent has not admitted this pod yet");
             }
             if has_joined {
                 return Ok(());

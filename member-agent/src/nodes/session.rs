@@ -461,7 +461,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 replicas,
                 quota_bytes: None,
                 external: None,
-                homes: Vec::new(),
+                write_targets: Vec::new(),
                 read_only_paths: Vec::new(),
                 ..cache.clone()
             };

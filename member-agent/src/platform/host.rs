@@ -10,7 +10,7 @@ use nix::sys::statvfs::statvfs;
 
 /// The default tier is no larger than this.
 const MAX_DEFAULT_QUOTA: u64 = 20 << 30;
-/// And no larger than the free space divided by this.
+/// The default tier is also limited to the free space divided by this.
 const DEFAULT_QUOTA_DIVISOR: u64 = 2;
 
 /// A tier, as it is configured.

@@ -137,7 +137,7 @@ enum User {
     Writer,
 }
 
-/// Recent answers of the API server, and when each came.
+/// Cached API server responses, with their fetch times.
 #[derive(Default)]
 struct SecretCache {
     /// By namespace, user and location; a location includes the names of its secrets.
@@ -233,7 +233,7 @@ impl Kubernetes {
             match &self.installation {
                 Some(installation) => {
                     if let Err(error) = installation.remove_definitions(crd::hub_kinds().collect()).await {
-                        tracing::warn!(error = chain(&error), "obsolete definitions stay until the next start");
+                        tracing::warn!(error = chain(&error), "cannot remove obsolete CRDs; will retry at next start");
                     }
                     installation.keep(&self.data_dir).await;
                 }
@@ -388,11 +388,10 @@ impl Kubernetes {
         };
         if !is_there {
             let uri = &endpoint.uri;
-            let message =
-                format!("no {kind} in namespace {namespace} of this cluster opens {uri} with its Secret {name}");
+            let message = format!("no {kind} in namespace {namespace} of this cluster uses Secret {name} for {uri}");
             return Err(problem("AccessDenied", message, true));
         }
-        // One listing answers for every Dataset of the namespace.
+        // One list request covers every Dataset in the namespace.
         let read = datasets.iter().flat_map(mount_endpoints).map(|place| (namespace.to_owned(), User::Reader, place));
         let mut remembered = self.remembered();
         remembered.allowed.retain(|_, at| at.elapsed() < ALLOWED);
@@ -500,7 +499,7 @@ impl Agent for Kubernetes {
     }
 
     fn record_unmet(&self, by_machine: Unmet) {
-        self.workers.note(by_machine);
+        self.workers.set_unmet(by_machine);
     }
 
     fn sidecar(&self) -> Option<Sidecar> {
@@ -526,7 +525,7 @@ impl Agent for Kubernetes {
                 (Work::Cache(cache), report) => {
                     state.workers = self.workers.count(&cache.dataset.uid);
                     state.cache = Some(cache.clone());
-                    state.held = match report {
+                    state.cache_report = match report {
                         Some(Report::Cache(held)) => Some(held.clone()),
                         _ => None,
                     };

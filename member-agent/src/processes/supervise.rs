@@ -79,7 +79,7 @@ impl Stop {
         }
     }
 
-    fn asked(folder: &Path) -> Option<Self> {
+    fn requested(folder: &Path) -> Option<Self> {
         let text = fs::read_to_string(folder.join(STOP)).ok()?;
         [Self::Cancelled, Self::Interrupted].into_iter().find(|stop| stop.as_str() == text)
     }
@@ -142,7 +142,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
     let mut begins = 0;
     let mut look = || {
         begins = trim(&log, begins).unwrap_or(begins);
-        match Stop::asked(folder) {
+        match Stop::requested(folder) {
             Some(stop) => Some(Termination::Stopped(stop)),
             None if until.is_some_and(|until| Instant::now() >= until) => Some(Termination::Late),
             None => None,
@@ -156,7 +156,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         }
         Termination::Late => {
             let seconds = orders.timeout_seconds.unwrap_or_default();
-            Some(failed("DeadlineExceeded", format!("the process had not ended after {seconds} s and was stopped")))
+            Some(failed("DeadlineExceeded", format!("the process did not finish within {seconds} s and was stopped")))
         }
     };
     if let Some(stop) = look() {
@@ -214,7 +214,7 @@ enum Termination {
 }
 
 fn describe(status: ExitStatus, runs: u32) -> String {
-    let times = if runs > 1 { format!(" in its run {runs}") } else { String::new() };
+    let times = if runs > 1 { format!(" in attempt {runs}") } else { String::new() };
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("it ended{times} with exit code {code}"),
         (None, Some(signal)) => {
@@ -252,7 +252,7 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
             to.parent().map_or(Ok(()), fs::create_dir_all)?;
             File::options().create(true).append(true).open(to)?;
         }
-        let what = format!("show {} at {}", from.display(), to.display());
+        let what = format!("mount {} at {}", from.display(), to.display());
         mount(Some(from.as_path()), to.as_path(), none, MsFlags::MS_BIND, none)
             .map_err(|error| describe(&what, error))?;
     }

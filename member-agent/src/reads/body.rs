@@ -40,7 +40,7 @@ impl AsRef<[u8]> for Chunk {
     }
 }
 
-/// The length of the next chunk: about `size`, up to a part boundary. A rest of less than a part is not worth a request.
+/// The length of the next chunk: about `size`, up to a part boundary. A remainder under one part is included.
 fn chunk_length(rest: &Range<u64>, size: u64) -> u64 {
     let end = (rest.start + size.max(PART_BYTES) + PART_BYTES / 2) / PART_BYTES * PART_BYTES;
     (if end + PART_BYTES > rest.end { rest.end } else { end }) - rest.start
@@ -86,7 +86,7 @@ impl Chunks {
             let reader = self.reader.clone();
             let read =
                 async move { Ok(Bytes::from_owner(Chunk { data: reader.read(start..end).await?, _permit: permit })) };
-            self.started.push_back(AbortOnDropHandle::new(tokio::spawn(read)));
+            self.started.push_back(AbortOnDropHandle::new(fluvial_seams::spawn(read)));
         }
     }
 

@@ -31,7 +31,7 @@ impl ReadError {
         Self::Failed(Problem { reason: Problem::SOURCE_CHANGED.to_owned(), message, retrying: false })
     }
 
-    /// Clients retry 503, so a failure that needs a person is 409.
+    /// Clients retry 503, so a failure that needs user action is 409.
     pub(super) fn status(&self) -> StatusCode {
         match self {
             Self::Denied(_) => StatusCode::FORBIDDEN,

@@ -32,7 +32,7 @@ use crate::share::Sharing;
 
 /// Datasets whose sources stay open, with their connections.
 const OPEN_DATASETS: usize = 64;
-/// Shorter than the hub waits for an answer, so that a silent store is reported as such.
+/// Shorter than the hub's timeout, so that an unresponsive store is reported as the cause.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Access to the files of all datasets. Callers have checked the reader's rights.
@@ -260,7 +260,7 @@ impl Reader {
                 .ok()?;
             Some(Bytes::from(data))
         };
-        Ok(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+        Ok(fluvial_seams::spawn_blocking(read).await.unwrap_or_default())
     }
 
     /// `None` if no node answers.

@@ -96,7 +96,7 @@ impl Runner {
         let task = self.tasks.spawn(async move {
             match task_kind {
                 TaskKind::Working => {
-                    token.run_until_cancelled(Box::pin(rotation.note(&of))).await;
+                    token.run_until_cancelled(Box::pin(rotation.record(&of))).await;
                     works.work(&of, generation, token).await
                 }
                 TaskKind::Cleaning => match token.run_until_cancelled(works.until_evictable(&of)).await {

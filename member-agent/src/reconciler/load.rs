@@ -106,11 +106,11 @@ impl WorkContext {
         Ok(Report::Load(last))
     }
 
-    /// The problem of a load that names a path which its version does not have.
+    /// Returns a problem if the load names a path that is not in its version.
     async fn missing_target(&self, request: &PrefetchRequest) -> Option<Problem> {
         let (blocks, root, paths) = (self.blocks.clone(), request.root, request.paths.clone());
         let find = move || paths.into_iter().find(|path| lookup(root, path, &blocks.getter()) == Ok(None));
-        let path = tokio::task::spawn_blocking(find).await.ok()??;
+        let path = fluvial_seams::spawn_blocking(find).await.ok()??;
         let message =
             format!("the dataset has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");
         Some(Problem { reason: "TargetNotFound".to_owned(), message, retrying: false })

@@ -49,7 +49,7 @@ pub struct Running {
 /// What to do. A restart is a stop, and a start in the round after the task has ended.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// Tell the task to end, resumably.
+    /// Cancel the task; its work can be resumed.
     Stop { id: String },
     /// Start the work.
     Start { id: String, generation: u64 },
@@ -127,23 +127,23 @@ mod tests {
                 Some(running(1, Working, false)),
                 Some(&stop),
             ),
-            ("and was told to stop", Some(assigned(2, false, true, false)), Some(running(1, Working, true)), None),
+            ("and is stopping", Some(assigned(2, false, true, false)), Some(running(1, Working, true)), None),
             (
                 "assigned again while cleaned up",
                 Some(assigned(2, false, true, false)),
                 Some(running(1, Cleaning, false)),
                 None,
             ),
-            ("withdrawn, runs", Some(assigned(2, true, true, false)), Some(running(2, Working, false)), Some(&stop)),
-            ("withdrawn, with traces", Some(assigned(2, true, true, false)), None, Some(&clean)),
+            ("unassigned, runs", Some(assigned(2, true, true, false)), Some(running(2, Working, false)), Some(&stop)),
+            ("unassigned, needs cleanup", Some(assigned(2, true, true, false)), None, Some(&clean)),
             (
                 "unassigned, being cleaned up",
                 Some(assigned(2, true, true, false)),
                 Some(running(2, Cleaning, false)),
                 None,
             ),
-            ("withdrawn, cleaned up", Some(assigned(2, true, true, true)), None, Some(&forget)),
-            ("withdrawn, without traces", Some(assigned(2, true, false, false)), None, Some(&forget)),
+            ("unassigned, cleaned up", Some(assigned(2, true, true, true)), None, Some(&forget)),
+            ("unassigned, nothing to clean up", Some(assigned(2, true, false, false)), None, Some(&forget)),
             ("not assigned, runs", None, Some(running(2, Working, false)), Some(&stop)),
             ("not assigned, stopping", None, Some(running(2, Cleaning, true)), None),
         ];
@@ -174,8 +174,12 @@ mod tests {
 
     fn worlds() -> impl Strategy<Value = (Vec<Assigned>, Vec<Running>)> {
         let assigned =
-            (0u8..6, 1u64..4, any::<[bool; 3]>()).prop_map(|(id, generation, [unassigned, traces, settled])| {
-                Assigned { id: id.to_string(), generation, unassigned, needs_cleanup: traces, settled }
+            (0u8..6, 1u64..4, any::<[bool; 3]>()).prop_map(|(id, generation, [unassigned, dirty, settled])| Assigned {
+                id: id.to_string(),
+                generation,
+                unassigned,
+                needs_cleanup: dirty,
+                settled,
             });
         let running =
             (0u8..6, 1u64..4, any::<[bool; 2]>()).prop_map(|(id, generation, [cleaning, stopping])| Running {
@@ -218,7 +222,7 @@ mod tests {
             for _ in 0..4 {
                 let steps = plan(&assigned, &running);
                 done(&steps, &mut assigned, &mut running);
-                // Tasks that were told to stop end, and clean-ups end with the assignment forgotten.
+                // Cancelled tasks exit, and finished cleanups remove their assignment.
                 for task in running.iter().filter(|task| task.task_kind == TaskKind::Cleaning && !task.stopping) {
                     assigned.retain(|assigned| !(assigned.unassigned && assigned.id == task.id));
                 }

@@ -1,7 +1,7 @@
-//! Notices when a Secret of the Kubernetes cluster changes under a cache, a mount or a relay, which must then be restarted.
+//! Detects changes to Kubernetes Secrets used by a cache, engine, mount or relay, which must then be restarted.
 //!
-//! A Secret of the hub raises the generation of its assignments. The hub never sees those of a cluster: the cluster's agent reads them
-//! from the API server, and its nodes find them in their ledger.
+//! Changing a hub Secret raises the generation of its assignments. The hub never sees a cluster's Secrets: the
+//! cluster's agent reads them from the API server, and its nodes find them in their ledger.
 //!
 //! Invariant: a Secret that cannot be read changes nothing.
 
@@ -50,8 +50,8 @@ impl Rotation {
         Some(secrets)
     }
 
-    /// To be called before work starts, so that the work never has older values than those noted here.
-    pub(super) async fn note(&self, id: &str) {
+    /// Records the current secrets. Call before the work starts, so that it never uses older values than these.
+    pub(super) async fn record(&self, id: &str) {
         if let Some(assignment) = self.watched(id) {
             let secrets = self.current(assignment).await;
             self.in_use().insert(id.to_owned(), secrets);

@@ -47,11 +47,11 @@ pub(crate) use self::reads::CachedAt;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum retry backoff.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// Attempts of a migration or backup that may end with a changing source before it fails.
+/// Maximum attempts of a migration or backup whose source keeps changing.
 const CHANGED_ATTEMPTS: u32 = 3;
 
 impl WorkContext {
-    /// Does an assignment at this generation, until it is done, cannot be done, or is cancelled.
+    /// Runs an assignment at this generation until it finishes, fails permanently or is cancelled.
     pub(super) async fn work(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut pause = INITIAL_RETRY_DELAY;
         let mut changed_attempts = 0;
@@ -83,7 +83,7 @@ impl WorkContext {
             // can ask another cluster, and the scan is retried for as long as it stays assigned.
             let polling = !problem.retrying && matches!(work, Some(Work::Scan(_)));
             if polling {
-                // A listing that fails late is not repeated back to back.
+                // Back off in proportion to how long the failed scan took.
                 pause = pause.max(started.elapsed() * 10);
             }
             if reported.replace(problem.clone()).is_some_and(|last| polling && last == problem) {
@@ -194,10 +194,12 @@ impl WorkContext {
             }
             Work::Restore(restore) => self.restore(id, generation, restore, &secrets, cancel).await,
             Work::Repository(repository) => self.repository(repository, &secrets, cancel).await,
-            Work::Mount(mount) if self.env.leads && !mount.node.is_empty() && mount.node != self.env.node => {
+            Work::Mount(mount)
+                if self.env.is_cluster_agent && !mount.node.is_empty() && mount.node != self.env.node =>
+            {
                 self.mount_elsewhere(id, generation, mount).await
             }
-            Work::Mount(mount) if mount.homes.iter().any(|home| home.uri.is_engine()) => {
+            Work::Mount(mount) if mount.write_targets.iter().any(|target| target.uri.is_engine()) => {
                 self.mount_engine(id, generation, mount).await
             }
             Work::Mount(mount) => self.mount(id, generation, mount, &secrets).await,
@@ -306,9 +308,7 @@ impl WorkContext {
         loop {
             changed.borrow_and_update();
             let Some(node) = nodes.first() else {
-                let message =
-                    "a folder on the cluster's machines must be listed by one of them, and there is none connected"
-                        .to_owned();
+                let message = "no node is connected to list the host directory".to_owned();
                 return Err(WorkError::Problem(Problem { reason: "NodeAway".to_owned(), message, retrying: true }));
             };
             match nodes.last_report(&node, id, generation) {
@@ -349,7 +349,7 @@ impl WorkContext {
                 if !done {
                     let mut secrets = assignment.secrets.clone();
                     if let Some(kubernetes) = &self.env.kubernetes {
-                        // A Secret that the target needs and that is gone is reported by name below.
+                        // If the target's Secret is missing, `discard` reports it by name.
                         let _ = kubernetes.complete(&assignment.work, &mut secrets).await;
                     }
                     self.discard(work, &secrets).await?;
@@ -359,7 +359,7 @@ impl WorkContext {
             Work::Process(work) => self.remove_process(work).await?,
             Work::Load(work) if work.adopted => self.remove_adopted_load(work).await?,
             // The mount's node unmounts it.
-            Work::Mount(work) if self.env.leads && !work.node.is_empty() && work.node != self.env.node => {}
+            Work::Mount(work) if self.env.is_cluster_agent && !work.node.is_empty() && work.node != self.env.node => {}
             Work::Mount(work) => {
                 let directory = mounts::resolve(Path::new(&work.directory)).await?;
                 let source = mounts::source(&work.dataset, &work.mount);

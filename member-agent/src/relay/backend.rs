@@ -50,7 +50,7 @@ impl RelayBackend {
         }
     }
 
-    fn silent(&self, op: &'static str, within: Duration) -> TransferError {
+    fn timeout_error(&self, op: &'static str, within: Duration) -> TransferError {
         TransferError::Unreachable { op, backend: self.name.clone(), why: format!("no answer within {within:?}") }
     }
 
@@ -66,7 +66,7 @@ impl RelayBackend {
         path: &RelativePath,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, TransferError> {
-        let answer = tokio::time::timeout(ANSWER, Box::pin(call)).await.map_err(|_| self.silent(op, ANSWER))?;
+        let answer = tokio::time::timeout(ANSWER, Box::pin(call)).await.map_err(|_| self.timeout_error(op, ANSWER))?;
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed(op, path, &status))
     }
 
@@ -77,7 +77,7 @@ impl RelayBackend {
         answers: &mut Streaming<T>,
         within: Duration,
     ) -> Result<Option<T>, TransferError> {
-        let next = tokio::time::timeout(within, answers.message()).await.map_err(|_| self.silent(op, within))?;
+        let next = tokio::time::timeout(within, answers.message()).await.map_err(|_| self.timeout_error(op, within))?;
         next.map_err(|status| self.failed(op, path, &status))
     }
 

@@ -173,7 +173,7 @@ impl Source {
     async fn during<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
         tokio::select! {
             biased;
-            () = self.over.cancelled() => Err(Status::unavailable("the operation is not served any more")),
+            () = self.over.cancelled() => Err(Status::unavailable("the operation is no longer served")),
             done = call => done.map_err(|error| status(&error)),
         }
     }
@@ -247,7 +247,7 @@ impl RelayService for Relays {
         let detail = if asked.tags_only { Detail::Tags } else { Detail::Full };
         let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
         let backend = source.backend.clone();
-        let listing = AbortOnDropHandle::new(tokio::spawn(async move { backend.list(detail, sender).await }));
+        let listing = AbortOnDropHandle::new(fluvial_seams::spawn(async move { backend.list(detail, sender).await }));
         let pages = futures::stream::try_unfold(Some((source, receiver, listing)), |state| async move {
             let Some((source, mut receiver, listing)) = state else { return Ok(None) };
             let mut page = Vec::with_capacity(PAGE);

@@ -12,6 +12,7 @@ use fluvial_engine::{PART_BYTES, RANGE_BYTES, SharedRange};
 use fluvial_model::causes::chain;
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::manifest::{Entry, File, ReadError, RelativePath, Root, lookup, walk};
+use fluvial_model::share::range_end;
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::{Detail, Found, Tag};
 use fluvial_transfer::{BlockStore, TransferError};
@@ -123,7 +124,7 @@ impl Source for NodesBackend {
                 digest: file.digest,
                 tag: None,
                 offset: at,
-                length: (last - at).min(RANGE_BYTES),
+                length: (last.min(range_end(at)) - at).min(RANGE_BYTES),
             };
             data.extend_from_slice(&self.ask(&range).await?);
             at += range.length;

@@ -90,7 +90,7 @@ impl Sharing {
         let cluster = self.cluster.clone();
         let identity = match node.claims.first().and_then(|folder| folder.split_once('/')) {
             Some((namespace, _)) => Identity::Claims { cluster, namespace: namespace.to_owned() },
-            None if node.leads => Identity::Cluster { name: cluster },
+            None if node.is_cluster_agent => Identity::Cluster { name: cluster },
             None => Identity::Node { cluster, name: node.name.clone() },
         };
         let channel = self.dialler.channel(&node.address, &identity).ok()?;

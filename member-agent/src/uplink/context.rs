@@ -21,14 +21,14 @@ use crate::reads::Files;
 /// The state of the hub connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UplinkState {
-    /// No session, trying.
+    /// No session; trying to connect.
     Connecting,
-    /// A hub has welcomed this agent.
+    /// A session is established.
     Connected {
         /// Its address.
         hub: String,
     },
-    /// Another installation acts for this cluster.
+    /// Another agent is active for this cluster.
     Conflict {
         /// The hub's error message.
         message: String,
@@ -38,7 +38,7 @@ pub enum UplinkState {
         /// The hub's error message.
         message: String,
     },
-    /// The agent has ended.
+    /// The agent has shut down.
     Stopped,
 }
 

@@ -15,7 +15,7 @@ use super::outcome::SessionError;
 use crate::connect;
 use crate::join::join_again;
 
-/// How long one hub may take.
+/// Timeout for each hub's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a node asks a hub.
@@ -87,7 +87,7 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> 
         (Ok(_), Some(known)) => Ok(known),
         (Ok(_), None) => Err(SessionError::NoAgentAddress),
         (Err(status), Some(known)) => {
-            tracing::debug!(why = status.message(), "no hub returned the address of the agent of the cluster");
+            tracing::debug!(why = status.message(), "no hub returned the cluster agent's address");
             Ok(known)
         }
         (Err(status), None) => Err(SessionError::Refused(Box::new(status))),

@@ -79,7 +79,8 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
         return Ok([&offset.to_be_bytes()[..], &text].concat().into());
     }
     let read = move || processes::log::read(&processes.log(&operation), offset, length);
-    let read = tokio::task::spawn_blocking(read).await.map_err(|_| failed("the agent is shutting down".to_owned()))?;
+    let read =
+        fluvial_seams::spawn_blocking(read).await.map_err(|_| failed("the agent is shutting down".to_owned()))?;
     let (begins, text) = read.map_err(|error| failed(error.to_string()))?;
     Ok([&begins.to_be_bytes()[..], &text].concat().into())
 }

@@ -1,8 +1,8 @@
-//! The commands by which an agent that the hubs no longer accept joins again.
+//! Instructions for rejoining when the hubs no longer accept this agent.
 
 use super::context::Uplink;
 
-/// What the operator of this agent has to run.
+/// The commands that an administrator must run.
 pub(super) fn instructions(uplink: &Uplink) -> String {
     let agent = &uplink.agent;
     if uplink.pod.is_some() {

@@ -14,7 +14,7 @@ use super::node_calls;
 use super::outcome::RenewalError;
 use crate::identity;
 
-/// How long the hub may take.
+/// Timeout for the hub's response.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the time until renewal is due, and the retry interval: a twentieth of the remaining validity, to allow many
@@ -31,7 +31,7 @@ pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<(Duration, Durati
     })
 }
 
-/// Whether the certificate in force has expired, so that it opens no session.
+/// Whether the current certificate has expired, and so cannot open a session.
 pub(super) fn has_expired(uplink: &Uplink) -> bool {
     let leaf = identity::verified(&uplink.credentials.current().bundle, &uplink.agent.trust_domain);
     leaf.is_ok_and(|leaf| leaf.not_after <= Timestamp::now())

@@ -34,7 +34,7 @@ use crate::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a hub may take to open the session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Outbound queue length. Reports are a few KiB; replies are up to 1 MiB, and there are at most [`MAX_CONCURRENT_QUERIES`] of them.
+/// Outbound queue length. Reports are a few KiB; at most [`MAX_CONCURRENT_QUERIES`] replies take up to 1 MiB each.
 const OUTBOUND: usize = 64;
 /// Maximum in-flight reports.
 const REPORTS: usize = 32;
@@ -42,7 +42,7 @@ const REPORTS: usize = 32;
 const REPORT_RESEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum concurrent queries: 8 × 1 MiB.
 const MAX_CONCURRENT_QUERIES: usize = 8;
-/// Queries that wait for one of those to end: as many as a hub sends ahead.
+/// Maximum queued queries: as many as a hub sends without waiting for replies.
 const MAX_QUEUED_QUERIES: usize = 64;
 
 /// The reason given for refusing a change from a recovering hub.
@@ -69,7 +69,7 @@ struct Session<'a> {
     queued_asks: VecDeque<fluvial_proto::v1::Ask>,
 }
 
-/// Holds a session until it ends.
+/// Opens a session and runs it until it ends.
 pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, SessionError> {
     let cancel = uplink.cancel.clone();
     let (out, queue) = mpsc::channel(OUTBOUND);
@@ -114,7 +114,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
 }
 
 /// Whether to keep `held` when a recovering hub offers different work for its id.
-fn keeps(held: &Assignment, incoming: &Assignment) -> bool {
+fn keeps_existing(held: &Assignment, incoming: &Assignment) -> bool {
     !held.unassigned && held.work != incoming.work && matches!(held.work, Work::Cache(_) | Work::Mount(_))
 }
 
@@ -135,7 +135,7 @@ impl Session<'_> {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let silence = tokio::time::sleep(IDLE_TIMEOUT);
         tokio::pin!(silence);
-        // Drawn once for this session: each certificate gets a session of its own.
+        // Chosen once per session, because each new certificate starts a new session.
         let jitter = rand::random();
         let (renewal, mut renew_again) = self.renewal(jitter);
         tokio::pin!(renewal);
@@ -155,13 +155,13 @@ impl Session<'_> {
                 }
                 () = &mut silence => return Err(SessionError::Silent(IDLE_TIMEOUT)),
                 Some(answer) = self.asks.join_next() => {
-                    self.start_ask();
+                    self.start_query();
                     if let Ok(answer) = answer {
                         self.send(Outbound::Reply(answer)).await?;
                     }
                 }
                 _ = beat.tick() => {
-                    // The timer does not notice a suspend or a clock that was set.
+                    // The monotonic timer misses system suspends and wall-clock changes.
                     if renewal.deadline() > Instant::now() + renew_again
                         && let Ok((Duration::ZERO, again)) = renew::schedule(self.uplink, jitter)
                     {
@@ -185,7 +185,7 @@ impl Session<'_> {
                     match renew::renew(self.uplink, hub).await {
                         Ok(()) => return Ok(Ended::Renewed),
                         Err(error) => {
-                            tracing::warn!(error = &error as &dyn std::error::Error, "trying again in {renew_again:?}");
+                            tracing::warn!(error = &error as &dyn std::error::Error, "retrying in {renew_again:?}");
                             renewal.as_mut().reset(Instant::now() + renew_again);
                             renew_again = self.renewal(jitter).1;
                         }
@@ -258,7 +258,7 @@ impl Session<'_> {
             }
             Some(Inbound::Ask(question)) => {
                 self.queued_asks.push_back(question);
-                self.start_ask();
+                self.start_query();
             }
             Some(Inbound::ReportStored(stored)) => {
                 if let Some((sequence, _)) = self.reports.remove(&stored.id) {
@@ -272,7 +272,7 @@ impl Session<'_> {
     }
 
     /// Starts the oldest queued query, if there is room.
-    fn start_ask(&mut self) {
+    fn start_query(&mut self) {
         if self.asks.len() < MAX_CONCURRENT_QUERIES
             && let Some(question) = self.queued_asks.pop_front()
         {
@@ -332,7 +332,7 @@ impl Session<'_> {
         }
         self.uplink.agent.hubs = good;
         if let Err(error) = self.uplink.dir.set_agent(&self.uplink.agent) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "the list of hubs could not be written");
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot save the list of hubs");
         }
     }
 
@@ -355,7 +355,9 @@ impl Session<'_> {
         };
         let secrets = Secrets(secrets.into_iter().collect());
         let incoming = Assignment { id: id.clone(), generation, work, secrets, unassigned: false };
-        if self.hub_recovering && self.uplink.ledger.assignment(&id).is_some_and(|held| keeps(&held, &incoming)) {
+        if self.hub_recovering
+            && self.uplink.ledger.assignment(&id).is_some_and(|held| keeps_existing(&held, &incoming))
+        {
             return self.acknowledge(id, generation, RECOVERY_REFUSAL.to_owned()).await;
         }
         if known_bug!(AcknowledgeBeforeLedger) {

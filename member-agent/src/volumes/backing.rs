@@ -24,7 +24,7 @@ impl Backing {
         match work.external.as_ref().and_then(|external| engines::definition(&external.engine)) {
             Some(engine) if engine.access == Access::Socket => Self::Socket,
             Some(_) => Self::Forwarded,
-            None if writable && has_engine(&work.homes) => Self::Forwarded,
+            None if writable && has_engine(&work.write_targets) => Self::Forwarded,
             None if has_engine(&work.sources) => Self::Cached,
             None => Self::Native,
         }

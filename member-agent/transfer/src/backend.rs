@@ -183,7 +183,7 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Makes what was written to these files durable.
     async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError>;
 
-    /// Removes one file, link or empty directory; it is no error when there is none.
+    /// Removes one file, link or empty directory. Succeeds if it does not exist.
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError>;
 
     /// Removes the whole tree, including its root. Succeeds if it does not exist.

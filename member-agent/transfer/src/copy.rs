@@ -78,7 +78,7 @@ async fn run(
 ) -> Result<CopyReport, TransferError> {
     // Also waits for calls that an abandoned run of this process left behind.
     let state = target.target_state().await?;
-    let shown = job.target.shown();
+    let shown = job.target.redacted();
     let known = ctx.journal.job(&job.id)?;
     match &known {
         Some((at, _, _)) if *at != shown => {
@@ -126,7 +126,7 @@ pub fn discard<'a>(
 ) -> BoxFuture<'a, Result<(), TransferError>> {
     async move {
         let Some((at, _, stage)) = journal.job(job)? else { return Ok(()) };
-        if at != target.shown() {
+        if at != target.redacted() {
             return Err(TransferError::JobDiffers { job: job.to_owned(), what: "target" });
         }
         let backend = target.open_target()?;

@@ -171,13 +171,13 @@ pub enum TransferError {
         path: String,
     },
     /// The source kept changing while it was copied.
-    #[error("copy: the source changed during every round, last at {}", shown(paths))]
+    #[error("copy: the source changed during every round, last at {}", first_paths(paths))]
     SourceChanged {
         /// Some of the paths that changed in the last round.
         paths: Vec<RelativePath>,
     },
     /// The source does not match its manifest.
-    #[error("copy: the source differs from its manifest at {}", shown(paths))]
+    #[error("copy: the source differs from its manifest at {}", first_paths(paths))]
     SourceDiffers {
         /// Some of the paths that differ.
         paths: Vec<RelativePath>,
@@ -283,7 +283,7 @@ fn subject(path: &str) -> String {
 }
 
 /// The first few paths of a list.
-fn shown(paths: &[RelativePath]) -> String {
+fn first_paths(paths: &[RelativePath]) -> String {
     let first: Vec<_> = paths.iter().take(5).map(|path| format!("{:?}", path.as_str())).collect();
     let more = paths.len().saturating_sub(first.len());
     if more == 0 { first.join(", ") } else { format!("{} and {more} more", first.join(", ")) }
@@ -293,7 +293,7 @@ fn mismatch(missing: &[RelativePath], extra: &[RelativePath], different: &[Relat
     [("missing", missing), ("not expected", extra), ("different", different)]
         .into_iter()
         .filter(|(_, paths)| !paths.is_empty())
-        .map(|(word, paths)| format!("{word}: {}", shown(paths)))
+        .map(|(word, paths)| format!("{word}: {}", first_paths(paths)))
         .collect::<Vec<_>>()
         .join("; ")
 }

@@ -32,7 +32,7 @@ impl fmt::Debug for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Options can also hold a secret by mistake: only their names are shown.
         f.debug_struct("Location")
-            .field("uri", &self.shown())
+            .field("uri", &self.redacted())
             .field("options", &self.options.keys().collect::<Vec<_>>())
             .field("secrets", &self.secrets.keys().collect::<Vec<_>>())
             .finish()
@@ -66,7 +66,7 @@ impl Location {
 
     /// The URI without user, password, query and fragment, which people put secrets into.
     #[must_use]
-    pub fn shown(&self) -> String {
+    pub fn redacted(&self) -> String {
         let end = self.uri.find(['?', '#']).unwrap_or(self.uri.len());
         let bare = &self.uri[..end];
         let Some((scheme, rest)) = bare.split_once("://") else { return bare.to_owned() };
@@ -95,7 +95,7 @@ impl Location {
     }
 
     fn bad(&self, why: impl Into<String>) -> TransferError {
-        TransferError::BadLocation { uri: self.shown(), why: why.into() }
+        TransferError::BadLocation { uri: self.redacted(), why: why.into() }
     }
 
     pub(crate) fn split(&self) -> Result<(&str, &str), TransferError> {

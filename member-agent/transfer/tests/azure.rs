@@ -193,7 +193,7 @@ fn invalid_options_are_named_in_errors() {
             &["account_name", "region"],
             "option `region` is unknown; valid options are endpoint, account_name, account_key, sas_token",
         ),
-        (&["account_name", "account_key", "sas_token"], "`account_key` and `sas_token` are both given: give one"),
+        (&["account_name", "account_key", "sas_token"], "`account_key` and `sas_token` are both set: set only one"),
         (&["endpoint", "account_key"], "`account_key` is given without `account_name`"),
         (&["account_name", "account_key"], "invalid account_key: cannot decode as base64"),
     ];

@@ -311,7 +311,7 @@ fn invalid_options_are_named_in_errors() {
             &["credential_path"],
             "option `credential_path` is unknown; valid options are endpoint, credential, token",
         ),
-        ("gs://bucket/x", &["credential", "token"], "`credential` and `token` are both given: give one"),
+        ("gs://bucket/x", &["credential", "token"], "`credential` and `token` are both set: set only one"),
         ("gs://bucket/x", &["credential"], "`credential` must be the JSON key of a service account"),
         ("gs:///x", &[], "it must be `gs://bucket/prefix`"),
     ];

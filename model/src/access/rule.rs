@@ -47,7 +47,7 @@ pub enum ActionTarget<'a> {
         resource: &'a str,
         /// Empty for the object itself.
         subresource: &'a str,
-        /// Empty at the cluster's scope, and for all namespaces.
+        /// Empty at cluster scope, and for all namespaces.
         namespace: &'a str,
         /// Empty for a collection.
         name: &'a str,

@@ -35,8 +35,8 @@ fn chain(length: u64) -> Vec<Record> {
         .collect()
 }
 
-fn verify(records: &[Record], noted: Option<Head>) -> Result<Head, Fault> {
-    let mut verifier = Verifier::new(noted);
+fn verify(records: &[Record], saved: Option<Head>) -> Result<Head, Fault> {
+    let mut verifier = Verifier::new(saved);
     records.iter().try_for_each(|record| verifier.next(record))?;
     verifier.end()
 }
@@ -92,12 +92,12 @@ fn a_changed_record_is_found_and_named() {
             assert_eq!(verify(&records, None), Err(Fault::Broken { sequence: 4 }), "change {number}");
         }
     }
-    let noted = chain(5)[4].head();
+    let saved = chain(5)[4].head();
     let mut last = chain(5);
     last[4].entry.user = "user/bob".into();
     last[4].hash = last[4].computed();
     assert_eq!(verify(&last, None), Ok(last[4].head()));
-    assert_eq!(verify(&last, Some(noted)), Err(Fault::OtherHead { head: 5 }));
+    assert_eq!(verify(&last, Some(saved)), Err(Fault::OtherHead { head: 5 }));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use super::{answers, place};
+use super::{answers, endpoint};
 use crate::desired::{DatasetKey, RepositoryTask, RepositoryWork};
 use crate::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
 use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult, Cluster};
@@ -55,7 +55,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             .or_else(|| inputs.clusters.iter().find(|(_, cluster)| answers(cluster)).map(|(name, _)| name.clone())),
         named => inputs.clusters.contains_key(named).then(|| named.to_owned()),
     };
-    let Some(place) = place(repository) else { return Plan { status, assignment: None } };
+    let Some(endpoint) = endpoint(repository) else { return Plan { status, assignment: None } };
     let Some(cluster) = chosen else {
         let message = match repository.spec.cluster.as_str() {
             "" => "waiting for a Ready cluster".to_owned(),
@@ -66,7 +66,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     };
     let metadata = &repository.metadata;
     let repository = DatasetKey { namespace: String::new(), name: metadata.name.clone(), uid: metadata.uid.clone() };
-    Plan { status, assignment: Some((cluster, RepositoryWork { repository, place, request, task })) }
+    Plan { status, assignment: Some((cluster, RepositoryWork { repository, endpoint, request, task })) }
 }
 
 /// The next task and its request ID; `None` if nothing is pending.
@@ -76,14 +76,14 @@ fn next_task(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(St
     if status.list_handled != list {
         return Some((list, RepositoryTask::List { create: repository.spec.create }));
     }
-    let prune = repository.asked(PRUNE_REQUESTED);
+    let prune = repository.annotation(PRUNE_REQUESTED);
     if prune != status.prune_handled {
         return Some((
             format!("prune/{prune}"),
             RepositoryTask::Prune { retention: repository.spec.retention.clone() },
         ));
     }
-    let check = repository.asked(CHECK_REQUESTED);
+    let check = repository.annotation(CHECK_REQUESTED);
     if check != status.check_handled {
         return Some((format!("check/{check}"), RepositoryTask::Check { read_data: check.starts_with("data") }));
     }
@@ -93,7 +93,7 @@ fn next_task(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(St
 fn list_request(inputs: &Inputs<'_>) -> String {
     let repository = inputs.repository;
     let backup = inputs.last_backup.map(|time| time.to_string()).unwrap_or_default();
-    format!("list/{}/{backup}/{}", repository.metadata.generation, repository.asked(LIST_REQUESTED))
+    format!("list/{}/{backup}/{}", repository.metadata.generation, repository.annotation(LIST_REQUESTED))
 }
 
 /// Applies an agent's report to the status.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use super::place;
+use super::endpoint;
 use crate::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
 use crate::kinds::{
     BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
@@ -44,7 +44,7 @@ pub struct Plan {
     /// The dataset with its new home, updated or created in the same transaction as the status.
     pub dataset: Option<Dataset>,
     /// Whether nothing is left to clean, so that the operation may be deleted.
-    pub release: bool,
+    pub remove_finalizer: bool,
 }
 
 /// Decides the next state.
@@ -53,7 +53,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;
     if status.operation.phase.is_final() {
-        return Plan { status, assignment: None, dataset: None, release: true };
+        return Plan { status, assignment: None, dataset: None, remove_finalizer: true };
     }
     let stop = inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some();
     match inputs.assigned {
@@ -71,13 +71,14 @@ fn finish(
     message: &str,
 ) -> Plan {
     status.operation.finish(phase, reason, message, inputs.now);
-    Plan { status, assignment: None, dataset: None, release: true }
+    Plan { status, assignment: None, dataset: None, remove_finalizer: true }
 }
 
 fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
-    let Some((repository, place)) = inputs.repository.and_then(|repository| Some((repository, place(repository)?)))
+    let Some((repository, endpoint)) =
+        inputs.repository.and_then(|repository| Some((repository, endpoint(repository)?)))
     else {
         return fail(status, "RepositoryNotFound", format!("there is no BackupRepository {}", spec.repository));
     };
@@ -95,14 +96,14 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     }
     let cluster = Some(repository.spec.cluster.clone()).filter(|cluster| !cluster.is_empty());
     let what = format!("repository {}", repository.metadata.name);
-    let source = Source { endpoints: vec![place], cluster, root: None, maybe_shared: false, what };
+    let source = Source { endpoints: vec![endpoint], cluster, root: None, maybe_shared: false, what };
     // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
     // agent.
     let route = match route::direct(&[source], &storage, inputs.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
             status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
-            return Plan { status, assignment: None, dataset: None, release: false };
+            return Plan { status, assignment: None, dataset: None, remove_finalizer: false };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
@@ -132,7 +133,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         origin: (namespace.to_owned(), name.to_owned()),
         paths: spec.paths.clone(),
     };
-    Plan { status, assignment: Some((route.executor, work)), dataset: None, release: false }
+    Plan { status, assignment: Some((route.executor, work)), dataset: None, remove_finalizer: false }
 }
 
 /// The restore target: a Storage for routing, and the exact endpoint.
@@ -161,7 +162,7 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (&'static str, Str
 fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
     let keep = |status: DataRestoreStatus, cancel: bool| {
         let work = RestoreWork { copy: MigrateWork { cancel, ..work.copy.clone() }, ..work.clone() };
-        Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, release: false }
+        Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
     };
     if !inputs.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");

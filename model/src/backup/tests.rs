@@ -238,7 +238,7 @@ fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     assert_eq!(work.copy.target.uri.to_string(), "file:///homes/team/d/01234567");
     assert_eq!(work.origin, ("team".to_owned(), "d".to_owned()));
     let done = world.restore(&restoring("st"), None, Some((&cluster, &work)), Some(&restored(Some(entry))));
-    assert_eq!((done.status.operation.phase, done.release), (OperationPhase::Complete, true));
+    assert_eq!((done.status.operation.phase, done.remove_finalizer), (OperationPhase::Complete, true));
     let made = done.dataset.unwrap();
     assert_eq!((&made.spec, &made.metadata.labels), (&world.dataset.spec, &world.dataset.metadata.labels));
     let status = made.status.clone().unwrap();

@@ -43,7 +43,7 @@ pub struct Plan {
     pub mounts: BTreeMap<String, DatasetMountStatus>,
 }
 
-/// Work ordered by its id, so that sets of it compare.
+/// Work ordered by its id, so that it can be kept in ordered sets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WorkById(pub Work);
 

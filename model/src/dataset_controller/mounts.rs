@@ -1,7 +1,7 @@
 //! ③⑧ Assignments and status for the mounts of a dataset.
 
 use super::context::{Inputs, Plan, WorkById, key, report};
-use super::mountable::{can_mount, live};
+use super::mountable::{can_mount, live, takes_precedence};
 use super::runtimes;
 use super::writes::{self, Refusal};
 use crate::desired::{MountWork, Work};
@@ -25,12 +25,14 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let fails = |message: String| (DatasetMountPhase::Failed, message);
         let source = route::nearest(&sources, cluster);
         let earlier = conflicting_mount(inputs, mount);
-        // A mount shows a version unless it writes, or its engine has a cache of its own.
-        let homes = match runtimes::assigned(next, cluster) {
-            Some((engine, access)) if access != Access::Cached || writes::wanted(inputs, mount) => {
+        let engine = runtimes::assigned(next, cluster);
+        status.read_only_reason = writes::read_only_reason(inputs, mount, engine).unwrap_or_default();
+        // A mount serves a fixed version unless it is writable or its engine has its own cache.
+        let targets = match engine {
+            Some((engine, access)) if access != Access::Cached || writes::wants_to_write(inputs, mount) => {
                 Some(writes::through_engine(inputs, engine, mount))
             }
-            _ => writes::wanted(inputs, mount).then(|| writes::homes(inputs, &next.status, mount)),
+            _ => writes::wants_to_write(inputs, mount).then(|| writes::write_targets(inputs, &next.status, mount)),
         };
         let current = match (inputs.clusters.get(cluster), &next.status.root, source) {
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
@@ -38,28 +40,30 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                 fails(format!("cluster \"{cluster}\" is leaving, or mounts datasets only into pods"))
             }
             _ if earlier.is_some() => fails(format!(
-                "mount \"{}\" has this directory already",
+                "mount \"{}\" already uses this directory",
                 earlier.map(|other| other.metadata.name.as_str()).unwrap_or_default()
             )),
-            _ if let Some(homes) = homes => match homes {
+            _ if let Some(targets) = targets => match targets {
                 Err(Refusal::Waits(message)) => waits(message),
                 Err(Refusal::Fails(message)) => fails(message),
-                Ok(homes) => {
+                Ok(targets) => {
                     let work = Work::Mount(MountWork {
                         dataset: key(&dataset),
                         mount: mount.metadata.uid.clone(),
                         root: String::new(),
                         directory: mount.spec.directory.clone(),
                         node: mount.spec.node.clone(),
-                        homes: homes.endpoints,
-                        read_only_paths: homes.read_only_paths,
+                        write_targets: targets.endpoints,
+                        read_only_paths: targets.read_only_paths,
                         top_mode: None,
                     });
                     assign(inputs, next, mount, work, &mut status)
                 }
             },
             (_, None, _) => waits("waiting until the dataset's sources are listed".to_owned()),
-            (_, _, None) => fails("the cluster cannot reach a home or the mounts of the dataset".to_owned()),
+            (_, _, None) => {
+                fails("the cluster can reach neither the dataset's sources nor a copy in a Storage".to_owned())
+            }
             (_, Some(root), Some(source)) => {
                 let work = Work::Mount(MountWork {
                     dataset: key(&dataset),
@@ -67,7 +71,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                     root: source.root.clone().unwrap_or_else(|| root.clone()),
                     directory: mount.spec.directory.clone(),
                     node: mount.spec.node.clone(),
-                    homes: Vec::new(),
+                    write_targets: Vec::new(),
                     read_only_paths: Vec::new(),
                     top_mode: next.status.top_mode,
                 });
@@ -97,16 +101,12 @@ fn assign(
     message.map_or((DatasetMountPhase::Mounting, String::new()), |message| reported(status, message))
 }
 
-/// An earlier mount of the same dataset on the same directory, if any.
+/// Another mount of the dataset on the same directory that takes precedence, if any.
 fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
-    let age = |mount: &DatasetMount| {
-        let current = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
-        (!current, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
-    };
     let directory = |mount: &DatasetMount| mount.spec.directory.trim_end_matches('/').to_owned();
     live(inputs).find(|other| {
         let machine = |mount: &DatasetMount| (mount.spec.cluster.clone(), mount.spec.node.clone());
-        machine(other) == machine(mount) && directory(other) == directory(mount) && age(other) < age(mount)
+        machine(other) == machine(mount) && directory(other) == directory(mount) && takes_precedence(other, mount)
     })
 }
 

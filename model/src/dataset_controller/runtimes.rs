@@ -47,7 +47,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             fallbacks.push(engines::fallback(dataset, &refusal.unwrap_or_else(|| runtime.not_enabled())));
         }
     }
-    // An engine may arrange the mounts differently, so the tree is listed again when it comes or goes.
+    // An engine may arrange the mounts differently, so the tree is listed again when one is added or removed.
     let source =
         |status: &DatasetStatus| status.engines.iter().find(|engine| engine.source).map(|engine| engine.name.clone());
     if dataset.status.as_ref().and_then(source) != source(&next.status) {

@@ -4,11 +4,11 @@
 //! version and is never written.
 
 use super::context::Inputs;
-use super::mountable::live;
+use super::mountable::{live, takes_precedence};
 use super::rescan;
 use crate::desired::Endpoint;
-use crate::engines::EngineWork;
-use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetStatus};
+use crate::engines::{Access, EngineWork};
+use crate::kinds::{Cluster, DatasetMount, DatasetStatus};
 use crate::report::Report;
 use crate::route;
 use crate::uri::Uri;
@@ -38,8 +38,31 @@ pub fn access(modes: &[String]) -> WriteAccess {
 }
 
 /// Whether a mount is to be writable.
-pub(super) fn wanted(inputs: &Inputs<'_>, mount: &DatasetMount) -> bool {
+pub(super) fn wants_to_write(inputs: &Inputs<'_>, mount: &DatasetMount) -> bool {
     !mount.spec.read_only && access(&inputs.dataset.spec.access_modes) != WriteAccess::None
+}
+
+/// Why a mount is read-only, if it is. `engine` is the external engine that serves the dataset in the mount's cluster.
+pub(super) fn read_only_reason(
+    inputs: &Inputs<'_>,
+    mount: &DatasetMount,
+    engine: Option<(&EngineWork, Access)>,
+) -> Option<String> {
+    let spec = &inputs.dataset.spec;
+    if engine.is_some_and(|(_, access)| access == Access::Socket) {
+        // Clients write to the socket, not to files.
+        None
+    } else if mount.spec.read_only {
+        Some("the mount sets readOnly".to_owned())
+    } else if access(&spec.access_modes) == WriteAccess::None {
+        let modes = if spec.access_modes.is_empty() { "ReadOnlyMany".to_owned() } else { spec.access_modes.join(", ") };
+        Some(format!("the dataset's access mode is {modes}; writing needs ReadWriteMany or ReadWriteOnce"))
+    } else if !spec.mounts.is_empty() && spec.mounts.iter().all(|source| source.read_only) {
+        Some("all of the dataset's sources set readOnly".to_owned())
+    } else {
+        let (engine, _) = engine.filter(|(engine, _)| !engine.writable)?;
+        Some(format!("{} reads the dataset's copy in a Storage, and copies are never written", engine.engine))
+    }
 }
 
 /// Why a mount cannot be writable, temporarily or permanently.
@@ -60,7 +83,7 @@ pub(super) struct WriteTargets {
 ///
 /// # Errors
 /// Why the mount cannot be writable, and how to fix that.
-pub(super) fn homes(
+pub(super) fn write_targets(
     inputs: &Inputs<'_>,
     status: &DatasetStatus,
     mount: &DatasetMount,
@@ -70,7 +93,7 @@ pub(super) fn homes(
     if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
         if !mount.spec.node.is_empty() {
             return fails(format!(
-                "node \"{}\" does not write to {}, which the agent of the cluster reaches: mount the dataset without \
+                "node \"{}\" does not write to {}, which is local to the cluster's agent: mount the dataset without \
                  --node, or with --read-only",
                 mount.spec.node, local.uri
             ));
@@ -108,7 +131,7 @@ fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), 
         && let Some(first) = conflicting_mount(inputs, mount)
     {
         return Err(Refusal::Fails(format!(
-            "mount \"{}\" on cluster \"{}\" writes to the dataset already, and its access mode is ReadWriteOnce: \
+            "mount \"{}\" on cluster \"{}\" already writes to the dataset, and its access mode is ReadWriteOnce: \
              unmount that one, or mount this one with --read-only",
             first.metadata.name, first.spec.cluster
         )));
@@ -150,8 +173,12 @@ fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<WriteTargets, 
 
 /// The endpoints that pod volumes write to; empty if they are read-only. Local directories are excluded because pods
 /// run on any machine, and `ReadWriteOnce` because nothing enforces a single writer.
-pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus, engine: Option<&EngineWork>) -> WriteTargets {
-    let is_everywhere = |homes: &WriteTargets| homes.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
+pub(super) fn volume_write_targets(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    engine: Option<&EngineWork>,
+) -> WriteTargets {
+    let is_everywhere = |targets: &WriteTargets| targets.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
     let many = access(&inputs.dataset.spec.access_modes) == WriteAccess::Many;
     if let Some(engine) = engine {
         return WriteTargets {
@@ -159,8 +186,8 @@ pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus, engine: Op
             ..WriteTargets::default()
         };
     }
-    let homes = many.then(|| sources(inputs, status).ok()).flatten();
-    homes.filter(is_everywhere).unwrap_or_default()
+    let targets = many.then(|| sources(inputs, status).ok()).flatten();
+    targets.filter(is_everywhere).unwrap_or_default()
 }
 
 /// Whether two clusters see the same files: they are one, or their agents run on one machine.
@@ -172,13 +199,9 @@ fn share_file_system(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
     cluster == owner || machine(cluster).is_some_and(|here| machine(owner) == Some(here))
 }
 
-/// An earlier writable mount of the dataset, if any.
+/// Another writable mount of the dataset that takes precedence, if any.
 fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
-    let age = |mount: &DatasetMount| {
-        let current = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
-        (!current, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
-    };
-    live(inputs).filter(|other| wanted(inputs, other)).find(|other| age(other) < age(mount))
+    live(inputs).filter(|other| wants_to_write(inputs, other)).find(|other| takes_precedence(other, mount))
 }
 
 /// Records writes since the last reconcile as a source change. The removal of a mount that has written also counts,

@@ -99,11 +99,11 @@ pub struct Plan {
     pub folders: Vec<String>,
     /// Succeeds once the master serves, if other components wait for that.
     pub master: Option<Probe>,
-    /// The node begins to serve only when each answer contains its text.
+    /// The node begins to serve only when each probe's output contains the paired text.
     pub startup: Vec<(Probe, String)>,
     /// The queries that report the cache's usage.
     pub usage: Vec<Probe>,
-    /// The name of a control file in the mount, which applications must not reach.
+    /// The name of a control file in the mount, which applications must not access.
     pub control_file: Option<&'static str>,
 }
 
@@ -124,7 +124,7 @@ pub struct Component {
     pub readiness: Option<Probe>,
 }
 
-/// A question to a running engine.
+/// A health check or query of a running engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
     /// A file system answers at the mount point, or this many do below it.

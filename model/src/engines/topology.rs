@@ -48,7 +48,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The next workers. `eligible` is in order of preference; `may_return` holds for nodes that went away just now.
+    /// The next workers. `eligible` is in order of preference; `may_return` is true for nodes that left only recently.
     #[must_use]
     pub fn next_workers(&self, eligible: &[String], may_return: impl Fn(&str) -> bool, replicas: usize) -> Vec<String> {
         let kept = self.workers.iter().filter(|node| eligible.contains(node) || may_return(node));

@@ -36,9 +36,9 @@ const FIELDS: &[&str] = &[
 const ETCD_CLIENT: u16 = 0;
 const ETCD_PEER: u16 = 1;
 const RPC: u16 = 2;
-/// With less, `vineyardd` does not start, and it takes zero for all of the machine's memory.
+/// With less, `vineyardd` does not start; zero would mean all of the machine's memory.
 const MIN_SIZE: u64 = 1 << 20;
-/// The most names that are counted.
+/// The maximum number of names that are counted.
 const MAX_NAMES: u32 = 100_000;
 
 fn etcd(work: &EngineWork, node: &Node<'_>) -> Component {

@@ -40,7 +40,7 @@ impl Fixture {
         let ranked = ["pods", "machine"].map(|name| Candidate {
             cluster: name.to_owned(),
             fits: true,
-            reasons: vec!["has all of it".to_owned()],
+            reasons: vec!["has the whole dataset cached".to_owned()],
             ..Candidate::default()
         });
         let next = step(&Inputs {
@@ -82,7 +82,11 @@ fn host_is_assigned_after_mounting_and_stays_assigned_for_the_log() {
     use OperationPhase::{Complete, Executing};
     let mut played = Fixture::new(json!({}));
     let (phase, _, message) = played.step();
-    assert_eq!((phase, message.as_str()), (Executing, "by machine, which has all of it"), "no pod can read it");
+    assert_eq!(
+        (phase, message.as_str()),
+        (Executing, "by machine, which has the whole dataset cached"),
+        "no pod can read it"
+    );
     assert_eq!(played.step().1, "Mounting");
     assert_eq!(played.assigned, None);
     played.mounted(DatasetMountPhase::Mounted);

@@ -150,7 +150,7 @@ pub struct BackupRepositoryStatus {
 impl BackupRepository {
     /// The value of an annotation; empty if it is absent.
     #[must_use]
-    pub fn asked(&self, annotation: &str) -> &str {
+    pub fn annotation(&self, annotation: &str) -> &str {
         self.metadata.annotations.get(annotation).map_or("", String::as_str)
     }
 }

@@ -106,7 +106,9 @@ pub struct ClusterStatus {
     pub agent_version: String,
     pub engines: Vec<String>,
     pub nodes: Vec<NodeUsage>,
+    /// The size of the caches, summed over all nodes and media.
     pub capacity_bytes: u64,
+    /// The cached bytes, summed likewise.
     pub used_bytes: u64,
     /// Identifies one installation of the agent. Serial numbers and the like are not shown.
     #[serde(skip_serializing_if = "String::is_empty")]

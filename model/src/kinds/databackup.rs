@@ -20,7 +20,7 @@ object!(
     DataBackupStatus
 );
 
-/// Fluid's fields and ours. Ours: `repository`, `check`, `dryRun`, `cancel`, `policy`, `schedule`, `trigger`.
+/// Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`, `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataBackupSpec {

@@ -263,7 +263,7 @@ impl DataFlow {
             if let Some(problem) = NameRule::Dns1035Label.problem(&step.name) {
                 errors.invalid(&at.key("name"), &step.name, problem);
             } else if step.name.len() > longest {
-                let why = format!("must have at most {longest} letters, because operations are called FLOW-STEP");
+                let why = format!("must have at most {longest} characters, because operations are called FLOW-STEP");
                 errors.invalid(&at.key("name"), &step.name, why);
             } else if steps[..number].iter().any(|other| other.name == step.name) {
                 errors.invalid(&at.key("name"), &step.name, "is the name of another step");

@@ -38,7 +38,7 @@ pub enum LoadTier {
     PageCache,
 }
 
-/// Fluid's fields and ours. Ours: `cluster`, `tier`, `dryRun`, `cancel`, `trigger`.
+/// Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataLoadSpec {

@@ -60,7 +60,8 @@ impl MigrateVerify {
     }
 }
 
-/// Fluid's fields and ours. Ours: `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `cancel`, `trigger`.
+/// Fluid's fields, plus `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
+/// `cancel`, `priority`, `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]

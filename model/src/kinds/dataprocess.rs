@@ -32,7 +32,8 @@ const MAX_RETRIES: u32 = 100;
 /// The status message for a paused process that runs in pods, which cannot be suspended.
 pub const PODS_END: &str = "its pods are stopped, and restart from the beginning when `spec.pause` is cleared";
 
-/// What is run over which dataset. Ours: `cluster`, `retries`, `timeoutSeconds`, `dryRun`, `cancel`, `trigger`.
+/// What is run over which dataset. Fluid's fields, plus `cluster`, `retries`, `timeoutSeconds`, `dryRun`, `pause`,
+/// `cancel`, `priority`, `trigger`.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

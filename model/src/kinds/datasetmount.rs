@@ -68,12 +68,15 @@ impl DatasetMountPhase {
 pub struct DatasetMountStatus {
     pub observed_generation: i64,
     pub phase: DatasetMountPhase,
-    /// The mounted version; absent for a writable mount.
+    /// The mounted version; absent if the mount is writable or forwards to an engine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// How complete files are read: `passthrough` (by the kernel, from the cache file) or `daemon`; or `read-write`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mode: String,
+    /// Why nothing can be written through the mount, if so.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub read_only_reason: String,
     /// The process that serves it, on the member's machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub process: Option<u32>,

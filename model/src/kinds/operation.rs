@@ -61,14 +61,10 @@ pub trait Recurring: Operation {
 
     /// Creates the operation for one run, without a name.
     #[must_use]
-    fn run(&self) -> Self;
+    fn new_run(&self) -> Self;
 }
 
 macro_rules! operation {
-    // A kind that runs only once.
-    ($kind:ty) => {
-        $crate::kinds::operation::operation!(@@ $kind, _own, None, None);
-    };
     // A kind that supports `runAfter` and recurrence. `$dataset` returns the dataset's namespace and name.
     ($kind:ty, $dataset:expr) => {
         $crate::kinds::operation::operation!(@ $kind, $dataset, own, own.spec.run_after.as_ref());
@@ -95,7 +91,7 @@ macro_rules! operation {
                 dataset(self)
             }
 
-            fn run(&self) -> Self {
+            fn new_run(&self) -> Self {
                 let mut spec = self.spec.clone();
                 spec.pause = false;
                 (spec.policy, spec.schedule, spec.trigger) = Default::default();
@@ -310,8 +306,8 @@ pub struct RunsStatus {
     #[schemars(with = "Option<crate::schema::Time>")]
     pub decided_time: Option<Timestamp>,
     /// Identifies the trigger settings that were evaluated. When they change, runs that were due earlier are dropped.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub goes_by: String,
+    #[serde(skip_serializing_if = "String::is_empty", rename = "goesBy")]
+    pub trigger_key: String,
     /// The state observed at that time, for each event rule.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub seen: Vec<String>,
@@ -365,9 +361,9 @@ impl OperationStatus {
     }
 
     /// Records the current activity, progress and problem of a running operation.
-    pub fn record_progress(&mut self, doing: &str, progress: &Progress, problem: Option<&Problem>) {
+    pub fn record_progress(&mut self, reason: &str, progress: &Progress, problem: Option<&Problem>) {
         self.phase = OperationPhase::Executing;
-        doing.clone_into(&mut self.reason);
+        reason.clone_into(&mut self.reason);
         if *progress != Progress::default() {
             self.progress = progress.clone();
         }

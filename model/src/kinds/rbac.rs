@@ -233,7 +233,7 @@ fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {
 }
 
 /// Fills in the groups that clients leave out, as Kubernetes does.
-pub fn complete_binding(role_ref: &mut RoleRef, subjects: &mut [Subject]) {
+pub fn apply_binding_defaults(role_ref: &mut RoleRef, subjects: &mut [Subject]) {
     if role_ref.api_group.is_empty() {
         RBAC_GROUP.clone_into(&mut role_ref.api_group);
     }

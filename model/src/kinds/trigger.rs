@@ -215,7 +215,7 @@ pub(super) fn check(
     let Some(repetition) = Repetition::of(policy, schedule, trigger) else { return };
     let longest = NameRule::Dns1035Label.longest() - RUN_SUFFIX;
     if metadata.name.len() > longest {
-        let why = format!("must have at most {longest} letters, because the names of its runs are longer");
+        let why = format!("must have at most {longest} characters, because its runs' names add a suffix");
         errors.invalid(&Path::root("metadata").key("name"), &metadata.name, why);
     }
     if runs_after {

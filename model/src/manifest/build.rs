@@ -146,7 +146,7 @@ where
             .zip(path.components().take(parents))
             .take_while(|(open, component)| open.name == *component)
             .count();
-        // A directory that is open already, because something in it came first or because it was given before.
+        // A directory that is already open, because an entry in it came first or it was added before.
         if let Entry::Directory { mode } = entry
             && shared == parents
             && self.open.get(shared + 1).is_some_and(|o| o.name == name)
@@ -183,7 +183,7 @@ where
         Ok(Built { root: block.hash.into(), totals: block.totals })
     }
 
-    /// Notes that `name` comes next in the innermost open directory.
+    /// Records that `name` comes next in the innermost open directory.
     fn enter(&mut self, path: &RelativePath, name: &str, directory: bool) -> Result<(), BuildError<E>> {
         let innermost = self.open.len() - 1;
         let open = &mut self.open[innermost];

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::block::{BlockRef, DecodeError, IndexEntry, Item, Node, PageEntry, decode};
 use super::entry::{Entry, Totals};
 use super::hash::{BlockHash, Root};
-use super::path::{MAX_DEPTH, PathError, RelativePath};
+use super::path::{PathError, RelativePath};
 
 /// Why a tree could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,7 +28,7 @@ pub enum ReadError {
         #[source]
         source: DecodeError,
     },
-    /// Blocks that are valid each but do not fit together.
+    /// Blocks that are individually valid but do not fit together.
     #[error("read manifest: block {block} is misplaced: {why}")]
     Misplaced {
         /// The block.
@@ -270,7 +270,8 @@ impl<G: Fn(&BlockHash) -> Option<Bytes>> Walk<G> {
             let path = directory.join(&name).map_err(ReadError::Path)?;
             if let Item::Directory { block, .. } = &item {
                 // `join` bounds the depth of paths, and with it this stack, even when blocks form a cycle.
-                debug_assert!(self.open.len() <= MAX_DEPTH);
+                #[cfg(test)]
+                assert!(self.open.len() <= super::path::MAX_DEPTH);
                 self.open.push((path.clone(), Cursor::new(block.hash, block.totals)));
             }
             return Ok(Some((path, item.entry())));

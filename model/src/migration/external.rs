@@ -69,7 +69,7 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
         return Err(format!("no mount of the dataset contains the path /{path}"));
     };
     if mount.read_only || uri.is_read_only() {
-        return Err(format!("{uri}, which contains the path /{path} of the dataset, is only readable"));
+        return Err(format!("{uri}, which contains the path /{path} of the dataset, is read-only"));
     }
     let parts = rest.split('/').filter(|part| !part.is_empty());
     let uri = parts.into_iter().try_fold(uri, |uri, part| uri.join(part)).map_err(|error| error.to_string())?;

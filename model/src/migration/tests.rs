@@ -216,7 +216,7 @@ fn import_writes_to_the_mount_that_contains_the_path() {
         if let Some(work) = work {
             assert_eq!(work.sources[0].uri.to_string(), "webhdfs://theirs:9870/set");
         } else {
-            assert!(next.status.operation.message.contains("only read"), "{}", next.status.operation.message);
+            assert!(next.status.operation.message.contains("is read-only"), "{}", next.status.operation.message);
         }
     }
 
@@ -325,9 +325,9 @@ fn cancelled_migration_ends_only_after_cleanup() {
     let (cluster, work) = world.started();
     world.operation.spec.cancel = true;
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&report(MigratePhase::Copying))));
-    assert!(next.assignment.clone().is_some_and(|(_, w)| w.cancel) && !next.release);
+    assert!(next.assignment.clone().is_some_and(|(_, w)| w.cancel) && !next.remove_finalizer);
     let end = step(&world.inputs(Some((&cluster, &work)), Some(&report(MigratePhase::Discarded))));
-    assert_eq!((end.status.operation.phase, end.release), (OperationPhase::Cancelled, true));
+    assert_eq!((end.status.operation.phase, end.remove_finalizer), (OperationPhase::Cancelled, true));
 }
 
 #[test]

@@ -36,9 +36,9 @@ fn names_labels_count_and_spread_are_respected() {
     let spread = ClusterChoice { count: Some(2), spread_by: "cloud".into(), ..Default::default() };
     let decision = place(&spread, &all, &[], None);
     assert_eq!(decision.clusters, ["a1", "b1"]);
-    assert_eq!(decision.reasons["a2"], "not chosen: fits, but 2 of 3 are enough");
+    assert_eq!(decision.reasons["a2"], "not chosen: eligible, but only 2 of 3 are needed");
     let one = ClusterChoice { count: Some(1), ..Default::default() };
-    assert_eq!(place(&one, &all, &[], None).reasons["a2"], "not chosen: fits, but 1 of 3 are enough");
+    assert_eq!(place(&one, &all, &[], None).reasons["a2"], "not chosen: eligible, but only 1 of 3 are needed");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
         ("no replacement is left",     [(Ready, 900), (Unreachable, 70), (Unreachable, 70)], "ab",  "ab",  None),
         ("all are gone: all are kept", [(Unreachable, 70), (Unreachable, 70), (Ready, 1)],   "ab",  "abc", None),
     ];
-    for (what, states, previous, expected, again) in table {
+    for (what, states, previous, expected, requeue_at) in table {
         let all: Vec<Cluster> = ["a", "b", "c"]
             .iter()
             .zip(states)
@@ -98,8 +98,8 @@ fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
         let previous: Vec<String> = previous.chars().map(String::from).collect();
         let decision = place(&two, &all, &previous, Some(Failover { after, now: now() }));
         assert_eq!(decision.clusters.concat(), expected, "{what}: {:?}", decision.reasons);
-        let again = again.map(|seconds| now().checked_add(SignedDuration::from_secs(seconds)).unwrap());
-        assert_eq!(decision.again, again, "{what}");
+        let requeue_at = requeue_at.map(|seconds| now().checked_add(SignedDuration::from_secs(seconds)).unwrap());
+        assert_eq!(decision.requeue_at, requeue_at, "{what}");
         assert_eq!(decision.reasons.len(), 3, "{what}");
     }
 }

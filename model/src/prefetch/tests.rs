@@ -60,7 +60,7 @@ impl World {
             dataset: self.dataset.as_ref(),
             clusters: &self.clusters,
             caches: &self.caches,
-            held: &BTreeMap::new(),
+            cache_reports: &BTreeMap::new(),
             assigned: &self.assigned,
             reports: &self.reports.iter().map(|(name, report)| (name.clone(), report)).collect(),
             dependency_state: None,

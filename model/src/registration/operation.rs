@@ -33,7 +33,7 @@ pub fn key(cluster: &str, namespace: &str, name: &str) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisteredOperation {
     #[serde(flatten)]
-    pub taken: RegistrationRecord,
+    pub record: RegistrationRecord,
     #[serde(default = "load")]
     pub kind: OperationKind,
     /// The digest of the spec that the cluster last submitted. Edits made on the hub are kept until it changes.
@@ -165,9 +165,9 @@ impl OperationRegistration {
     /// If the operation cannot be serialized to JSON.
     pub fn new<O: HubOperation>(own: &O, dataset: &str) -> Result<Self, serde_json::Error> {
         let meta = own.meta();
-        let mut given = own.clone();
-        given.set_hub_dataset(dataset);
-        let spec = serde_json::to_value(&given)?["spec"].take();
+        let mut on_hub = own.clone();
+        on_hub.set_hub_dataset(dataset);
+        let spec = serde_json::to_value(&on_hub)?["spec"].take();
         Ok(Self { kind: O::KIND, namespace: meta.namespace.clone(), name: called(&meta.name, &meta.uid), spec })
     }
 
@@ -226,12 +226,12 @@ mod tests {
         let to = DataEnd { storage: Some(StorageRef { name: "west".into() }), ..DataEnd::default() };
         let spec = DataMigrateSpec { from, to, parallelism: Some(1), ..DataMigrateSpec::default() };
         let own = DataMigrate::new("n", "m", spec);
-        let mut given: DataMigrate = OperationRegistration::new(&own, "set-a").unwrap().object("a").unwrap();
-        assert_eq!((given.dataset(), given.spec.parallelism), (Some(("n", "set-a")), None));
-        assert_eq!(given.target(), Some("west"));
-        assert_eq!(given.writes_to(), Ok(Some(Target::Storage("west"))));
-        given.spec.mode = MigrateMode::Move;
-        assert!(given.writes_to().is_err());
+        let mut on_hub: DataMigrate = OperationRegistration::new(&own, "set-a").unwrap().object("a").unwrap();
+        assert_eq!((on_hub.dataset(), on_hub.spec.parallelism), (Some(("n", "set-a")), None));
+        assert_eq!(on_hub.target(), Some("west"));
+        assert_eq!(on_hub.writes_to(), Ok(Some(Target::Storage("west"))));
+        on_hub.spec.mode = MigrateMode::Move;
+        assert!(on_hub.writes_to().is_err());
     }
 
     #[test]
@@ -245,6 +245,6 @@ mod tests {
     #[test]
     fn old_records_without_a_kind_are_loads() {
         let old: RegisteredOperation = serde_json::from_value(json!({ "name": "load-1", "uid": "u" })).unwrap();
-        assert_eq!((old.kind, old.taken.name.as_str()), (OperationKind::DataLoad, "load-1"));
+        assert_eq!((old.kind, old.record.name.as_str()), (OperationKind::DataLoad, "load-1"));
     }
 }

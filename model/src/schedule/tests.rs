@@ -141,7 +141,7 @@ fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     };
     let (mut played, times) = started(ConcurrencyPolicy::Forbid);
     assert_eq!(times, [true, false, false]);
-    assert!(played.status.message.contains("waits for the end of nightly-"), "{}", played.status.message);
+    assert!(played.status.message.contains("is waiting for nightly-"), "{}", played.status.message);
     played.end_all(minute(4));
     assert!(
         played.reconcile(minute(4), &[]).is_some() && played.reconcile(minute(4), &[]).is_none(),
@@ -214,7 +214,7 @@ fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     let mut played = Fixture::new("Cron", "* * * * *", &Trigger::default());
     played.reconcile(at(1_000_000_000), &[]);
     assert_eq!(played.status.phase, OperationPhase::Pending);
-    assert!(played.status.message.starts_with("runs for the first time at 2001-09-09T01:47:00Z"));
+    assert!(played.status.message.starts_with("the first run is at 2001-09-09T01:47:00Z"));
     let started = played.reconcile(at(1_000_000_060), &[]).unwrap();
     assert_eq!(played.status.last_schedule_time, Some(started));
     played.end_all(at(1_000_000_070));

@@ -33,7 +33,7 @@ pub enum LogError {
     DamagedFile { report: String },
     #[error("the log has lost synced data: it has {found} of {synced} commits; {REPLACE}")]
     Lost { found: u64, synced: u64 },
-    #[error("the log ends before record {found}, and it was written before record {written}; {REPLACE}")]
+    #[error("the log's end index is {found}, but its metadata says {written}; {REPLACE}")]
     End { found: u64, written: u64 },
     #[error("cannot use {path:?}")]
     CommitCounter {

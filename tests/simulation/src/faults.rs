@@ -8,7 +8,7 @@ use fluvial_raft::Store as _;
 use crate::disk;
 use crate::network::{self, Calls};
 use crate::plan::Fault;
-use crate::world::{Change, Later, World};
+use crate::world::{Change, Scheduled, World};
 
 impl World {
     /// Injects one of the faults enabled for this run.
@@ -23,7 +23,7 @@ impl World {
             Fault::Kill => {
                 self.crash_machine(node, false);
                 let back = 1 + self.random.below(long);
-                self.after(back, Later::Start(node));
+                self.after(back, Scheduled::Start(node));
             }
             Fault::Partition => {
                 let all: Vec<u64> = self.machines.keys().copied().collect();
@@ -35,19 +35,19 @@ impl World {
                         }
                     }
                 }
-                self.after(long, Later::Heal);
+                self.after(long, Scheduled::Heal);
             }
             Fault::OneWay => {
                 if let Some(other) = self.any_up().filter(|other| *other != node) {
                     self.network.block(node, other);
-                    self.after(long, Later::Heal);
+                    self.after(long, Scheduled::Heal);
                 }
             }
             Fault::LeaderCutOff => {
                 let Some(leader) = self.leader() else { return };
                 let directions = self.random.below(3);
                 self.cut_off(leader, directions != 0, directions != 1);
-                self.after(long, Later::Heal);
+                self.after(long, Scheduled::Heal);
             }
             Fault::LeaderDeposed => self.depose(),
             Fault::Pause => {
@@ -62,7 +62,7 @@ impl World {
                 let slowest = 10 + self.random.below(400);
                 self.within.disks.borrow_mut().insert(node, slowest);
                 self.figures.count("slow disks");
-                self.after(long, Later::DiskFast(node));
+                self.after(long, Scheduled::DiskFast(node));
             }
             Fault::FailingDisk => {
                 if let Some(machine) = self.machines.get_mut(&node) {
@@ -73,7 +73,7 @@ impl World {
                         (disk::HEALTHY, disk::BROKEN)
                     };
                     self.disk.fail(&machine.dir, write, sync);
-                    self.after(long, Later::DiskWell(node));
+                    self.after(long, Scheduled::DiskRepaired(node));
                 }
             }
             Fault::Reset => {
@@ -83,7 +83,7 @@ impl World {
             }
             Fault::UnkindCalls => {
                 self.network.set_calls(Calls { late: self.random.below(400), lost: self.random.below(80) });
-                self.after(long, Later::CallsKind);
+                self.after(long, Scheduled::StopRpcFaults);
             }
             Fault::Membership => self.change_members(),
             Fault::Snapshot => {
@@ -119,13 +119,13 @@ impl World {
             serving_node.runtime.spawn(async move { store.txn(Txn { ops: vec![put], ..Txn::default() }).await });
         }
         let back = 400 + self.random.below(1500);
-        self.after(back, Later::Heal);
+        self.after(back, Scheduled::Heal);
         if self.random.below(3) != 0 {
             let end = back + self.random.below(300);
             let power = self.random.below(2) == 0;
-            self.after(end, if power { Later::Cut(serving_node.node) } else { Later::Kill(serving_node.node) });
+            self.after(end, if power { Scheduled::Cut(serving_node.node) } else { Scheduled::Kill(serving_node.node) });
             let start = end + 1 + self.random.below(1000);
-            self.after(start, Later::Start(serving_node.node));
+            self.after(start, Scheduled::Start(serving_node.node));
         }
     }
 
@@ -135,23 +135,23 @@ impl World {
         machine.disk_fault_injected = true;
         self.disk.arm(&machine.dir, self.random.below(40));
         let soon = self.random.below(30);
-        self.after(soon, Later::Cut(node));
+        self.after(soon, Scheduled::Cut(node));
         let back = soon + 1 + self.random.below(long);
-        self.after(back, Later::Start(node));
+        self.after(back, Scheduled::Start(node));
     }
 
-    pub(crate) fn end(&mut self, what: Later) {
+    pub(crate) fn end(&mut self, what: Scheduled) {
         self.shared.trace.record(format_args!("then {what:?}"));
         match what {
-            Later::Cut(node) => self.crash_machine(node, true),
-            Later::Kill(node) => self.crash_machine(node, false),
-            Later::Start(node) => self.start(node),
-            Later::Heal => self.network.heal(),
-            Later::CallsKind => self.network.set_calls(Calls::default()),
-            Later::DiskFast(node) => {
+            Scheduled::Cut(node) => self.crash_machine(node, true),
+            Scheduled::Kill(node) => self.crash_machine(node, false),
+            Scheduled::Start(node) => self.start(node),
+            Scheduled::Heal => self.network.heal(),
+            Scheduled::StopRpcFaults => self.network.set_calls(Calls::default()),
+            Scheduled::DiskFast(node) => {
                 self.within.disks.borrow_mut().remove(&node);
             }
-            Later::DiskWell(node) => {
+            Scheduled::DiskRepaired(node) => {
                 if let Some(machine) = self.machines.get(&node) {
                     let failed = self.disk.fail(&machine.dir, disk::HEALTHY, disk::HEALTHY);
                     self.figures.add("disk operations failed", failed);

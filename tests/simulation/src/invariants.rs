@@ -186,7 +186,7 @@ impl Invariants {
         }
         log.reported = Some(probe.clone());
         let vote = (probe.vote.term, probe.vote.node);
-        if !probe.leads || log.led == Some(vote) {
+        if !probe.is_leader || log.led == Some(vote) {
             return Ok(());
         }
         log.led = Some(vote);

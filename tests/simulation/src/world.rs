@@ -123,14 +123,14 @@ impl Simulation for Within {
 
 /// A scheduled action that ends a fault.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Later {
+pub(crate) enum Scheduled {
     Cut(u64),
     Kill(u64),
     Start(u64),
     Heal,
     DiskFast(u64),
-    DiskWell(u64),
-    CallsKind,
+    DiskRepaired(u64),
+    StopRpcFaults,
 }
 
 /// A membership change running on a hub.
@@ -154,7 +154,7 @@ pub(crate) struct World {
     pub(crate) clients: Runtime,
     pub(crate) random: Random,
     pub(crate) now: u64,
-    pub(crate) later: BTreeMap<(u64, u64), Later>,
+    pub(crate) later: BTreeMap<(u64, u64), Scheduled>,
     scheduled: u64,
     pub(crate) change: Option<Change>,
     pub(crate) next_id: u64,
@@ -429,12 +429,12 @@ impl World {
             self.figures.count("nodes that stopped with their disk");
             self.crash_machine(id, true);
             let back = 1 + self.random.below(2000);
-            self.after(back, Later::Start(id));
+            self.after(back, Scheduled::Start(id));
         }
         Ok(())
     }
 
-    pub(crate) fn after(&mut self, ticks: u64, what: Later) {
+    pub(crate) fn after(&mut self, ticks: u64, what: Scheduled) {
         self.scheduled += 1;
         self.later.insert((self.now + ticks, self.scheduled), what);
     }
@@ -475,7 +475,7 @@ impl World {
         let serving_nodes = self.shared.serving_nodes();
         let leads: Vec<(Probe, u64)> =
             serving_nodes.values().map(|serving_node| (serving_node.store.probe(), serving_node.node)).collect();
-        leads.into_iter().filter(|(probe, _)| probe.leads).max_by_key(|(probe, _)| probe.vote).map(|(_, node)| node)
+        leads.into_iter().filter(|(probe, _)| probe.is_leader).max_by_key(|(probe, _)| probe.vote).map(|(_, node)| node)
     }
 
     /// The running hubs in order, and the running agents if `agents` is true.

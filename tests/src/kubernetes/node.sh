@@ -5,6 +5,8 @@
 set -eu
 folder=$1 programs=$2
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+# Less garbage collection, for more memory.
+export GOGC=300
 
 # A node's standard directories. The rest of the host's /var/lib stays visible, but writes to it are discarded.
 mkdir -p "$folder/upper" "$folder/work" "$folder/log" "$folder/kubelet" "$folder/containerd"

@@ -60,7 +60,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     let options = arguments.options.sorted()?;
     let old = objects::require::<Dataset>(client, namespace, name).await?.spec.mounts;
     let mut mounts = if arguments.mounts.is_empty() { old.clone() } else { mounts::read(&arguments.mounts)? };
-    let given = options_secret(namespace, name, options.secret.clone());
+    let new_secret = options_secret(namespace, name, options.secret.clone());
     let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
     for mount in &mut mounts {
         if let Some(old) = old.iter().find(|old| old.tree_path() == mount.tree_path() && scheme(old) == scheme(mount)) {
@@ -69,14 +69,14 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         if all_local || scheme(mount) != "file" {
             mount.options.extend(options.plain.clone());
             mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));
-            mount.encrypt_options.extend(given.references(false));
+            mount.encrypt_options.extend(new_secret.references(false));
         }
     }
     let (path, patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
     if !options.secret.is_empty() {
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
-        let mut values = given.stored(client).await?;
+        let mut values = new_secret.stored(client).await?;
         values.extend(options.secret);
         let secret = options_secret(namespace, name, values);
         secret.store(client).await?;

@@ -120,5 +120,5 @@ pub(crate) fn path(namespace: &str, name: &str) -> Result<String> {
 pub(super) async fn root(client: &Client, namespace: &str, name: &str) -> Result<String> {
     let object = client::get(client, &path(namespace, name)?, JSON).await?;
     let root = object.pointer("/status/root").and_then(Value::as_str).map(str::to_owned);
-    root.with_context(|| format!("dataset \"{name}\" was not scanned yet: its content is not known"))
+    root.with_context(|| format!("dataset \"{name}\" has not been scanned yet: its contents are unknown"))
 }

@@ -20,7 +20,7 @@ use crate::args::Namespace;
 use crate::client::{self, JSON};
 use crate::output;
 
-/// Files fetched at once. An agent answers only a few reads of the hub at a time.
+/// Files fetched at once. An agent serves only a few reads from the hub at a time.
 const PARALLEL_FILES: usize = 4;
 
 #[derive(Debug, Args)]

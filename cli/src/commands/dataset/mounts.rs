@@ -1,6 +1,6 @@
 //! How sources are written on the command line: `URI`, `URI=PATH`, or `PATH=URI`; a local folder stands for `file://`.
 //!
-//! A '=' is part of the location unless a '/' follows it, so that folders such as `year=2024` need no care.
+//! A '=' is part of the location unless a '/' follows it, so that folders such as `year=2024` need no escaping.
 
 use std::path::Path;
 
@@ -73,7 +73,7 @@ pub(crate) fn location_uri(location: &str) -> Result<String> {
     }
     let folder = Path::new(location).canonicalize();
     let folder = folder.with_context(|| {
-        format!("\"{location}\" is not a URI, and no folder here has that name: create it, or give an absolute path")
+        format!("\"{location}\" is not a URI, and no folder here has that name: create it, or use an absolute path")
     })?;
     let folder = folder.to_str().context("the folder's path is not UTF-8")?;
     Ok(format!("file://{folder}"))

@@ -70,7 +70,7 @@ async fn read(client: &Client, info: &KindInfo, dataset: &Dataset) -> Result<Val
 impl<'a> Shares<'a> {
     pub(super) async fn read(client: &Client, dataset: &'a Dataset) -> Result<Self> {
         let binding = read(client, &RoleBinding::INFO, dataset).await?;
-        // That of an earlier dataset with this name may not have been collected yet.
+        // The binding of an earlier dataset with this name may not have been garbage-collected yet.
         let ours = binding["metadata"]["ownerReferences"][0]["uid"] == dataset.metadata.uid;
         let subjects = binding.get("subjects").filter(|_| ours).cloned().map(serde_json::from_value).transpose()?;
         Ok(Self { dataset, subjects: subjects.unwrap_or_default(), binding })

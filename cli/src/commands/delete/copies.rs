@@ -65,7 +65,7 @@ impl Target<'_> {
 }
 
 impl CopyOptions {
-    /// Removes the target's copies if that is wanted, and waits up to `timeout` until they are gone.
+    /// Removes the target's copies if requested, and waits up to `timeout` until they are gone.
     ///
     /// # Errors
     /// If the user cancels, the hub refuses, or the time is up. The target must not be deleted then.
@@ -114,7 +114,7 @@ async fn confirm_removal(copies: &[Row]) -> Result<bool> {
         eprintln!("  {namespace}/{dataset}: {} ({})", output::plain(uri), output::bytes(*bytes));
     }
     eprint!("[k]eep the files, [r]emove them permanently, or [c]ancel? ");
-    let line = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+    let line = fluvial_seams::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
         "k" | "keep" => Ok(false),
         "r" | "remove" => Ok(true),

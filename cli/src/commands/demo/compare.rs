@@ -29,7 +29,7 @@ pub(super) fn folders(one: &Path, other: &Path) -> Result<Same> {
         bail!("{} did not arrive", path.display());
     }
     if let Some(path) = theirs.iter().find(|path| ours.binary_search(path).is_err()) {
-        bail!("{} arrived, and is not in the source", path.display());
+        bail!("{} is in the target but not in the source", path.display());
     }
     let mut same = Same::default();
     for path in &ours {
@@ -98,7 +98,7 @@ mod tests {
         let wrong = || folders(&one, &other).unwrap_err().to_string();
 
         std::fs::write(other.join("more"), "").unwrap();
-        assert_eq!(wrong(), "more arrived, and is not in the source");
+        assert_eq!(wrong(), "more is in the target but not in the source");
         std::fs::remove_file(other.join("more")).unwrap();
         std::fs::write(one.join("less"), "").unwrap();
         assert_eq!(wrong(), "less did not arrive");

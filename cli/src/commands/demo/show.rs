@@ -19,7 +19,7 @@ impl Show {
         Self { steps, current: 0, started: now, step: now }
     }
 
-    /// The next step begins.
+    /// Starts the next step.
     pub(super) fn step(&mut self, what: &str) -> Result<()> {
         self.current += 1;
         self.step = Instant::now();
@@ -31,7 +31,7 @@ impl Show {
         what.lines().try_for_each(|line| output::print(&format!("      {line}")))
     }
 
-    /// The step is done.
+    /// Ends the current step.
     pub(super) fn done(&self, result: &str) -> Result<()> {
         self.note(&format!("{result} ({:.1} s)", self.step.elapsed().as_secs_f64()))
     }

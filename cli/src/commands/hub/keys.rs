@@ -32,7 +32,7 @@ pub(crate) struct Rotate {
     /// With --finish: retire it immediately. Agents that were offline since the rotation began must join again.
     #[arg(long, requires = "finish")]
     now: bool,
-    /// Return to the old key.
+    /// Roll back to the old key.
     #[arg(long)]
     undo: bool,
     /// How long to wait until the new key is in use or, with --finish or for secrets, until the old one is retired.

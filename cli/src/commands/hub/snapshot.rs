@@ -80,7 +80,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let password = read_password(&password)?;
             let options = RestoreOptions { file, password, data_dir: data_dir.clone(), listen, advertise, settle };
             // Restoring does blocking I/O and is CPU-heavy.
-            let report = tokio::task::spawn_blocking(move || snapshot::restore(options)).await??;
+            let report = fluvial_seams::spawn_blocking(move || snapshot::restore(options)).await??;
             let url = format!("https://{}", report.record.advertise);
             write_private(&kubeconfig, &run::admin_kubeconfig(&data_dir, &url)?)?;
             eprintln!(
@@ -93,7 +93,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             Ok(())
         }
         Command::Inspect { file, output } => {
-            let contents = tokio::task::spawn_blocking(move || snapshot::inspect(&file)).await??;
+            let contents = fluvial_seams::spawn_blocking(move || snapshot::inspect(&file)).await??;
             match output {
                 output::Form::Table => output::print(&table(&contents)),
                 form => output::value(&described(&contents), form),
@@ -127,7 +127,7 @@ async fn save(client: &Client, file: &Path, password: SecretString) -> Result<Co
     let derivation = Derivation::fresh();
     let key = {
         let derivation = derivation.clone();
-        tokio::task::spawn_blocking(move || derivation.derive(&password)).await??
+        fluvial_seams::spawn_blocking(move || derivation.derive(&password)).await??
     };
     let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
     let path = format!("{HUBS}/snapshot");

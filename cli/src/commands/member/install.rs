@@ -72,7 +72,7 @@ pub(super) async fn join(
     let client = client(kubeconfig).await?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);
     if let Some(known) = joined(&secrets).await? {
-        bail!("this cluster is a member already, as \"{known}\": run `fluvial cluster remove {known}` first");
+        bail!("this cluster is already a member, as \"{known}\": run `fluvial cluster remove {known}` first");
     }
     if !options.adopt
         && let Some(namespace) = fluid(&client).await?

@@ -1,4 +1,4 @@
-//! The options by which an agent or a node serves metrics.
+//! Agent and node options for serving metrics.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

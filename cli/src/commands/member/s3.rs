@@ -1,4 +1,4 @@
-//! The options by which an agent serves reads directly.
+//! Agent options for serving reads directly.
 
 use std::net::SocketAddr;
 

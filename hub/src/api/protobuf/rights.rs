@@ -1,4 +1,5 @@
-//! Roles, bindings and access reviews in Kubernetes' protobuf, as `kubectl create rolebinding` and `kubectl auth` send them.
+//! Roles, bindings and access reviews in Kubernetes' protobuf, as `kubectl create rolebinding` and `kubectl auth` send
+//! them.
 
 use fluvial_model::access::{PolicyRule, RoleRef, Subject};
 use prost::Message;

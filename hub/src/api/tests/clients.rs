@@ -56,7 +56,7 @@ async fn apply_creates_only_with_the_permission_to_create() {
         json!({ "roleRef": { "kind": "ClusterRole", "name": "r" }, "subjects": [{ "kind": "User", "name": "bob" }] });
     apply(&hub, &format!("{rbac}/clusterrolebindings/r"), "a", &binding).await.ok(201);
     let bob = Caller(Some(Identity::User { name: "bob".into(), groups: Vec::new() }));
-    hub.settled(|rights| rights.policy().rules(bob.who().unwrap(), "").count() > 0).await;
+    hub.settled(|rights| rights.policy().rules(bob.user_info().unwrap(), "").count() > 0).await;
     for (name, code) in [("d", 200), ("new", 403)] {
         let mut request =
             request("PATCH", &format!("{DATASETS}/{name}?fieldManager=b"), MEDIA_TYPE, dataset(name).to_string());

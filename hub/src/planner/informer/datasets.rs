@@ -43,7 +43,7 @@ pub(in crate::planner) struct Datasets {
     usage: BTreeMap<Arc<str>, (u64, u64)>,
 }
 
-/// The datasets that a Placement chooses.
+/// The datasets that a Placement selects.
 pub(in crate::planner) struct Chosen<'a> {
     by_labels: Vec<&'a BTreeSet<DatasetName>>,
     by_name: Vec<&'a DatasetName>,
@@ -94,7 +94,7 @@ impl Datasets {
     }
 
     pub(super) fn put(&mut self, name: DatasetName, dataset: &Dataset) -> DatasetChanges {
-        let mut news = DatasetChanges { labels: true, ..DatasetChanges::default() };
+        let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
         let homes: Box<[Home]> =
             homes.map(|home| Home { storage: self.storage(&home.storage), bytes: home.bytes }).collect();
@@ -102,28 +102,28 @@ impl Datasets {
         let old = self.known.remove_entry(&name);
         let (name, labels) = match old {
             Some((name, old)) => {
-                news.labels = *old.labels != dataset.metadata.labels;
+                changes.labels = *old.labels != dataset.metadata.labels;
                 if old.homes != homes {
-                    news.storages = self.account(&old.homes, &homes);
+                    changes.storages = self.account(&old.homes, &homes);
                 }
-                if news.labels {
+                if changes.labels {
                     self.part(&name, &old.labels);
                 }
                 if let Some(due) = old.due {
                     self.due.remove(&(due, name.clone()));
                 }
-                let labels = if news.labels { self.join(&name, &dataset.metadata.labels) } else { old.labels };
+                let labels = if changes.labels { self.join(&name, &dataset.metadata.labels) } else { old.labels };
                 (name, labels)
             }
             None => {
-                news.storages = self.account(&[], &homes);
+                changes.storages = self.account(&[], &homes);
                 let labels = self.join(&name, &dataset.metadata.labels);
                 (name, labels)
             }
         };
         self.due.extend(due.map(|due| (due, name.clone())));
         self.known.insert(name, DatasetEntry { labels, due, homes });
-        news
+        changes
     }
 
     /// Removes a dataset and returns the Storages it used.
@@ -261,11 +261,11 @@ mod tests {
     fn storage_usage_is_the_sum_of_its_homes() {
         let mut datasets = Datasets::default();
         put(&mut datasets, dataset("a", "x", &[("one", 10), ("two", 10)]));
-        let news = put(&mut datasets, dataset("b", "x", &[("one", 5)]));
-        assert_eq!(news.storages, ["one".into()]);
+        let changes = put(&mut datasets, dataset("b", "x", &[("one", 5)]));
+        assert_eq!(changes.storages, ["one".into()]);
         assert_eq!((datasets.usage("one"), datasets.usage("two"), datasets.usage("three")), ((2, 15), (1, 10), (0, 0)));
-        let news = put(&mut datasets, dataset("a", "x", &[("two", 12)]));
-        assert_eq!(news.storages.len(), 3, "{news:?}");
+        let changes = put(&mut datasets, dataset("a", "x", &[("two", 12)]));
+        assert_eq!(changes.storages.len(), 3, "{changes:?}");
         assert!(put(&mut datasets, dataset("a", "x", &[("two", 12)])).storages.is_empty());
         assert_eq!((datasets.usage("one"), datasets.usage("two")), ((1, 5), (1, 12)));
         datasets.remove(&DatasetName::new("ns", "b"));

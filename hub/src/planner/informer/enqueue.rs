@@ -49,7 +49,7 @@ impl InformerCache {
     pub(in crate::planner) fn enqueue_due(&mut self, now: Timestamp) {
         let due = self.datasets.take_due(now, MAX_DUE_PER_SECOND);
         self.work_queue.datasets(due);
-        let again = self.decisions.iter().filter(|(_, decision)| decision.again.is_some_and(|at| at <= now));
+        let again = self.decisions.iter().filter(|(_, decision)| decision.requeue_at.is_some_and(|at| at <= now));
         self.work_queue.placements.extend(again.map(|(key, _)| key.clone()));
     }
 

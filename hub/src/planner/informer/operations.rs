@@ -29,10 +29,10 @@ pub(in crate::planner) trait AnyOperation: Any + Debug + Send + Sync {
     fn ttl_seconds(&self) -> Option<i64>;
     /// Whether it only starts runs, on a schedule or on events.
     fn repeats(&self) -> bool;
-    /// The operation that it still waits for.
+    /// The operation that it is still waiting for.
     fn awaits(&self) -> Option<&RunAfter>;
     fn as_dependency(&self) -> Predecessor;
-    /// The object to store in order to cancel it; `None` if it is cancelled already.
+    /// The object to store in order to cancel it; `None` if it is already cancelled.
     fn cancelled(&self, objects: &Objects) -> Result<Option<Vec<u8>>, ObjectError>;
 
     fn phase(&self) -> OperationPhase {
@@ -82,7 +82,7 @@ impl<O: Operation + Debug> AnyOperation for O {
 #[derive(Debug, Clone, Default)]
 pub(in crate::planner) struct Slots {
     pub clusters: Vec<String>,
-    /// The clusters that its bytes go from and to: it takes a slot on each Link between them.
+    /// Its source and target clusters: it takes a slot on each Link between them.
     pub route: Option<(String, String)>,
 }
 
@@ -124,7 +124,8 @@ pub(in crate::planner) struct Operations {
     decoders: Vec<Decoder>,
     by_key: BTreeMap<OperationKey, CachedOperation>,
     by_uid: HashMap<String, OperationKey>,
-    /// The slots of operations that were just started, by uid: the cache shows them as Pending until the watch catches up.
+    /// The slots of operations that were just started, by uid: the cache shows them as Pending until the watch catches
+    /// up.
     pub starting: HashMap<String, Slots>,
 }
 

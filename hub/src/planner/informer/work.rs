@@ -31,7 +31,7 @@ pub(in crate::planner) struct Assigned {
     pub(in crate::planner) revision: Revision,
     /// Hash of the work; the chance of a collision is one in 2^64.
     fingerprint: u64,
-    /// The version that a cache is to hold.
+    /// The version that a cache should hold.
     pub(in crate::planner) root: Option<Box<str>>,
 }
 
@@ -45,7 +45,7 @@ pub(in crate::planner) struct WorkEntry {
 /// A cache that a cluster is assigned.
 pub(in crate::planner) struct AssignedCache<'a> {
     pub cluster: &'a str,
-    /// The version that it is to hold.
+    /// The desired version.
     pub root: &'a str,
     pub report: Option<&'a CacheReport>,
 }

@@ -1,7 +1,7 @@
-//! ③⑧ The one controller of operations: schedule, pause, plan, admit, commit.
+//! ③⑧ The controller shared by all kinds of operations: schedule, pause, plan, admit, commit.
 //!
-//! Invariant: the status, the assignments, the event and the writes to other objects of one step are one transaction, with the
-//! operation's revision as a precondition.
+//! Invariant: the status, the assignments, the event and the writes to other objects of one step are one transaction,
+//! with the operation's revision as a precondition.
 
 use fluvial_model::kinds::OperationPhase;
 use fluvial_model::{budget, dependency};
@@ -72,9 +72,9 @@ async fn commit<O: Handler>(
     current: &Revisioned<O>,
     plan: Plan<O>,
 ) -> Result<(), ObjectError> {
-    let Plan { mut operation, work, mut change, release, .. } = plan;
+    let Plan { mut operation, work, mut change, remove_finalizer, .. } = plan;
     let deleting = operation.meta().deletion_timestamp.is_some();
-    if deleting && release {
+    if deleting && remove_finalizer {
         operation.meta_mut().finalizers.retain(|finalizer| Some(finalizer.as_str()) != O::FINALIZER);
     }
     change.require_revision(operation.key(), Some(current.revision));

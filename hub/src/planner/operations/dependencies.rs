@@ -22,5 +22,6 @@ pub(super) fn dependency_state(
 
 /// Whether the operation has no dependency, or one that is complete.
 pub(super) fn is_due(informer: &InformerCache, kind: OperationKind, operation: &impl Operation) -> bool {
-    dependency_state(informer, kind, operation).is_none_or(|dependency_state| dependency_state == DependencyState::Now)
+    dependency_state(informer, kind, operation)
+        .is_none_or(|dependency_state| dependency_state == DependencyState::Satisfied)
 }

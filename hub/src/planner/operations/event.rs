@@ -1,4 +1,4 @@
-//! ⑧ The Events that `describe` shows of an operation: one for each phase that it has reached.
+//! ⑧ The Events that `describe` shows for an operation: one for each phase that it has reached.
 
 use fluvial_model::kinds::core::{EventSource, ObjectReference};
 use fluvial_model::kinds::{Event, OperationPhase, OperationStatus};
@@ -11,7 +11,8 @@ use crate::objects::ObjectError;
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
 
-/// Adds the Event for the phase that `operation` enters. The operation owns it, so a schedule leaves no Events of old runs behind.
+/// Adds the Event for the phase that `operation` enters. The operation owns it, so a schedule leaves no Events of old
+/// runs behind.
 pub(super) fn record(
     context: &PlannerContext,
     change: &mut Change,

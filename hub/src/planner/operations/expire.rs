@@ -7,7 +7,7 @@ use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
 use crate::planner::informer::InformerCache;
 
-/// Deletes the operations whose time to live is over, except those that repeat and those that another one still waits for.
+/// Deletes the operations whose TTL has expired, except recurring ones and those that another is still waiting for.
 pub(in crate::planner) async fn expire(context: &PlannerContext, informer: &InformerCache) -> Result<(), ObjectError> {
     let now = context.clock.now();
     let mut awaited = BTreeSet::new();

@@ -56,7 +56,7 @@ impl Handler for DataFlow {
         };
         let mut operations = BTreeMap::new();
         for (step, spec) in self.status.iter().flat_map(|status| &status.steps).zip(&self.spec.steps) {
-            // An operation of the same name that the flow does not own is none of its steps.
+            // An operation of the same name that the flow does not own is not one of its steps.
             if let Some(found) = find(spec.kind, &step.operation)
                 && found.object.meta().owner_references.iter().any(|owner| owner.uid == self.metadata.uid)
                 && let Some(status) = found.object.status_value()
@@ -119,7 +119,7 @@ async fn make(
     if let Some(priority) = flow.spec.priority.filter(|_| object["spec"].get("priority").is_none()) {
         object["spec"]["priority"] = priority.into();
     }
-    admission::complete(&kind.info, &mut object, None);
+    admission::apply_defaults(&kind.info, &mut object, None);
     match (kind.validate)(&object, None) {
         Ok(errors) if errors.is_empty() => {}
         Ok(errors) => return Ok(Err(Refused::broken(&errors))),

@@ -34,8 +34,8 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
         None
     }
 
-    /// Why it has to pause although its user did not ask for that.
-    fn blocked(&self, _informer: &InformerCache, _now: Timestamp) -> Option<String> {
+    /// Why it must pause without a user's request.
+    fn pause_reason(&self, _informer: &InformerCache, _now: Timestamp) -> Option<String> {
         None
     }
 }
@@ -48,16 +48,16 @@ pub(super) struct Plan<O> {
     pub work: Vec<(String, Work)>,
     /// Writes to other objects.
     pub change: Change,
-    /// What starting it costs the budget of its namespace.
+    /// The cost charged to its namespace's budget when it starts.
     pub cost: f64,
     /// Whether [`Handler::FINALIZER`] may be removed.
-    pub release: bool,
+    pub remove_finalizer: bool,
 }
 
 impl<O> Plan<O> {
     /// A plan that only sets the status.
     pub fn new(operation: O) -> Self {
-        Self { operation, work: Vec::new(), change: Change::default(), cost: 0.0, release: false }
+        Self { operation, work: Vec::new(), change: Change::default(), cost: 0.0, remove_finalizer: false }
     }
 
     /// Adds work of one variant, such as `Work::Load`.

@@ -16,10 +16,10 @@ use crate::planner::informer::{InformerCache, Slots, assignments};
 impl Handler for DataLoad {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
-        let (mut caches, mut held) = (BTreeMap::new(), BTreeMap::new());
+        let (mut caches, mut cache_reports) = (BTreeMap::new(), BTreeMap::new());
         for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
             caches.insert(cache.cluster.to_owned(), cache.root.to_owned());
-            held.extend(cache.report.map(|report| (cache.cluster.to_owned(), report)));
+            cache_reports.extend(cache.report.map(|report| (cache.cluster.to_owned(), report)));
         }
         let (mut assigned, mut reports) = (BTreeMap::new(), BTreeMap::new());
         for load in assignments!(informer, &self.metadata.uid, Load) {
@@ -31,7 +31,7 @@ impl Handler for DataLoad {
             dataset: dataset.as_ref().map(|stored| &stored.object),
             clusters: &informer.clusters.keys().cloned().collect(),
             caches: &caches,
-            held: &held,
+            cache_reports: &cache_reports,
             assigned: &assigned,
             reports: &reports,
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataLoad, self).as_ref(),

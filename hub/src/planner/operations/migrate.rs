@@ -1,4 +1,5 @@
-//! ③⑧ DataMigrate: one agent copies a dataset, through another one if need be; the dataset cuts over when the copy is verified.
+//! ③⑧ DataMigrate: one agent copies a dataset, through a relay if necessary; the dataset cuts over when the copy is
+//! verified.
 
 use fluvial_model::bandwidth;
 use fluvial_model::desired::Work;
@@ -37,7 +38,7 @@ impl Handler for DataMigrate {
         let plan = Plan::new(Self { status: Some(next.status), ..self.clone() })
             .assign(next.assignment, Work::Migrate)
             .assign(next.serving, Work::Serve);
-        let mut plan = Plan { cost, release: next.release, ..plan };
+        let mut plan = Plan { cost, remove_finalizer: next.remove_finalizer, ..plan };
         let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
         if let Some(cut_over) = next.cut_over {
             let status = dataset.status.get_or_insert_default();
@@ -68,7 +69,7 @@ impl Handler for DataMigrate {
     }
 
     /// A running migration pauses while a Link on its route is closed.
-    fn blocked(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
+    fn pause_reason(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
         let (from, to) = self
             .slots()
             .route

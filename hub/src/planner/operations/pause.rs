@@ -1,6 +1,7 @@
 //! ③ Pauses and resumes operations.
 //!
-//! Paused work stays assigned, wrapped in `Work::Paused`, and a paused operation is not planned: handlers know nothing of pausing.
+//! Paused work stays assigned, wrapped in `Work::Paused`, and a paused operation is not planned. A handler only says
+//! whether its operation must pause automatically.
 
 use fluvial_model::desired::{PausedWork, Work};
 use fluvial_model::kinds::OperationPhase;
@@ -22,9 +23,9 @@ pub(super) async fn reconcile<O: Handler>(
     let reason = if operation.phase().is_final() || operation.is_cancelled() || meta.deletion_timestamp.is_some() {
         None
     } else if operation.is_pause_requested() {
-        Some("it resumes from here when `spec.pause` is cleared".to_owned())
+        Some("progress is kept; it resumes when `spec.pause` is cleared".to_owned())
     } else {
-        operation.blocked(informer, context.clock.now())
+        operation.pause_reason(informer, context.clock.now())
     };
     let is_paused = operation.phase() == OperationPhase::Paused;
     if is_paused == reason.is_some() {

@@ -14,12 +14,12 @@ pub(super) fn wait_reason(
     slots: &Slots,
     now: Timestamp,
 ) -> Option<String> {
-    let limit = |host: SlotPool<'_>| match host {
+    let limit = |pool: SlotPool<'_>| match pool {
         SlotPool::Cluster(name) => informer.clusters.get(name)?.spec.max_operations,
         SlotPool::Link(name) => informer.links.get(name)?.spec.max_migrations,
     };
     let own = waiting(informer, operation, slots);
-    if own.hosts.iter().all(|host| limit(*host).is_none()) {
+    if own.pools.iter().all(|pool| limit(*pool).is_none()) {
         return None;
     }
     let (mut taken, mut queue) = (Vec::new(), Vec::new());
@@ -30,9 +30,9 @@ pub(super) fn wait_reason(
             continue;
         }
         if let Some(starting) = informer.operations.starting.get(&other.meta().uid) {
-            taken.extend(hosts(informer, starting));
+            taken.extend(pools(informer, starting));
         } else if other.phase() == OperationPhase::Executing {
-            taken.extend(hosts(informer, &cached.slots));
+            taken.extend(pools(informer, &cached.slots));
         } else if other.status().is_some_and(OperationStatus::is_queued) && !is_closed(informer, &cached.slots, now) {
             queue.push(waiting(informer, other, &cached.slots));
         }
@@ -46,11 +46,11 @@ fn waiting<'a>(informer: &'a InformerCache, operation: &'a dyn AnyOperation, slo
         uid: &meta.uid,
         priority: operation.priority(),
         created: meta.creation_timestamp,
-        hosts: hosts(informer, slots),
+        pools: pools(informer, slots),
     }
 }
 
-fn hosts<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>> {
+fn pools<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>> {
     let clusters = slots.clusters.iter().map(|name| SlotPool::Cluster(name));
     let links = slots.route.iter().flat_map(|(from, to)| links_between(&informer.links, &informer.clusters, from, to));
     clusters.chain(links.map(|(name, _)| SlotPool::Link(name))).collect()

@@ -29,7 +29,7 @@ impl Handler for DataRestore {
         });
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Restore);
-        plan.release = next.release;
+        plan.remove_finalizer = next.remove_finalizer;
         if let Some(mut restored) = next.dataset {
             if dataset.is_none() {
                 restored.metadata.uid = fresh_uid();

@@ -22,7 +22,7 @@ use crate::status::ApiError;
 /// The prefix of the hub's own finalizers.
 const OWN: &str = "fluvial.io/";
 
-/// Reconciles an operation that repeats.
+/// Reconciles a recurring operation.
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -114,7 +114,7 @@ async fn add_run<O: Recurring>(
     of: &O,
     name: &str,
 ) -> Result<Result<(), String>, ObjectError> {
-    let (mut run, owner) = (of.run(), of.meta());
+    let (mut run, owner) = (of.new_run(), of.meta());
     if context.objects.get::<O>(&owner.namespace, name, Consistency::Stale).await?.is_some() {
         return Ok(Err(format!("{} {name} already exists", O::INFO.kind)));
     }

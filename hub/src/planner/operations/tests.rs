@@ -1,4 +1,5 @@
-//! A kind of operation that only this file knows gets queueing, pausing, events, schedules and clean-up from the controller.
+//! A kind of operation that only this file knows gets queueing, pausing, events, schedules and clean-up from the
+//! controller.
 
 use fluvial_model::desired::{DatasetKey, LoadWork, Work};
 use fluvial_model::field::FieldErrors;
@@ -145,8 +146,8 @@ impl Operation for DataProbe {
 
 impl Recurring for DataProbe {
     delegate! { dataset_of -> (&str, &str); }
-    fn run(&self) -> Self {
-        Self(self.0.run())
+    fn new_run(&self) -> Self {
+        Self(self.0.new_run())
     }
 }
 

@@ -245,7 +245,10 @@ async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     );
     for nowhere in ["closed", "none"] {
         let refused = alpha.operate(&migration(nowhere)).await.unwrap_err();
-        assert!(refused.message().contains(&format!("no Storage \"{nowhere}\" that is open")), "{refused}");
+        assert!(
+            refused.message().contains(&format!("no Storage \"{nowhere}\" that this cluster may use")),
+            "{refused}"
+        );
     }
     let mut offer = migration("open");
     alpha.operate(&offer).await.unwrap();

@@ -64,7 +64,7 @@ impl AccessOrder {
     }
 
     /// Records a cache miss on a range of a file of `size` bytes.
-    pub(super) fn note(&mut self, path: &str, offset: u64, length: u64, size: u64) {
+    pub(super) fn record_miss(&mut self, path: &str, offset: u64, length: u64, size: u64) {
         let part = |at: u64| u32::try_from(at).unwrap_or(u32::MAX);
         let (from, to) = (part(offset / PART_BYTES), part((offset + length).min(size).div_ceil(PART_BYTES)));
         let whole = part(size.div_ceil(PART_BYTES));
@@ -133,18 +133,18 @@ mod tests {
     #[test]
     fn files_and_ranges_are_recorded_in_first_read_order() {
         let mut order = AccessOrder::default();
-        order.note("b", 0, 10, 10);
-        order.note("large", 5 * MIB, MIB, 50 * MIB);
-        order.note("a", 0, 10, 10);
-        order.note("large", 6 * MIB, 2 * MIB, 50 * MIB);
-        order.note("large", MIB, 10, 50 * MIB);
-        order.note("b", 0, 10, 10);
+        order.record_miss("b", 0, 10, 10);
+        order.record_miss("large", 5 * MIB, MIB, 50 * MIB);
+        order.record_miss("a", 0, 10, 10);
+        order.record_miss("large", 6 * MIB, 2 * MIB, 50 * MIB);
+        order.record_miss("large", MIB, 10, 50 * MIB);
+        order.record_miss("b", 0, 10, 10);
         let text = order.write().unwrap();
         assert_eq!(text, r#"[["b",[]],["large",[[5,8],[1,2]]],["a",[]]]"#);
         assert_eq!(order.write(), None, "nothing has changed since");
         let mut again = AccessOrder::read(&text);
         assert_eq!(paths(&again.everything()), ["b", "large", "a"]);
-        order.note("c", 0, 1, 1);
+        order.record_miss("c", 0, 1, 1);
         order.keep(|path| path != "large");
         assert_eq!(order.write().unwrap(), r#"[["b",[]],["a",[]],["c",[]]]"#);
         assert_eq!(paths(&order.opened("b", true, 9)), ["a", "c"]);
@@ -155,10 +155,10 @@ mod tests {
     fn the_order_is_bounded() {
         let mut order = AccessOrder::default();
         for number in 0..MAX_RANGES as u64 + 1 {
-            order.note("scattered", number * 10 * MIB, MIB, 1000 * MIB);
+            order.record_miss("scattered", number * 10 * MIB, MIB, 1000 * MIB);
         }
         for number in 0..2 * MAX_FILES {
-            order.note(&number.to_string(), 0, 1, 1);
+            order.record_miss(&number.to_string(), 0, 1, 1);
         }
         let all = order.everything();
         assert_eq!(all.len(), MAX_FILES);
@@ -169,7 +169,7 @@ mod tests {
     fn each_file_is_prefetched_once_unless_the_cache_was_emptied() {
         let mut order = AccessOrder::default();
         for path in ["a", "b", "c", "d", "e"] {
-            order.note(path, 0, 1, 1);
+            order.record_miss(path, 0, 1, 1);
         }
         assert_eq!(paths(&order.opened("a", true, 2)), ["b", "c"]);
         assert_eq!(paths(&order.opened("b", false, 2)), ["d"]);

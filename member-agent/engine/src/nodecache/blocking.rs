@@ -2,12 +2,12 @@
 
 use crate::engine::EngineError;
 
-/// Runs a call on a blocking thread; when the runtime ends it counts as stopped.
+/// Runs a call on a blocking thread. Runtime shutdown is reported as a stopped engine.
 pub(super) async fn blocking<T: Send + 'static>(
     op: &'static str,
     call: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
 ) -> Result<T, EngineError> {
-    match tokio::task::spawn_blocking(call).await {
+    match fluvial_seams::spawn_blocking(call).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(EngineError::Stopped { op }),

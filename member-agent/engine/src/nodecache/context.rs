@@ -8,7 +8,7 @@ use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::config::PART_BYTES;
-use super::share::{Peers, Proofs};
+use super::share::{PartHashes, Peers};
 use super::store::Store;
 use crate::engine::EngineError;
 
@@ -21,7 +21,7 @@ pub(super) struct FetchContext {
     pub(super) peers: Option<Arc<dyn Peers>>,
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     pub(super) asked: Arc<Semaphore>,
-    pub(super) proofs: Proofs,
+    pub(super) part_hashes: PartHashes,
     /// The sources of the datasets prepared since startup, by uid.
     pub(super) mounts: Mutex<HashMap<String, Arc<Vec<OpenMount>>>>,
     /// Bytes fetched from sources and from peers.

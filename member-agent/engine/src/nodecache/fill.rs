@@ -44,7 +44,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
         let uid = uid.clone();
         move |inner| {
             inner.partial.remove(&uid);
-            Ok((inner.index.held(&uid)?.is_some(), inner.index.needs_listing(&uid)?))
+            Ok((inner.index.totals(&uid)?.is_some(), inner.index.needs_listing(&uid)?))
         }
     })
     .await?;
@@ -68,7 +68,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
         after.clone_from(&last.path);
         for file in batch {
             while fetching.len() >= PARALLEL_FILES {
-                progress.note(fetching.join_next().await)?;
+                progress.record(fetching.join_next().await)?;
             }
             let of = DatasetVersion { uid: uid.clone(), root: request.root };
             let fetch = Fetch { shared: shared.clone(), dataset: dataset.clone(), of, file };
@@ -76,7 +76,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
         }
     }
     while !fetching.is_empty() {
-        progress.note(fetching.join_next().await)?;
+        progress.record(fetching.join_next().await)?;
     }
     progress.end(shared, uid).await
 }
@@ -91,7 +91,7 @@ struct Progress {
 type Ended = Result<(String, u64, Result<Fetched, EngineError>), tokio::task::JoinError>;
 
 impl Progress {
-    fn note(&mut self, ended: Option<Ended>) -> Result<(), EngineError> {
+    fn record(&mut self, ended: Option<Ended>) -> Result<(), EngineError> {
         match ended {
             None => Ok(()),
             Some(Ok((_, _, Ok(Fetched::Kept)))) => Ok(()),

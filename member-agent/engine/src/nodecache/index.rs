@@ -144,7 +144,7 @@ fn number(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<u64> {
     Ok(row.get::<_, i64>(column)?.max(0).cast_unsigned())
 }
 
-/// SQLite counts in i64: larger sizes than 8 EiB do not exist.
+/// SQLite integers are i64, which is enough for sizes up to 8 EiB.
 fn stored(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -457,7 +457,7 @@ impl Index {
     }
 
     /// Sums over a dataset; `None` if it is not known.
-    pub(super) fn held(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
+    pub(super) fn totals(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
         let read = || {
             let known: Option<(String, u64, bool)> = self
                 .connection

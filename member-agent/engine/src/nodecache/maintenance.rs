@@ -21,7 +21,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
         return;
     }
     let (weak, mut stopped) = (Arc::downgrade(shared), shared.stopped.subscribe());
-    *task = Some(tokio::spawn(async move {
+    *task = Some(fluvial_seams::spawn(async move {
         loop {
             tokio::select! {
                 biased;
@@ -47,13 +47,13 @@ pub(super) async fn end(shared: &Shared) {
 }
 
 fn round(shared: &Shared) -> Result<(), EngineError> {
-    note(shared)?;
+    checkpoint(shared)?;
     super::pattern_prefetch::write(shared)?;
     shared.store.sweep()
 }
 
 /// Checkpoints partial files.
-pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
+pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
     let open = shared.partials.pending_checkpoints();
     let suspended = shared.store.lock().suspended_without_checkpoint();
     let files: Vec<&Unfinished> = open.iter().map(|uncheckpointed| &uncheckpointed.file).chain(&suspended).collect();

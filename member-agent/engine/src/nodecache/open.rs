@@ -42,7 +42,7 @@ async fn open_as(
     path: &RelativePath,
     reads: bool,
 ) -> Result<(String, Option<String>, OpenFile), EngineError> {
-    // Most opens are of complete files: one visit to a blocking thread is all that they take.
+    // Most opens are of complete files, which need only one blocking call.
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
         Lookup::Open(object, open) => {
             if reads {

@@ -29,9 +29,9 @@ impl AccessOrders {
     }
 
     /// Records a cache miss.
-    pub(super) fn note(&self, uid: &str, path: &str, range: (u64, u64), size: u64) {
+    pub(super) fn record_miss(&self, uid: &str, path: &str, range: (u64, u64), size: u64) {
         if let Some(order) = self.all().get_mut(uid) {
-            order.note(path, range.0, range.1, size);
+            order.record_miss(path, range.0, range.1, size);
         }
     }
 }

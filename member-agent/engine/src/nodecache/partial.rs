@@ -155,7 +155,7 @@ impl Partial {
     }
 
     /// Marks corrupt parts as missing, unless the whole file has been verified meanwhile.
-    pub(super) fn lose(&self, offset: u64, length: u64) {
+    pub(super) fn mark_missing(&self, offset: u64, length: u64) {
         let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         let mut parts = self.parts();
         if parts.left == 0 {
@@ -337,7 +337,7 @@ impl Partial {
                 Ok(written) => written,
                 Err(error) => return Err(self.give_up(error)),
             };
-            self.note(start, &data, supplier, source_only || context.is_shared());
+            self.record_provenance(start, &data, supplier, source_only || context.is_shared());
             whole = (data.len() as u64 == self.origin.file.bytes).then_some(data);
         }
         if !claim.mark_present() {
@@ -349,7 +349,7 @@ impl Partial {
             let _permit = permit;
             partial.finish(&context, whole)
         });
-        let finishing = tokio::spawn(finishing);
+        let finishing = fluvial_seams::spawn(finishing);
         if wanted.len() < self.parts().parts.len() {
             return Ok(());
         }
@@ -378,7 +378,7 @@ impl Partial {
     }
 
     /// Records the parts' origin, and their hashes if peers may request them.
-    fn note(&self, start: u64, data: &[u8], supplier: Option<String>, shared: bool) {
+    fn record_provenance(&self, start: u64, data: &[u8], supplier: Option<String>, shared: bool) {
         let hashes: Vec<_> = if shared { hashes_of(data).map(Some).collect() } else { Vec::new() };
         let mut parts = self.parts();
         parts.from.suppliers.extend(supplier);
@@ -419,7 +419,7 @@ impl Partial {
                 parts.complete = true;
                 let hashes: Option<Vec<_>> = parts.from.hashes.iter().copied().collect();
                 if let Some(hashes) = hashes.filter(|hashes| hashes.len() == parts.parts.len()) {
-                    context.proofs.put(self.object(), Arc::new(hashes));
+                    context.part_hashes.put(self.object(), Arc::new(hashes));
                 }
                 self.partials.remove_download(self);
             }
@@ -561,7 +561,7 @@ pub(super) struct Filler {
 impl Filling for Filler {
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
         let file = &self.partial.origin.file;
-        self.orders.note(&self.uid, &file.path, (offset, length), file.bytes);
+        self.orders.record_miss(&self.uid, &file.path, (offset, length), file.bytes);
         self.partial.fill_parallel(offset, length).await
     }
 

@@ -59,7 +59,7 @@ fn fetch(shared: &Arc<Shared>, uid: &str, accesses: Vec<Access>) {
     }
     let (shared, uid) = (shared.clone(), uid.to_owned());
     let mut stopped = shared.stopped.subscribe();
-    tokio::spawn(async move {
+    fluvial_seams::spawn(async move {
         let one = |access: Access| {
             let (shared, uid) = (&shared, &uid);
             async move {

@@ -187,7 +187,7 @@ impl Run {
                     Download::NoSpace(_) => return Ok(Ended::NoSpace { path }),
                     Download::Partial(partial) => {
                         object.tier = partial.tier().to_owned();
-                        self.note(&partial);
+                        self.track(&partial);
                         partial.fill_all().await?;
                     }
                 }
@@ -210,7 +210,7 @@ impl Run {
         .await
     }
 
-    fn note(&self, partial: &Arc<Partial>) {
+    fn track(&self, partial: &Arc<Partial>) {
         let mut all = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|known| known.strong_count() > 0);
         all.push(Arc::downgrade(partial));

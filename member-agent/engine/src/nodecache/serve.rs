@@ -47,9 +47,9 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
             let shared = shared.clone();
             blocking("share", move || {
                 let _lease = lease;
-                let hashes = match shared.fetch.proofs.get(&object) {
+                let hashes = match shared.fetch.part_hashes.get(&object) {
                     Some(hashes) => hashes,
-                    None => prove(&shared, &object, &file, size)?.ok_or_else(|| damaged(&path))?,
+                    None => hash_parts(&shared, &object, &file, size)?.ok_or_else(|| damaged(&path))?,
                 };
                 read_checked(&file, offset, length, parts, |part| hashes.get(part).copied(), &path)
             })
@@ -63,7 +63,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
             blocking("share", move || {
                 read_checked(&file, offset, length, parts, |part| partial.hash_of(part), &path).inspect_err(|_| {
                     // The next read fetches it again.
-                    partial.lose(offset, length);
+                    partial.mark_missing(offset, length);
                 })
             })
             .await
@@ -76,7 +76,12 @@ fn first_part(offset: u64) -> usize {
 }
 
 /// Computes a complete file's part hashes while verifying its digest; `None` on a mismatch.
-fn prove(shared: &Shared, object: &str, file: &File, size: u64) -> Result<Option<Arc<Vec<blake3::Hash>>>, EngineError> {
+fn hash_parts(
+    shared: &Shared,
+    object: &str,
+    file: &File,
+    size: u64,
+) -> Result<Option<Arc<Vec<blake3::Hash>>>, EngineError> {
     let digest = shared.store.lock().index.digest_of(object)?;
     let io = |source| EngineError::Io { op: "share", file: object.to_owned(), source };
     let (mut whole, mut hashes) = (blake3::Hasher::new(), Vec::new());
@@ -93,7 +98,7 @@ fn prove(shared: &Shared, object: &str, file: &File, size: u64) -> Result<Option
         return Ok(None);
     }
     let hashes = Arc::new(hashes);
-    shared.fetch.proofs.put(object, hashes.clone());
+    shared.fetch.part_hashes.put(object, hashes.clone());
     Ok(Some(hashes))
 }
 

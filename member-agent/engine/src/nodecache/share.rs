@@ -63,7 +63,7 @@ pub trait Peers: Send + Sync + 'static {
 
 /// A FIFO cache of the part hashes of complete files, by object.
 #[derive(Default)]
-pub(super) struct Proofs {
+pub(super) struct PartHashes {
     kept: Mutex<HashCache>,
 }
 
@@ -74,7 +74,7 @@ struct HashCache {
     hashes: usize,
 }
 
-impl Proofs {
+impl PartHashes {
     fn kept(&self) -> MutexGuard<'_, HashCache> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -482,8 +482,8 @@ pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Ve
 }
 
 /// A dataset's cached totals, including partial files, accurate to one part.
-pub(super) fn held(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<DatasetTotals>, EngineError> {
-    let Some(mut held) = inner.index.held(uid)? else { return Ok(None) };
+pub(super) fn totals(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<DatasetTotals>, EngineError> {
+    let Some(mut held) = inner.index.totals(uid)? else { return Ok(None) };
     for PartialBytes { object, tier, bytes } in partial_files(inner, open)? {
         let uses = inner.index.uses_of(uid, &object)?;
         if uses > 0 {

@@ -249,7 +249,7 @@ async fn partial_download(bed: &Bed, engine: &NodeCache, contents: &[u8], digest
     let Contents::Filling(_, filling) = &open.contents else { panic!("the file should still be incomplete") };
     filling.fill(0, 3 << 20).await.unwrap();
     let shared = engine.shared.clone();
-    tokio::task::spawn_blocking(move || maintenance::note(&shared)).await.unwrap().unwrap();
+    tokio::task::spawn_blocking(move || maintenance::checkpoint(&shared)).await.unwrap().unwrap();
     filling.fill(4 << 20, 2 << 20).await.unwrap();
     request
 }

@@ -18,7 +18,7 @@ pub struct WriteNotifier {
 
 impl WriteNotifier {
     /// Something was written.
-    pub fn wrote(&self) {
+    pub fn record_write(&self) {
         self.wrote.notify_one();
     }
 
@@ -45,7 +45,7 @@ mod tests {
     async fn writes_are_debounced_with_a_maximum_delay() {
         let write_notifier = Arc::new(WriteNotifier::default());
         let started = Instant::now();
-        write_notifier.wrote();
+        write_notifier.record_write();
         write_notifier.next().await;
         assert_eq!(started.elapsed(), QUIET);
         assert!(timeout(LATEST * 2, write_notifier.next()).await.is_err(), "nothing more to report");
@@ -54,7 +54,7 @@ mod tests {
             let write_notifier = write_notifier.clone();
             async move {
                 loop {
-                    write_notifier.wrote();
+                    write_notifier.record_write();
                     tokio::time::sleep(QUIET / 2).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! A home backed by a directory. Each call is forwarded to the underlying file system.
+//! A write target backed by a directory. Each call is forwarded to the underlying file system.
 //!
 //! Nothing outside the directory is reachable: paths resolve beneath its descriptor, and symlinks are never followed.
 //! Writes go straight through, so nothing is staged, or lost if the process dies.
@@ -20,7 +20,7 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, symlinkat, unlinkat};
 
 use crate::files::read_file;
-use crate::write::home::{
+use crate::write::backend::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, Time, WritableBackend, errno, split,
 };
 use crate::write::read_order::ReadOrder;
@@ -48,6 +48,24 @@ impl Directory {
     /// Marks it as an engine's mount, in which every entry named `hidden` is refused.
     pub(crate) fn of_engine(self, hidden: Option<String>) -> Self {
         Self { is_engine: true, hidden, ..self }
+    }
+
+    /// Opens an existing file.
+    fn open_file(&self, parent: &OwnedFd, name: &str, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
+        let truncate = if how.truncate { OFlag::O_TRUNC } else { OFlag::empty() };
+        let access = if how.write || how.truncate { OFlag::O_RDWR } else { OFlag::O_RDONLY };
+        // `O_NONBLOCK` avoids hanging on a FIFO.
+        let file = below(parent, name, access | truncate | OFlag::O_NONBLOCK, 0)?;
+        match kind(fstat(&file)?.st_mode) {
+            Some(Kind::File) => self.opened(file, how),
+            Some(Kind::Directory) => Err(errno(libc::EISDIR)),
+            Some(Kind::Link) | None => Err(errno(libc::ENOENT)),
+        }
+    }
+
+    fn opened(&self, file: OwnedFd, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
+        let append = how.append.then(|| File::options().append(true).open(by_number(&file))).transpose()?;
+        Ok(Arc::new(Open { file: file.into(), append, reads: self.is_engine.then(ReadOrder::default) }))
     }
 
     /// Opens the entry at a path.
@@ -150,7 +168,7 @@ fn owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<(Option<Uid>, Optio
 }
 
 /// Ignores `EPERM` from `chown` when not root; the process then owns everything it creates.
-fn give(given: nix::Result<()>) -> io::Result<()> {
+fn ignore_unprivileged(given: nix::Result<()>) -> io::Result<()> {
     match given {
         Err(nix::errno::Errno::EPERM) if !nix::unistd::geteuid().is_root() => Ok(()),
         given => Ok(given?),
@@ -187,7 +205,7 @@ impl WritableBackend for Directory {
 
     fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         let (parent, name) = self.parent(path)?;
-        Ok(Arc::new(Open::of(&parent, name, how)?))
+        self.open_file(&parent, name, how)
     }
 
     fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
@@ -198,15 +216,14 @@ impl WritableBackend for Directory {
         let mode = if self.is_engine { attrs.mode & 0o777 } else { 0o600 };
         let file = match below(&parent, name, flags, mode) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) && !how.exclusive => {
-                return Ok(Arc::new(Open::of(&parent, name, how)?));
+                return self.open_file(&parent, name, how);
             }
             file => file?,
         };
         let (user, group, _) = owner(&parent, attrs)?;
-        give(fchown(&file, user, group))?;
+        ignore_unprivileged(fchown(&file, user, group))?;
         fchmod(&file, Mode::from_bits_truncate(attrs.mode))?;
-        let append = if how.append { Some(Open::appending(&file)?) } else { None };
-        Ok(Arc::new(Open { file: file.into(), append, reads: ReadOrder::default() }))
+        self.opened(file, how)
     }
 
     fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
@@ -214,7 +231,7 @@ impl WritableBackend for Directory {
         mkdirat(&parent, name, Mode::from_bits_truncate(0o700))?;
         let (user, group, inherited) = owner(&parent, attrs)?;
         let made = below(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
-        give(fchown(&made, user, group))?;
+        ignore_unprivileged(fchown(&made, user, group))?;
         Ok(fchmod(&made, Mode::from_bits_truncate(attrs.mode | inherited))?)
     }
 
@@ -222,7 +239,7 @@ impl WritableBackend for Directory {
         let (parent, name) = self.parent(path)?;
         symlinkat(target, &parent, name)?;
         let (user, group, _) = owner(&parent, attrs)?;
-        give(fchownat(&parent, name, user, group, AtFlags::AT_SYMLINK_NOFOLLOW))
+        ignore_unprivileged(fchownat(&parent, name, user, group, AtFlags::AT_SYMLINK_NOFOLLOW))
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
@@ -309,27 +326,8 @@ struct Open {
     file: File,
     /// An `O_APPEND` descriptor for the same file. Writeback of mapped pages has fixed offsets and uses `file`.
     append: Option<File>,
-    reads: ReadOrder,
-}
-
-impl Open {
-    fn of(parent: &OwnedFd, name: &str, how: OpenMode) -> io::Result<Self> {
-        let truncate = if how.truncate { OFlag::O_TRUNC } else { OFlag::empty() };
-        let access = if how.write || how.truncate { OFlag::O_RDWR } else { OFlag::O_RDONLY };
-        // `O_NONBLOCK` avoids hanging on a FIFO.
-        let file = below(parent, name, access | truncate | OFlag::O_NONBLOCK, 0)?;
-        match kind(fstat(&file)?.st_mode) {
-            Some(Kind::File) => {}
-            Some(Kind::Directory) => return Err(errno(libc::EISDIR)),
-            Some(Kind::Link) | None => return Err(errno(libc::ENOENT)),
-        }
-        let append = if how.append { Some(Self::appending(&file)?) } else { None };
-        Ok(Self { file: file.into(), append, reads: ReadOrder::default() })
-    }
-
-    fn appending(file: &OwnedFd) -> io::Result<File> {
-        File::options().append(true).open(by_number(file))
-    }
+    /// Only for engines.
+    reads: Option<ReadOrder>,
 }
 
 impl OpenFile for Open {
@@ -338,7 +336,11 @@ impl OpenFile for Open {
     }
 
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {
-        self.reads.run(offset..offset.saturating_add(length.into()), || read_file(&self.file, offset, length))
+        let read = || read_file(&self.file, offset, length);
+        match &self.reads {
+            Some(order) => order.run(offset..offset.saturating_add(length.into()), read),
+            None => read(),
+        }
     }
 
     fn write(&self, offset: u64, data: &[u8], append: bool) -> io::Result<()> {

@@ -1,7 +1,7 @@
 //! The FUSE interface of a writable mount.
 //!
 //! Entries and attributes have zero TTL, and the page cache is dropped on open, which gives close-to-open consistency
-//! across mounts. Calls block on the home, so they run on blocking threads.
+//! across mounts. Calls block on the write target, so they run on blocking threads.
 
 use std::ffi::OsStr;
 use std::io;
@@ -23,11 +23,11 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::interrupt::{Pending, Reply, Requests};
+use crate::write::backend::{Changes, OpenMode, Space, WritableBackend, errno};
 use crate::write::debounce::WriteNotifier;
 pub use crate::write::handlers::WritableFsProbe;
 use crate::write::handlers::{BLOCK_SIZE, Shared, answer, create_attrs, open_mode, set, text};
-use crate::write::home::{Changes, OpenMode, Space, WritableBackend, errno};
-use crate::write::homes::WriteTargets;
+use crate::write::targets::WriteTargets;
 
 /// TTL of kernel entry and attribute caches.
 const TTL: Duration = Duration::ZERO;
@@ -68,10 +68,10 @@ fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result
 }
 
 impl WritableFs {
-    /// Creates a file system over these homes that signals writes through `debounce`.
+    /// Creates a file system over these write targets that signals writes through `debounce`.
     #[must_use]
-    pub fn new(home: WriteTargets, write_notifier: Arc<WriteNotifier>, runtime: Handle) -> Self {
-        let shared = Shared::new(home, write_notifier, TRANSFERS);
+    pub fn new(targets: WriteTargets, write_notifier: Arc<WriteNotifier>, runtime: Handle) -> Self {
+        let shared = Shared::new(targets, write_notifier, TRANSFERS);
         // No request of a writable mount waits for the agent.
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
     }
@@ -90,7 +90,8 @@ impl WritableFs {
         call: impl FnOnce(&Shared, &Pending<R>) + Send + 'static,
     ) {
         let shared = self.shared.clone();
-        self.runtime.spawn_blocking(move || {
+        let _runtime = self.runtime.enter();
+        fluvial_seams::spawn_blocking(move || {
             reply.wait_for_interrupted(&inodes);
             call(&shared, &reply);
         });
@@ -109,7 +110,7 @@ impl WritableFs {
         self.call([parent], reply, move |shared, reply| {
             let done = shared.with_paths(|| {
                 let name = name?;
-                shared.changed(remove(&shared.home(), &shared.child(parent, &name)?))?;
+                shared.changed(remove(&shared.targets(), &shared.child(parent, &name)?))?;
                 shared.nodes().removed(parent.0, &name);
                 Ok(())
             });
@@ -194,7 +195,7 @@ impl Filesystem for WritableFs {
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
-            let target = shared.with_paths(|| shared.home().read_link(&shared.path(ino)?));
+            let target = shared.with_paths(|| shared.targets().read_link(&shared.path(ino)?));
             respond!(reply, target, |target: String| reply.data(target.as_bytes()));
         });
     }
@@ -210,7 +211,7 @@ impl Filesystem for WritableFs {
         reply: ReplyEntry,
     ) {
         if mode & libc::S_IFMT != libc::S_IFREG {
-            // No dataset holds FIFOs, sockets and devices.
+            // Datasets cannot hold FIFOs, sockets or devices.
             return reply.error(Errno::EPERM);
         }
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
@@ -220,7 +221,7 @@ impl Filesystem for WritableFs {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
                 let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
-                shared.changed(shared.home().create(&path, attrs, how)?.flush())?;
+                shared.changed(shared.targets().create(&path, attrs, how)?.flush())?;
                 shared.enter(parent, &name, &path)
             });
             respond_entry(shared, reply, made);
@@ -234,7 +235,7 @@ impl Filesystem for WritableFs {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
-                shared.changed(shared.home().make_directory(&path, attrs))?;
+                shared.changed(shared.targets().make_directory(&path, attrs))?;
                 shared.enter(parent, &name, &path)
             });
             respond_entry(shared, reply, made);
@@ -259,7 +260,7 @@ impl Filesystem for WritableFs {
                 let target = target.to_str().ok_or_else(|| errno(libc::EILSEQ))?;
                 // Refused now rather than when the sources are listed.
                 check_link(&path, target).map_err(|_| errno(libc::EPERM))?;
-                shared.changed(shared.home().make_link(&path, target, attrs))?;
+                shared.changed(shared.targets().make_link(&path, target, attrs))?;
                 shared.enter(parent, &name, &path)
             });
             respond_entry(shared, reply, made);
@@ -443,7 +444,7 @@ impl Filesystem for WritableFs {
     fn fsyncdir(&self, req: &Request, ino: INodeNo, _fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
-            let done = shared.with_paths(|| shared.home().sync_directory(&shared.path(ino)?));
+            let done = shared.with_paths(|| shared.targets().sync_directory(&shared.path(ino)?));
             respond!(reply, done, |()| reply.ok());
         });
     }
@@ -451,7 +452,7 @@ impl Filesystem for WritableFs {
     fn statfs(&self, req: &Request, _ino: INodeNo, reply: ReplyStatfs) {
         let reply = self.requests.track(req, &[], reply);
         self.call([], reply, move |shared, reply| {
-            respond!(reply, shared.home().space(), |space: Space| {
+            respond!(reply, shared.targets().space(), |space: Space| {
                 let unit = u64::from(BLOCK_SIZE);
                 let (all, free, available) =
                     (space.bytes / unit, space.bytes_free / unit, space.bytes_available / unit);
@@ -490,7 +491,7 @@ impl Filesystem for WritableFs {
         _: u32,
         reply: ReplyIoctl,
     ) {
-        // Python asks of every file that it opens whether it is a terminal.
+        // Python checks whether each file it opens is a terminal.
         reply.error(Errno::ENOTTY);
     }
 

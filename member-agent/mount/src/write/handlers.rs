@@ -1,4 +1,4 @@
-//! A writable mount's request handlers, backed by its homes and inode table.
+//! A writable mount's request handlers, backed by its write targets and inode table.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -17,10 +17,12 @@ use fuser::{
 use nix::libc;
 use tokio::sync::Semaphore;
 
+use crate::write::backend::{
+    Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Time, WritableBackend, errno,
+};
 use crate::write::debounce::WriteNotifier;
-use crate::write::home::{Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Time, WritableBackend, errno};
-use crate::write::homes::WriteTargets;
 use crate::write::nodes::{Nodes, bad_path};
+use crate::write::targets::WriteTargets;
 
 /// The preferred I/O size reported to programs.
 pub(super) const BLOCK_SIZE: u32 = 128 << 10;
@@ -31,8 +33,8 @@ const INVALIDATION_BATCH: usize = 20_000;
 
 /// State shared by the handler threads.
 pub(super) struct Shared {
-    /// Replaced when the dataset's sources or credentials change. Open files keep the old homes.
-    home: RwLock<Arc<WriteTargets>>,
+    /// Replaced when the dataset's sources or credentials change. Open files keep the old write targets.
+    targets: RwLock<Arc<WriteTargets>>,
     nodes: Mutex<Nodes>,
     /// Read-locked by path operations; write-locked by directory renames.
     paths: RwLock<()>,
@@ -62,9 +64,9 @@ impl WritableFsProbe {
         self.0.written.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Switches to new homes.
-    pub fn replace(&self, homes: WriteTargets) {
-        *self.0.home.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(homes);
+    /// Switches to new write targets.
+    pub fn replace(&self, targets: WriteTargets) {
+        *self.0.targets.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(targets);
     }
 
     /// Sets the notifier for invalidating kernel entries.
@@ -78,13 +80,13 @@ impl WritableFsProbe {
 type Done<T> = io::Result<T>;
 
 impl Shared {
-    pub(super) fn new(home: WriteTargets, write_notifier: Arc<WriteNotifier>, transfers: usize) -> Self {
+    pub(super) fn new(targets: WriteTargets, write_notifier: Arc<WriteNotifier>, transfers: usize) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // The kernel keeps 31 bits: the milliseconds of 24 days.
         let generation = u64::try_from(since.as_millis()).unwrap_or_default() & u64::from(u32::MAX >> 1);
         Self {
             generation: Generation(generation),
-            home: RwLock::new(Arc::new(home)),
+            targets: RwLock::new(Arc::new(targets)),
             nodes: Mutex::default(),
             paths: RwLock::default(),
             directories: Mutex::default(),
@@ -97,8 +99,8 @@ impl Shared {
         }
     }
 
-    pub(super) fn home(&self) -> Arc<WriteTargets> {
-        self.home.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn targets(&self) -> Arc<WriteTargets> {
+        self.targets.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn nodes(&self) -> MutexGuard<'_, Nodes> {
@@ -126,15 +128,15 @@ impl Shared {
     /// Signals a write if the operation succeeded.
     pub(super) fn changed<T>(&self, done: Done<T>) -> Done<T> {
         if done.is_ok() {
-            self.write_notifier.wrote();
+            self.write_notifier.record_write();
         }
         done
     }
 
     pub(super) fn enter(&self, parent: INodeNo, name: &str, path: &RelativePath) -> Done<FileAttr> {
-        let attr = self.home().stat(path)?;
+        let attr = self.targets().stat(path)?;
         let number = self.nodes().enter(parent.0, name, &attr);
-        Ok(shown(number, &attr))
+        Ok(file_attr(number, &attr))
     }
 
     pub(super) fn attr(&self, ino: INodeNo, fh: Option<FileHandle>) -> Done<FileAttr> {
@@ -144,8 +146,8 @@ impl Shared {
             fh.and_then(|fh| nodes.handle(ino.0, fh.0)).or_else(|| nodes.any_handle(ino.0))
         };
         match handle {
-            Some(file) => Ok(shown(ino.0, &file.attr()?)),
-            None => Ok(shown(ino.0, &self.home().stat(&self.path(ino)?)?)),
+            Some(file) => Ok(file_attr(ino.0, &file.attr()?)),
+            None => Ok(file_attr(ino.0, &self.targets().stat(&self.path(ino)?)?)),
         }
     }
 
@@ -162,7 +164,7 @@ impl Shared {
                     self.mark_written(fh.0);
                 }
             }
-            None => self.home().change(&self.path(ino)?, changes)?,
+            None => self.targets().change(&self.path(ino)?, changes)?,
         }
         self.attr(ino, fh)
     }
@@ -187,7 +189,7 @@ impl Shared {
             // An unlinked but open file, reopened through `/proc/PID/fd`.
             self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?
         } else {
-            self.home().open(&self.path(ino)?, how)?
+            self.targets().open(&self.path(ino)?, how)?
         };
         self.add(ino.0, file, how)
     }
@@ -199,11 +201,11 @@ impl Shared {
         attrs: CreateAttrs,
         how: OpenMode,
     ) -> Done<(FileAttr, FileHandle)> {
-        let file = self.home().create(&self.child(parent, name)?, attrs, how)?;
+        let file = self.targets().create(&self.child(parent, name)?, attrs, how)?;
         let attr = file.attr()?;
         let number = self.nodes().enter(parent.0, name, &attr);
         let handle = self.add(number, file, OpenMode { truncate: true, ..how })?;
-        Ok((shown(number, &attr), handle))
+        Ok((file_attr(number, &attr), handle))
     }
 
     pub(super) fn file(&self, ino: INodeNo, fh: FileHandle) -> Done<Arc<dyn OpenFile>> {
@@ -220,7 +222,7 @@ impl Shared {
         settle(self.file(ino, fh)?.as_ref())?;
         let wrote = self.written().get_mut(&fh.0).is_some_and(std::mem::take);
         if wrote {
-            self.write_notifier.wrote();
+            self.write_notifier.record_write();
         }
         Ok(())
     }
@@ -233,7 +235,7 @@ impl Shared {
             if let Err(error) = file.flush() {
                 tracing::error!(%error, "data written after the last close was not saved to the source");
             }
-            self.write_notifier.wrote();
+            self.write_notifier.record_write();
         }
     }
 
@@ -245,11 +247,11 @@ impl Shared {
     ) -> Done<()> {
         let kind = {
             let nodes = self.nodes();
-            let number = nodes.shown(parent.0, name, 0);
+            let number = nodes.inode_number(parent.0, name, 0);
             nodes.kind(number)
         };
         let moved = || {
-            self.home().rename(&self.child(parent, name)?, &self.child(to, new_name)?, replace)?;
+            self.targets().rename(&self.child(parent, name)?, &self.child(to, new_name)?, replace)?;
             self.nodes().renamed(parent.0, name, to.0, new_name);
             Ok(())
         };
@@ -268,7 +270,7 @@ impl Shared {
         {
             return Ok(listed.clone());
         }
-        let listed = Arc::new(self.home().list(&self.path(ino)?)?);
+        let listed = Arc::new(self.targets().list(&self.path(ino)?)?);
         directories().insert(fh.0, listed.clone());
         Ok(listed)
     }
@@ -282,7 +284,7 @@ impl Shared {
         let from = usize::try_from(offset.saturating_sub(2)).unwrap_or(usize::MAX);
         let nodes = self.nodes();
         for (at, entry) in listed.iter().enumerate().skip(from) {
-            let number = nodes.shown(ino.0, &entry.name, entry.number);
+            let number = nodes.inode_number(ino.0, &entry.name, entry.number);
             if reply.add(INodeNo(number), at as u64 + 3, file_type(entry.kind), &entry.name) {
                 break;
             }
@@ -312,7 +314,7 @@ fn file_type(kind: Kind) -> FileType {
     }
 }
 
-fn shown(number: u64, attr: &Attr) -> FileAttr {
+fn file_attr(number: u64, attr: &Attr) -> FileAttr {
     FileAttr {
         ino: INodeNo(number),
         size: attr.size,

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use fluvial_model::manifest::{PathError, RelativePath};
 use nix::libc;
 
-use crate::write::home::{Attr, Kind, OpenFile, errno};
+use crate::write::backend::{Attr, Kind, OpenFile, errno};
 
 /// The root.
 pub const ROOT: u64 = 1;
-/// Start of the fallback inode numbers, used when the home's number is taken. Above those that file systems assign.
+/// Start of the fallback inode numbers, used when the write target's number is taken. Above those that file systems
+/// assign.
 const OWN_NUMBERS: u64 = 1 << 63;
 
 /// An inode that the kernel knows.
@@ -101,7 +102,7 @@ impl Nodes {
 
     /// A name's assigned inode number, defaulting to `number`.
     #[must_use]
-    pub fn shown(&self, parent: u64, name: &str, number: u64) -> u64 {
+    pub fn inode_number(&self, parent: u64, name: &str, number: u64) -> u64 {
         self.by_place.get(&(parent, Arc::from(name))).copied().unwrap_or(number)
     }
 

@@ -1,4 +1,4 @@
-//! A home backed by a bucket prefix. A file is [`Staged`] while open, and uploaded whole on close.
+//! A write target backed by a bucket prefix. A file is [`Staged`] while open, and uploaded whole on close.
 //!
 //! The layout matches the transfer crate's S3 backend, so scans see these writes: a file is an object with mode and
 //! mtime metadata, a symlink is a marked object, and a directory is an empty `dir/` marker, written before its last
@@ -19,7 +19,7 @@ use nix::libc;
 use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
-use crate::write::home::{
+use crate::write::backend::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, Time, WritableBackend, errno, split,
 };
 use crate::write::staged::{Context, Staged, default_owner, nanoseconds, system_time};
@@ -46,7 +46,7 @@ pub struct S3Target {
 }
 
 impl S3Target {
-    /// Opens a prefix without contacting the store. `number` is its index among the mount's homes.
+    /// Opens a prefix without contacting the store. `number` is its index among the mount's write targets.
     ///
     /// # Errors
     /// If the location is invalid.
@@ -57,7 +57,7 @@ impl S3Target {
             context: Arc::new(Context {
                 backend,
                 staging,
-                home: number,
+                target: number,
                 runtime,
                 seen: Cache::new(ATTR_CACHE_CAPACITY),
             }),
@@ -191,7 +191,7 @@ impl S3Target {
         }
     }
 
-    /// Removes the entry at a path from the home.
+    /// Removes the entry at a path from the write target.
     fn remove(&self, path: &RelativePath) -> io::Result<()> {
         self.keep_parent(path)?;
         self.context.seen.remove(path);
@@ -245,7 +245,7 @@ impl S3Target {
 fn hash(of: &(impl Hash + ?Sized)) -> u64 {
     let mut hasher = DefaultHasher::new();
     of.hash(&mut hasher);
-    // Leave the high bits free for the home index and the fallback inode range.
+    // Leave the high bits free for the write target index and the fallback inode range.
     hasher.finish() >> 9
 }
 

@@ -1,4 +1,4 @@
-//! Opens the homes that the agent specifies.
+//! Opens the write targets that the agent specifies.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::device;
+use crate::write::backend::WritableBackend;
 use crate::write::directory::Directory;
-use crate::write::home::WritableBackend;
-use crate::write::homes::{MountedSource, WriteTargets};
 use crate::write::s3::S3Target;
 use crate::write::staging::{Staging, Unfinished};
+use crate::write::targets::{MountedSource, WriteTargets};
 
 /// An option of a directory that is an engine's mount: its [`device::devices_below`].
 pub const MOUNTED_DEVICES: &str = "mounted_devices";
 /// An option of such a directory: a file name that cannot be opened through the mount.
 pub const HIDDEN_NAME: &str = "hidden_name";
 
-/// A home and its credentials.
+/// A write target and its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteTargetSpec {
     /// Where it appears in the dataset's tree; empty for all of it.
@@ -59,37 +59,37 @@ pub struct StagingSpec {
     pub most_bytes: u64,
 }
 
-/// Why a home cannot be written through a mount.
+/// Why a write target cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A directory cannot be opened.
-    #[error("open home {uri}")]
+    #[error("open {uri} for writing")]
     Directory {
-        /// The home.
+        /// The write target.
         uri: String,
         /// The cause.
         #[source]
         source: io::Error,
     },
     /// A store cannot be opened.
-    #[error("open home {uri}")]
+    #[error("open {uri} for writing")]
     Store {
-        /// The home.
+        /// The write target.
         uri: String,
         /// The cause.
         #[source]
         source: TransferError,
     },
     /// The URI scheme does not support writable mounts.
-    #[error("open home {uri}: only file:// and s3:// can be written through a mount; mount it with --read-only")]
+    #[error("open {uri} for writing: only file:// and s3:// can be written through a mount; mount it with --read-only")]
     Scheme {
-        /// The home.
+        /// The write target.
         uri: String,
     },
     /// The path is invalid.
-    #[error("open home {uri}: invalid path in the dataset: {why}")]
+    #[error("open {uri} for writing: invalid path in the dataset: {why}")]
     Path {
-        /// The home.
+        /// The write target.
         uri: String,
         /// What is wrong with it.
         why: String,
@@ -105,10 +105,10 @@ pub enum OpenError {
     },
 }
 
-/// Opens the homes and their staging area, and cleans up after a previous process.
+/// Opens the write targets and their staging area, and cleans up after a previous process.
 ///
 /// # Errors
-/// For the first home that cannot be opened.
+/// For the first write target that cannot be opened.
 pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(WriteTargets, Staging), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
     let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
@@ -125,10 +125,10 @@ fn open_directory(path: &Path, options: &BTreeMap<String, String>) -> io::Result
     }
 }
 
-/// Opens homes with an existing staging area, and aborts the `unfinished` uploads.
+/// Opens write targets with an existing staging area, and aborts the `unfinished` uploads.
 ///
 /// # Errors
-/// For the first home that cannot be opened.
+/// For the first write target that cannot be opened.
 pub async fn place(
     specs: &[WriteTargetSpec],
     staging: &Staging,
@@ -140,7 +140,7 @@ pub async fn place(
         let text = spec.path.trim_matches('/');
         let path = if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) };
         let path = path.map_err(|error| OpenError::Path { uri: uri.clone(), why: error.to_string() })?;
-        let home: Arc<dyn WritableBackend> = match uri.split_once("://") {
+        let backend: Arc<dyn WritableBackend> = match uri.split_once("://") {
             Some(("file", directory)) => {
                 let directory = open_directory(Path::new(directory), &spec.options);
                 Arc::new(directory.map_err(|source| OpenError::Directory { uri, source })?)
@@ -151,19 +151,19 @@ pub async fn place(
                     options: spec.options.clone(),
                     secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
                 };
-                let home = S3Target::open(&location, staging.clone(), index, Handle::current());
-                let home = home.map_err(|source| OpenError::Store { uri, source })?;
-                for upload in unfinished.iter().filter(|upload| upload.home == index) {
+                let backend = S3Target::open(&location, staging.clone(), index, Handle::current());
+                let backend = backend.map_err(|source| OpenError::Store { uri, source })?;
+                for upload in unfinished.iter().filter(|upload| upload.target == index) {
                     // Best effort: the store's lifecycle rules are the fallback for orphaned uploads.
-                    if let Err(error) = home.abort(upload).await {
+                    if let Err(error) = backend.abort(upload).await {
                         tracing::warn!(error = %chain(&error), path = upload.path, "failed to abort an unfinished upload");
                     }
                 }
-                Arc::new(home)
+                Arc::new(backend)
             }
             _ => return Err(OpenError::Scheme { uri }),
         };
-        placed.push(MountedSource { path, home, read_only: spec.read_only });
+        placed.push(MountedSource { path, backend, read_only: spec.read_only });
     }
     Ok(WriteTargets::new(placed))
 }

@@ -22,7 +22,7 @@ use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
 use crate::files::read_file;
-use crate::write::home::{Attr, Changes, Kind, OpenFile, Time, errno};
+use crate::write::backend::{Attr, Changes, Kind, OpenFile, Time, errno};
 use crate::write::staging::{Staging, Unfinished};
 
 /// The unit in which a file is staged.
@@ -32,12 +32,12 @@ const PART_BYTES: u64 = 8 << 20;
 /// Concurrent part uploads per file. They buffer 32 MiB, unless the file needs more than 10,000 minimum-size parts.
 const CONCURRENT_PARTS: usize = 4;
 
-/// State shared by a home's open files.
+/// State shared by a write target's open files.
 pub(super) struct Context {
     pub backend: S3Backend,
     pub staging: Staging,
-    /// The home's index within the mount.
-    pub home: usize,
+    /// The write target's index within the mount.
+    pub target: usize,
     pub runtime: Handle,
     /// The attribute cache, with fetch times.
     pub seen: Cache<RelativePath, (Instant, Found)>,
@@ -46,12 +46,12 @@ pub(super) struct Context {
 impl Context {
     /// Waits for the store. Called from threads that may block.
     pub fn wait<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> io::Result<T> {
-        self.runtime.block_on(call).map_err(|error| shown(&error))
+        self.runtime.block_on(call).map_err(|error| to_io_error(&error))
     }
 }
 
 /// Maps a store error to an errno.
-pub(super) fn shown(error: &TransferError) -> io::Error {
+pub(super) fn to_io_error(error: &TransferError) -> io::Error {
     let number = match error {
         TransferError::NotFound { .. } => return errno(libc::ENOENT),
         TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } | TransferError::Refused { .. } => {
@@ -110,7 +110,7 @@ pub struct Staged {
 impl Drop for Staged {
     fn drop(&mut self) {
         let staged = self.content().staged_chunks;
-        self.context.staging.give(staged * CHUNK_BYTES);
+        self.context.staging.release(staged * CHUNK_BYTES);
     }
 }
 
@@ -120,7 +120,7 @@ impl Content {
         self.present_chunks.get(word).is_some_and(|bits| bits & (1 << (chunk % 64)) != 0)
     }
 
-    fn note(&mut self, chunk: u64) {
+    fn mark_present(&mut self, chunk: u64) {
         let word = usize::try_from(chunk / 64).unwrap_or(usize::MAX);
         if self.present_chunks.len() <= word {
             self.present_chunks.resize(word + 1, 0);
@@ -134,12 +134,12 @@ impl Content {
             if self.has(later) {
                 self.present_chunks[usize::try_from(later / 64).unwrap_or(usize::MAX)] &= !(1 << (later % 64));
                 self.staged_chunks -= 1;
-                staging.give(CHUNK_BYTES);
+                staging.release(CHUNK_BYTES);
             }
         }
     }
 
-    /// The part of a chunk that must come from the home, if any of it must.
+    /// The part of a chunk that must come from the write target, if any of it must.
     fn missing_range(&self, chunk: u64) -> Option<(Tag, u64, u64)> {
         let (tag, valid) = self.base.as_ref()?;
         let start = chunk * CHUNK_BYTES;
@@ -160,12 +160,12 @@ fn chunks(offset: u64, end: u64) -> std::ops::Range<u64> {
 }
 
 impl Staged {
-    /// A file that is not at the home yet.
+    /// A file that is not at the write target yet.
     pub(super) fn new(context: Arc<Context>, path: RelativePath, number: u64, mode: u32) -> io::Result<Self> {
         Self::make(context, path, number, FileEntry { size: 0, mtime_ns: 0, mode, digest: None }, None)
     }
 
-    /// A file as it is at the home.
+    /// A file as it is at the write target.
     pub(super) fn of(context: Arc<Context>, number: u64, entry: &FileEntry, found: &Found) -> io::Result<Self> {
         Self::make(context, found.path.clone(), number, *entry, Some((found.tag.clone(), entry.size)))
     }
@@ -240,8 +240,8 @@ impl Staged {
             None => Ok(()),
         });
         match staged {
-            Ok(()) => content.note(chunk),
-            Err(_) => staging.give(CHUNK_BYTES),
+            Ok(()) => content.mark_present(chunk),
+            Err(_) => staging.release(CHUNK_BYTES),
         }
         staged
     }
@@ -377,21 +377,21 @@ impl Staged {
             content.size.div_ceil(backend.part_limits().most).max(PART_BYTES).next_multiple_of(CHUNK_BYTES);
         let parts = content.size.div_ceil(part_bytes);
         let upload = self.context.wait(backend.begin(path, entry))?;
-        let unfinished = Unfinished { home: self.context.home, path: path.to_string(), upload: upload.clone() };
-        let uploaded = self.context.staging.note(&unfinished).and_then(|note| {
+        let unfinished = Unfinished { target: self.context.target, path: path.to_string(), upload: upload.clone() };
+        let uploaded = self.context.staging.record_upload(&unfinished).and_then(|record| {
             let put = |number: u64| {
                 let (start, end) = (number * part_bytes, ((number + 1) * part_bytes).min(content.size));
                 let upload = &upload;
                 async move {
                     let data = self.gather(content, from, start, end).await?;
                     let number = u32::try_from(number).unwrap_or(u32::MAX);
-                    backend.put_part(path, upload, number, start, data).await.map_err(|error| shown(&error))
+                    backend.put_part(path, upload, number, start, data).await.map_err(|error| to_io_error(&error))
                 }
             };
             let receipts = stream::iter(0..parts).map(put).buffered(CONCURRENT_PARTS).try_collect::<Vec<String>>();
             let receipts = self.context.runtime.block_on(receipts)?;
             let tag = self.context.wait(backend.complete(path, &upload, entry, &receipts))?;
-            drop(note);
+            drop(record);
             Ok(tag)
         });
         if uploaded.is_err() {
@@ -414,7 +414,7 @@ impl Staged {
             let Some((tag, first, last)) = content.missing_range(chunk) else { continue };
             let last = last.min(end);
             let read = self.context.backend.read(from, Some(&tag), first, last - first).await;
-            let read = read.map_err(|error| shown(&error))?;
+            let read = read.map_err(|error| to_io_error(&error))?;
             let at = |position: u64| usize::try_from(position - start).unwrap_or(usize::MAX);
             if read.len() as u64 != last - first {
                 return Err(errno(libc::EIO));
@@ -471,9 +471,9 @@ impl OpenFile for Staged {
         }
         let (staging, reserved) = (&self.context.staging, replaced.len() as u64 * CHUNK_BYTES);
         staging.take(reserved)?;
-        content.file.write_all_at(data, offset).inspect_err(|_| staging.give(reserved))?;
+        content.file.write_all_at(data, offset).inspect_err(|_| staging.release(reserved))?;
         for chunk in replaced {
-            content.note(chunk);
+            content.mark_present(chunk);
         }
         content.size = content.size.max(end);
         content.modified = SystemTime::now();

@@ -13,13 +13,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nix::libc;
 use serde::{Deserialize, Serialize};
 
-use crate::write::home::errno;
+use crate::write::backend::errno;
 
 /// An in-flight multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {
-    /// The home's index within the mount.
-    pub home: usize,
+    /// The write target's index within the mount.
+    #[serde(rename = "home")]
+    pub target: usize,
     /// The file.
     pub path: String,
     /// The store's upload id.
@@ -107,7 +108,7 @@ impl Staging {
     }
 
     /// Releases reserved space.
-    pub fn give(&self, bytes: u64) {
+    pub fn release(&self, bytes: u64) {
         self.0.used.fetch_sub(bytes, Ordering::AcqRel);
     }
 
@@ -121,7 +122,7 @@ impl Staging {
     ///
     /// # Errors
     /// If the record cannot be written.
-    pub fn note(&self, upload: &Unfinished) -> io::Result<UploadRecord> {
+    pub fn record_upload(&self, upload: &Unfinished) -> io::Result<UploadRecord> {
         self.make_directory()?;
         let path = self.0.directory.join(format!("{}.upload", self.number()));
         fs::write(&path, serde_json::to_vec(upload)?)?;
@@ -144,7 +145,7 @@ mod tests {
         staging.take(60).unwrap();
         assert_eq!(staging.take(41).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
         assert_eq!(staging.take(u64::MAX).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
-        staging.give(20);
+        staging.release(20);
         staging.take(41).unwrap();
         assert_eq!(staging.used(), 81);
     }
@@ -153,9 +154,9 @@ mod tests {
     fn recovery_finds_only_unfinished_uploads() {
         let folder = tempfile::tempdir().unwrap();
         let (staging, _) = Staging::open(folder.path(), 100).unwrap();
-        let upload = |upload: &str| Unfinished { home: 1, path: "a/b".into(), upload: upload.into() };
-        drop(staging.note(&upload("finished")).unwrap());
-        std::mem::forget(staging.note(&upload("killed")).unwrap());
+        let upload = |upload: &str| Unfinished { target: 1, path: "a/b".into(), upload: upload.into() };
+        drop(staging.record_upload(&upload("finished")).unwrap());
+        std::mem::forget(staging.record_upload(&upload("killed")).unwrap());
         let _file = staging.file().unwrap();
         fs::write(folder.path().join("9.upload"), "{\"home\": 1, \"pa").unwrap();
 

@@ -22,7 +22,7 @@ pub struct Config {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Images {
     pub image: String,
-    /// The master's image, if it is another. Vineyard's master is etcd.
+    /// The master's image, if it differs. Vineyard's master is etcd.
     pub master_image: Option<String>,
 }
 

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::render::{REVISION, ROLE, Renderer};
 
-/// The age at which a pod is replaced that the kubelet rejected or evicted.
+/// The age at which a pod that the kubelet rejected or evicted is replaced.
 const FAILED_POD_SECONDS: i64 = 30;
 /// The length of a pod's problem in a report.
 const MAX_PROBLEM_CHARS: usize = 600;

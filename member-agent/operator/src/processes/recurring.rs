@@ -85,7 +85,7 @@ impl Context {
 }
 
 fn new_run(process: &DataProcess, name: &str) -> DataProcess {
-    let mut run = process.run();
+    let mut run = process.new_run();
     name.clone_into(&mut run.metadata.name);
     run.metadata.labels.clone_from(&process.metadata.labels);
     run.metadata.labels.insert(RUN_OF.to_owned(), process.metadata.name.clone());

@@ -71,7 +71,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
             *bytes.entry(value).or_default() += held;
         }
         let mut steps: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        for (value, held) in most(bytes) {
+        for (value, held) in largest(bytes) {
             steps.entry(step(held, total)).or_default().push(value);
         }
         for (step, mut values) in steps.into_iter().rev() {
@@ -88,7 +88,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
     let mut required = Vec::new();
     for data in data.iter().filter(|data| data.required) {
         for name in &profile.required {
-            let mut values: Vec<String> = most(by_value(data, name)).into_iter().map(|(value, _)| value).collect();
+            let mut values: Vec<String> = largest(by_value(data, name)).into_iter().map(|(value, _)| value).collect();
             values.sort_unstable();
             if values.is_empty() {
                 let why = format!("no node has cached any of dataset {} yet: the pod may run anywhere", data.name);
@@ -116,7 +116,7 @@ fn step(held: u64, total: u64) -> i64 {
 }
 
 /// Those with the most bytes.
-fn most(bytes: BTreeMap<String, u64>) -> Vec<(String, u64)> {
+fn largest(bytes: BTreeMap<String, u64>) -> Vec<(String, u64)> {
     let mut all: Vec<_> = bytes.into_iter().collect();
     all.sort_by_key(|(_, bytes)| Reverse(*bytes));
     all.truncate(MAX_VALUES);
@@ -140,12 +140,12 @@ fn names(pod: &Value, key: &str) -> bool {
 
 /// Adds to a list that may not be there.
 pub(super) fn extend(list: &mut Value, items: impl IntoIterator<Item = Value>) {
-    let mut all = taken(list);
+    let mut all = take_array(list);
     all.extend(items);
     *list = Value::Array(all);
 }
 
-fn taken(list: &mut Value) -> Vec<Value> {
+fn take_array(list: &mut Value) -> Vec<Value> {
     match list.take() {
         Value::Array(items) => items,
         _ => Vec::new(),
@@ -154,7 +154,7 @@ fn taken(list: &mut Value) -> Vec<Value> {
 
 /// Adds requirements to a selector of nodes.
 pub(super) fn require(selector: &mut Value, rules: &[Value]) {
-    let mut terms = taken(&mut selector["nodeSelectorTerms"]);
+    let mut terms = take_array(&mut selector["nodeSelectorTerms"]);
     if terms.is_empty() {
         terms.push(json!({ "matchExpressions": rules }));
     } else {

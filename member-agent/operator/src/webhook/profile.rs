@@ -41,7 +41,7 @@ pub enum Error {
     Yaml(#[source] serde_yaml_ng::Error),
     #[error("pluginConfig {PLUGIN}: args is not valid YAML, or it has the wrong structure")]
     Args(#[source] serde_yaml_ng::Error),
-    #[error("pluginConfig {PLUGIN}: preferred \"{name}\" has weight {weight}: write a weight from 1 to 100")]
+    #[error("pluginConfig {PLUGIN}: preferred \"{name}\" has weight {weight}: use a weight from 1 to 100")]
     Weight { name: String, weight: i32 },
 }
 

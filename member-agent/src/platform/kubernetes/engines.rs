@@ -55,7 +55,7 @@ impl Kubernetes {
         if !self.is_engine_requested(work).await? {
             let EngineWork { dataset, runtime, engine, .. } = work;
             let message = format!(
-                "no Dataset and runtime {}/{runtime} of this cluster give their Secrets to {engine} with these settings",
+                "no Dataset and runtime {}/{runtime} in this cluster use Secrets with {engine} and these settings",
                 dataset.namespace
             );
             return Err(problem("AccessDenied", message, true));

@@ -81,7 +81,7 @@ impl Gate {
         let volume = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&volume).await.map_err(away)?;
         let handle = volume.and_then(|volume| handle(&volume, &found.uid()?)).ok_or_else(not_yet)?;
         let (namespace, name) = csi::dataset(&handle).ok_or_else(not_yet)?;
-        self.ledger.wanted(namespace, name).ok_or_else(not_yet)
+        self.ledger.cached_dataset(namespace, name).ok_or_else(not_yet)
     }
 }
 

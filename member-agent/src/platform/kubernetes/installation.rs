@@ -92,7 +92,7 @@ impl Installation {
             // The container restarted: the local identity is at least as recent as the Secret.
             return Ok(());
         }
-        let secret = self.secrets().get(MEMBER).await.map_err(api("read the Secret of the agent"))?;
+        let secret = self.secrets().get(MEMBER).await.map_err(api("read the agent's Secret"))?;
         let kept: BTreeMap<String, String> = secret.data.unwrap_or_default().into_iter().filter_map(text).collect();
         for name in FILES {
             if let Some(text) = kept.get(name) {
@@ -112,8 +112,8 @@ impl Installation {
 
     async fn patch_secret(&self, values: &Value) -> Result<(), Error> {
         let patch = Patch::Merge(json!({ "stringData": values }));
-        let noted = self.secrets().patch(MEMBER, &PatchParams::default(), &patch).await;
-        noted.map(drop).map_err(api("store the identity in the Secret of the agent"))
+        let patched = self.secrets().patch(MEMBER, &PatchParams::default(), &patch).await;
+        patched.map(drop).map_err(api("store the identity in the agent's Secret"))
     }
 
     /// Join settings for pods, by file name. `None` until the agent has joined.
@@ -219,14 +219,14 @@ impl Installation {
 
     /// Deletes the definitions of these kinds that were installed with the agent and have no objects.
     pub(super) async fn remove_definitions(&self, kinds: Vec<&'static Kind>) -> Result<(), Error> {
-        let definitions = Api::<CustomResourceDefinition>::all(self.client.clone());
+        let resource = ApiResource::erase::<CustomResourceDefinition>(&());
+        let definitions = Api::<DynamicObject>::all_with(self.client.clone(), &resource);
         for kind in kinds {
             let info = &kind.info;
             let name = format!("{}.{}", info.plural, info.group);
             let found = definitions.get_opt(&name).await.map_err(api("look up a custom resource definition"))?;
-            let is_ours = |existing: &CustomResourceDefinition| {
-                existing.labels().get(PART_OF.0).is_some_and(|value| value == PART_OF.1)
-            };
+            let is_ours =
+                |existing: &DynamicObject| existing.labels().get(PART_OF.0).is_some_and(|value| value == PART_OF.1);
             if !found.as_ref().is_some_and(is_ours) {
                 continue;
             }

@@ -11,7 +11,7 @@ use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use fluvial_operator::jobs::OPERATION;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use kube::api::{Api, DeleteParams, DynamicObject, ListParams, LogParams, Patch};
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, LogParams, Patch};
 use serde_json::json;
 
 use super::{Kubernetes, api_problem, problem, refused};
@@ -38,7 +38,7 @@ impl Kubernetes {
             return Err(problem("NameTaken", message, false));
         }
         if existing.is_none() && has_started {
-            let message = format!("someone deleted DataProcess {name} in the cluster while it was running");
+            let message = format!("DataProcess {name} was deleted from the cluster while it was running");
             return Err(problem("Deleted", message, false));
         }
         let is_reported = |existing: &DynamicObject| {
@@ -105,7 +105,8 @@ impl Kubernetes {
     /// If an API request fails.
     pub async fn process_log(&self, operation: &str, offset: u64, length: u32) -> Result<Vec<u8>, Problem> {
         let of_it = ListParams::default().labels(&format!("{OPERATION}={operation}"));
-        let all = Api::<Pod>::all(self.client.clone());
+        // Untyped, because the parser of a Pod is large and only one field is needed.
+        let all = Api::<DynamicObject>::all_with(self.client.clone(), &ApiResource::erase::<Pod>(&()));
         let mut pods = all.list(&of_it).await.map_err(|error| api_problem(&error))?.items;
         pods.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
         let end = (offset + u64::from(length)).min(MAX_LOG);
@@ -115,7 +116,7 @@ impl Kubernetes {
             if left == 0 {
                 break;
             }
-            let container = pod.spec.as_ref().and_then(|spec| Some(spec.containers.first()?.name.clone()));
+            let container = pod.data["spec"]["containers"][0]["name"].as_str().map(str::to_owned);
             let limit_bytes = i64::try_from(left).ok();
             let part = LogParams { container, limit_bytes, ..LogParams::default() };
             let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace().unwrap_or_default());

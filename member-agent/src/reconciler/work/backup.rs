@@ -120,10 +120,10 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let place = work.copy.sources.first().ok_or(WorkError::Cancelled)?;
+        let location = work.copy.sources.first().ok_or(WorkError::Cancelled)?;
         let job = Restore {
             id: work.copy.operation.clone(),
-            repository: target(place, secrets)?,
+            repository: target(location, secrets)?,
             snapshot: work.snapshot.clone(),
             dataset: Dataset { namespace: work.origin.0.clone(), name: work.origin.1.clone() },
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
@@ -157,13 +157,13 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let place = target(&work.place, secrets)?;
+        let location = target(&work.endpoint, secrets)?;
         let task = work.task.clone();
         if let RepositoryTask::List { create: true } = task {
-            let (place, handle, cancel) = (place.clone(), Handle::current(), cancel.clone());
-            blocking(move || Repository::create(&place, &handle, cancel)).await?;
+            let (location, handle, cancel) = (location.clone(), Handle::current(), cancel.clone());
+            blocking(move || Repository::create(&location, &handle, cancel)).await?;
         }
-        let done = with_repository(place, cancel, move |open| {
+        let done = with_repository(location, cancel, move |open| {
             let problems = match task {
                 RepositoryTask::List { .. } => None,
                 RepositoryTask::Check { read_data } => Some(open.check(read_data)?.problems),
@@ -209,7 +209,7 @@ async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
     let cancelled = |_| fluvial_transfer::TransferError::Cancelled { op: "use a repository" };
-    tokio::task::spawn_blocking(call).await.map_err(cancelled)?
+    fluvial_seams::spawn_blocking(call).await.map_err(cancelled)?
 }
 
 fn retention(keep: &Retention) -> fluvial_backup::Retention {

@@ -26,9 +26,9 @@ use crate::stores::Stores;
 use crate::volumes::Volumes;
 use crate::workers::Workers;
 
-/// Scans at a time: each is a listing with its database and a few connections.
+/// Maximum concurrent scans: each is a listing with its database and a few connections.
 const SCANS: usize = 4;
-/// Cache fills at a time; the engine bounds their memory together.
+/// Maximum concurrent cache fills; the engine bounds their total memory.
 const LOADS: usize = 4;
 /// Minimum interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,9 +44,9 @@ pub struct TaskEnvironment {
     pub handler: AgentHandler,
     /// The cluster's other machines. Empty on a node agent.
     pub nodes: Nodes,
-    /// This machine's node name; `leads` is set on the cluster agent.
+    /// This machine's node name; `is_cluster_agent` is set on the cluster agent.
     pub node: String,
-    pub leads: bool,
+    pub is_cluster_agent: bool,
     /// Whether this machine caches, or leaves that to the others.
     pub caches: bool,
     /// Which nodes cache each dataset; `share` reads from them.
@@ -84,7 +84,7 @@ pub struct WorkContext {
 }
 
 impl WorkContext {
-    /// With the agent's stores.
+    /// Creates the context from the agent's stores.
     #[must_use]
     pub fn new(
         stores: Stores,

@@ -59,7 +59,7 @@ impl WorkContext {
             loop {
                 let nodes = changes.borrow_and_update().clone().into_iter().collect();
                 let mut report = EngineReport { engine: work.engine.clone(), topology, nodes, problem: None };
-                if self.env.leads {
+                if self.env.is_cluster_agent {
                     self.coordinate(id, work, &mut report, &mut last_seen);
                     if let Some(pods) = self.engine_pods() {
                         pods.reconcile(work, &values, &mut report, &mut backoff).await;
@@ -74,7 +74,7 @@ impl WorkContext {
                 }
                 tokio::select! {
                     _ = changes.changed() => {}
-                    () = tokio::time::sleep(MERGE_INTERVAL), if self.env.leads => {}
+                    () = tokio::time::sleep(MERGE_INTERVAL), if self.env.is_cluster_agent => {}
                 }
             }
         };
@@ -105,7 +105,7 @@ impl WorkContext {
     /// The topology that this agent last chose, which the hub may not have returned yet.
     fn last_topology(&self, id: &str, work: &EngineWork) -> Option<Topology> {
         match self.ledger.last_report(id).map(|stored| stored.report) {
-            _ if !self.env.leads => None,
+            _ if !self.env.is_cluster_agent => None,
             Some(Report::Engine(report)) => report.topology,
             _ => work.topology.clone(),
         }
@@ -123,7 +123,7 @@ impl WorkContext {
         let find = |name: &str| report.nodes.iter().find(|node| node.node == name);
         let mut ranked = self.env.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
         // Scans and migrations run on this machine, so it is the best first worker.
-        ranked.sort_by_key(|node| !node.leads);
+        ranked.sort_by_key(|node| !node.is_cluster_agent);
         let eligible: Vec<String> =
             ranked.into_iter().map(|node| node.name).filter(|name| find(name).is_some()).collect();
         let mut topology = report.topology.clone().unwrap_or_default();

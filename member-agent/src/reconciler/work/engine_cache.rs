@@ -19,7 +19,7 @@ use crate::engines::prefetch::{Pass, Prefetch};
 
 /// How long an engine may take to write what was read to its cache.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often a load may read its files before it gives up.
+/// Maximum passes of a load over its files.
 const MAX_READ_PASSES: usize = 8;
 
 impl WorkContext {
@@ -108,26 +108,76 @@ impl WorkContext {
             let message = format!("a worker would cache {needed}, but the runtime's tieredstore gives it {capacity}");
             return Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() });
         }
-        let cached = |state: &State| state.usage.as_ref().map_or(needed, |usage| usage.cached_bytes);
-        // An engine may skip caching when its disk is slower than the source, so read again while the cache grows.
-        let (uncounted, mut before) = (watch::Sender::default(), None);
-        for pass in 0..MAX_READ_PASSES {
-            prefetch.run(Pass::Read, if pass == 0 { progress } else { &uncounted }).await?;
-            // With several workers, some of this part may be cached by another.
-            let is_complete = attachment.state.wait_for(|state| shares > 1 || cached(state) >= needed);
-            if tokio::time::timeout(SETTLE_TIMEOUT, is_complete).await.is_ok() {
-                return Ok(progress.borrow().clone());
-            }
-            let now = cached(&attachment.state.borrow());
-            if before.replace(now).is_some_and(|before| now <= before) {
-                break;
-            }
-        }
-        let [cached, needed] = [cached(&attachment.state.borrow()), needed].map(human_bytes);
+        let uncounted = watch::Sender::default();
+        let read = |pass| prefetch.run(Pass::Read, if pass == 0 { progress } else { &uncounted });
+        // With several workers, some of this part may be cached by another.
+        let expected = if shares > 1 { 0 } else { needed };
+        let Some(cached) = read_until_cached(&mut attachment.state, expected, read).await? else {
+            return Ok(progress.borrow().clone());
+        };
+        let [cached, needed] = [cached, needed].map(human_bytes);
         let message = format!(
             "{} keeps only {cached} of the {needed} that were read: its disk is nearly full, or files are sparse",
             external.engine
         );
         Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() })
+    }
+}
+
+/// Calls `read` with the number of each pass until the engine reports `needed` cached bytes. An engine may skip caching
+/// when its disk is slower than the source, so this repeats while the cache grows.
+///
+/// Returns the cached bytes if they stay below `needed`.
+async fn read_until_cached<E, F: Future<Output = Result<(), E>>>(
+    state: &mut watch::Receiver<State>,
+    needed: u64,
+    read: impl Fn(usize) -> F,
+) -> Result<Option<u64>, E> {
+    let cached = |state: &State| state.usage.as_ref().map_or(needed, |usage| usage.cached_bytes);
+    let mut before = None;
+    for pass in 0..MAX_READ_PASSES {
+        read(pass).await?;
+        if tokio::time::timeout(SETTLE_TIMEOUT, state.wait_for(|state| cached(state) >= needed)).await.is_ok() {
+            return Ok(None);
+        }
+        let now = cached(&state.borrow());
+        if before.replace(now).is_some_and(|before| now <= before) {
+            break;
+        }
+    }
+    Ok(before)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use fluvial_model::engines::Usage;
+
+    use super::*;
+
+    /// Loads 100 bytes into an engine that has these amounts after each pass. Returns the passes and the result.
+    async fn load(cached_after: &[u64]) -> (usize, Option<u64>) {
+        let ((engine, mut state), passes) = (watch::channel(State::default()), Cell::new(0));
+        let read = |pass: usize| {
+            passes.set(passes.get() + 1);
+            let usage = Usage { cached_bytes: cached_after[pass], ..Usage::default() };
+            std::future::ready(engine.send(State { usage: Some(usage), ..State::default() }))
+        };
+        let result = read_until_cached(&mut state, 100, read).await.unwrap();
+        (passes.get(), result)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn load_reads_again_while_the_cache_grows() {
+        assert_eq!(load(&[100]).await, (1, None));
+        assert_eq!(load(&[0, 60, 100]).await, (3, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn load_gives_up_when_the_cache_stops_growing_or_after_the_last_pass() {
+        assert_eq!(load(&[40, 70, 70]).await, (3, Some(70)));
+        assert_eq!(load(&[40, 30]).await, (2, Some(30)));
+        assert_eq!(load(&[1, 2, 3, 4, 5, 6, 7, 8, 9]).await, (MAX_READ_PASSES, Some(8)));
     }
 }

@@ -25,30 +25,30 @@ impl WorkContext {
         let for_all = mounts::is_job_mount(&work.directory).await?;
         let read_only = !work.read_only_paths.is_empty();
         let mut attachment = engines.attach(uid);
-        let (mut shown, mut mount, mut last) = (None, None, None);
+        let (mut current, mut mount, mut last) = (None, None, None);
         loop {
             let serving = attachment.state.borrow_and_update().serving.clone();
-            if let Some(serving) = serving.as_ref().ok().filter(|serving| shown.as_ref() != Some(*serving)) {
+            if let Some(serving) = serving.as_ref().ok().filter(|serving| current.as_ref() != Some(*serving)) {
                 if serving.access == Access::Socket {
                     let failed = |source| mounts::Error::Directory { directory: work.directory.clone(), source };
                     engines.bind_socket(uid, &directory).map_err(failed)?;
                 } else {
-                    let (homes, staging) = (vec![serving.home(read_only)], self.mounts.staging(&work.mount));
+                    let (targets, staging) = (vec![serving.write_target(read_only)], self.mounts.staging(&work.mount));
                     mount = Some(self.mounts.set_desired(&DesiredMount {
                         id: work.mount.clone(),
                         uid: uid.clone(),
                         source: mounts::source(&work.dataset, &work.mount),
                         directory: directory.clone(),
-                        shows: MountContent::WriteTargets { homes, staging, for_all },
+                        content: MountContent::WriteTargets { targets, staging, for_all },
                     }));
                 }
-                shown = Some(serving.clone());
+                current = Some(serving.clone());
             }
             let mut report = match &mut mount {
                 Some(state) => {
                     MountReport { writable: !read_only, ..report::mount(&work.root, &state.borrow_and_update()) }
                 }
-                None => MountReport { mounted: shown.is_some(), writable: true, ..MountReport::default() },
+                None => MountReport { mounted: current.is_some(), writable: true, ..MountReport::default() },
             };
             report.problem = serving.err().map(not_ready).or(report.problem);
             if last.as_ref() != Some(&report) {

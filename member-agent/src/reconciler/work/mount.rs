@@ -23,25 +23,25 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         device::check_privileges().map_err(|error| WorkError::new("CannotMount", &error, false))?;
-        let shows = if work.homes.is_empty() {
+        let content = if work.write_targets.is_empty() {
             let root = work.root.parse()?;
             blocks::pull(&self.link, &self.blocks, root).await?;
             // Only the job reaches its mount, and its unprivileged user must be able to enter.
             let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
             MountContent::Version(root, work.top_mode.filter(|_| !for_job))
         } else {
-            let homes = locate::homes(&work.homes, &work.read_only_paths, secrets)?;
+            let targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
             // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.
-            let has_owners = work.homes.iter().any(|home| home.uri.is_folder());
+            let has_owners = work.write_targets.iter().any(|target| target.uri.is_folder());
             let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
-            MountContent::WriteTargets { homes, staging: self.mounts.staging(&work.mount), for_all }
+            MountContent::WriteTargets { targets, staging: self.mounts.staging(&work.mount), for_all }
         };
         let desired = DesiredMount {
             id: work.mount.clone(),
             uid: work.dataset.uid.clone(),
             source: mounts::source(&work.dataset, &work.mount),
             directory: mounts::resolve(Path::new(&work.directory)).await?,
-            shows,
+            content,
         };
         let mut state = self.mounts.set_desired(&desired);
         loop {
@@ -65,7 +65,7 @@ impl WorkContext {
         loop {
             changed.borrow_and_update();
             let away = || {
-                let message = format!("node \"{}\" has no session with the agent of its cluster", work.node);
+                let message = format!("node \"{}\" has no session with its cluster's agent", work.node);
                 let problem = Problem { reason: "NodeAway".to_owned(), message, retrying: true };
                 MountReport { root: work.root.clone(), problem: Some(problem), ..MountReport::default() }
             };

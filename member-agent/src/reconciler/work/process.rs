@@ -45,8 +45,9 @@ impl WorkContext {
             return kubernetes.reconcile_process(work, has_started).await.map_err(WorkError::Problem);
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
-        let looked =
-            tokio::task::spawn_blocking(move || processes.reconcile(&work)).await.map_err(|_| WorkError::Cancelled)?;
+        let looked = fluvial_seams::spawn_blocking(move || processes.reconcile(&work))
+            .await
+            .map_err(|_| WorkError::Cancelled)?;
         looked.map_err(WorkError::Problem)
     }
 
@@ -57,7 +58,7 @@ impl WorkContext {
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
         let paused =
-            tokio::task::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
+            fluvial_seams::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
         paused.map_err(|error| WorkError::new("Internal", &error, true))
     }
 
@@ -68,7 +69,7 @@ impl WorkContext {
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
         let removed =
-            tokio::task::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
+            fluvial_seams::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
         removed.map_err(|error| WorkError::new("Internal", &error, true))
     }
 }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::task::JoinError;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -48,7 +48,7 @@ impl Calls {
     /// Runs a call to completion even if the caller is dropped. Returns `None` on runtime shutdown.
     pub(super) async fn finish<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let under_way = self.begin();
-        joined(tokio::spawn(async move {
+        joined(fluvial_seams::spawn(async move {
             let done = call.await;
             drop(under_way);
             done
@@ -72,7 +72,7 @@ impl Calls {
 }
 
 /// Joins a task, propagating panics. Returns `None` on runtime shutdown.
-pub(super) async fn joined<T>(task: JoinHandle<T>) -> Option<T> {
+pub(super) async fn joined<T>(task: impl Future<Output = Result<T, JoinError>>) -> Option<T> {
     match task.await {
         Ok(done) => Some(done),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

@@ -12,9 +12,9 @@ use tokio::sync::Notify;
 
 use crate::TransferError;
 
-/// Tries of one request. With the pauses below that is about 6 s of trouble that a copy does not notice.
+/// Attempts per request. With the backoff below, a copy survives an outage of about 6 s.
 pub(super) const TRIES: u32 = 6;
-/// Tries while the store throttles: about a minute, in which it can scale up.
+/// Attempts while the store throttles: about a minute, in which it can scale up.
 const THROTTLED_TRIES: u32 = 12;
 /// Initial backoff. Doubles up to [`MAX_PAUSE`], with ±50% jitter.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(200);

@@ -55,7 +55,7 @@ pub(crate) struct Objects {
     capabilities: StoreCapabilities,
     /// The same operator with OpenDAL's retry layer, which retries beneath lister and writer state. Retrying from
     /// outside is unsafe: after an error the lister ends as if complete, and the writer drops its buffered part.
-    again: Operator,
+    retrying: Operator,
     in_parts: Option<oss_transport::Transport>,
     /// Empty, or with a `/` at its end.
     prefix: String,
@@ -69,7 +69,7 @@ struct Upload {
     /// Holds the last part until the next one comes: one part of memory beyond the copy's budget.
     writer: Writer,
     /// Bytes accepted so far. `None` after a failed part, which may have been partly sent.
-    taken: Option<u64>,
+    accepted_bytes: Option<u64>,
 }
 
 impl Objects {
@@ -80,14 +80,14 @@ impl Objects {
         capabilities: StoreCapabilities,
         in_parts: Option<oss_transport::Transport>,
     ) -> Self {
-        let again = RetryLayer::new()
+        let retrying = RetryLayer::new()
             .with_jitter()
             .with_notify(RetryLogger)
             .with_min_delay(FIRST_PAUSE)
             .with_max_delay(MAX_PAUSE)
             .with_max_times(TRIES as usize - 1);
-        let again = dal.operator.clone().layer(again);
-        Self { dal, capabilities, again, in_parts, prefix, uploads: Mutex::default(), skipped: SkipLog::default() }
+        let retrying = dal.operator.clone().layer(retrying);
+        Self { dal, capabilities, retrying, in_parts, prefix, uploads: Mutex::default(), skipped: SkipLog::default() }
     }
 
     fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
@@ -124,8 +124,9 @@ impl Objects {
     }
 
     async fn lister(&self) -> Result<Lister, TransferError> {
-        let list =
-            || async { self.again.lister_with(self.listed_as()).recursive(true).limit(self.capabilities.page).await };
+        let list = || async {
+            self.retrying.lister_with(self.listed_as()).recursive(true).limit(self.capabilities.page).await
+        };
         self.dal.request("list", "", REQUEST_LIMIT, list).await
     }
 
@@ -381,8 +382,8 @@ impl StorageBackend for Objects {
         let key = self.new_key(path)?;
         let metadata = self.metadata_of(file);
         let operator = match &self.in_parts {
-            Some(transport) => transport.beginning_with(&self.again, &metadata),
-            None => self.again.clone(),
+            Some(transport) => transport.beginning_with(&self.retrying, &metadata),
+            None => self.retrying.clone(),
         };
         let begin = || {
             let writer = operator.writer_with(&key).user_metadata(metadata.clone());
@@ -390,7 +391,7 @@ impl StorageBackend for Objects {
         };
         let writer = self.dal.request("write", path.as_str(), REQUEST_LIMIT, begin).await?;
         let upload = format!("{:032x}", rand::random::<u128>());
-        let entry = Arc::new(tokio::sync::Mutex::new(Upload { writer, taken: Some(0) }));
+        let entry = Arc::new(tokio::sync::Mutex::new(Upload { writer, accepted_bytes: Some(0) }));
         self.uploads.lock().unwrap_or_else(PoisonError::into_inner).insert(upload.clone(), entry);
         Ok(upload)
     }
@@ -411,16 +412,17 @@ impl StorageBackend for Objects {
         let upload = self.upload(upload).ok_or_else(|| self.not_found_error("write", path))?;
         let mut upload = upload.lock().await;
         let length = data.len() as u64;
-        let taken = upload.taken.ok_or_else(|| self.not_found_error("write", path))?;
-        if offset != taken {
-            let what =
-                format!("part {number} of {path} arrived at byte {offset}; the next part must start at byte {taken}");
+        let accepted_bytes = upload.accepted_bytes.ok_or_else(|| self.not_found_error("write", path))?;
+        if offset != accepted_bytes {
+            let what = format!(
+                "part {number} of {path} arrived at byte {offset}; the next part must start at byte {accepted_bytes}"
+            );
             return Err(TransferError::BadJob { what });
         }
-        upload.taken = None;
+        upload.accepted_bytes = None;
         let write = self.dal.with_timeout("write", STEP_LIMIT + body_limit(length), upload.writer.write(data)).await?;
         write.map_err(|error| self.dal.failed("write", path.as_str(), &error))?;
-        upload.taken = Some(taken + length);
+        upload.accepted_bytes = Some(accepted_bytes + length);
         Ok(String::new())
     }
 
@@ -433,12 +435,12 @@ impl StorageBackend for Objects {
     ) -> Result<Tag, TransferError> {
         let entry = self.upload(upload).ok_or_else(|| self.not_found_error("complete", path))?;
         let mut entry = entry.lock().await;
-        let taken = entry.taken.ok_or_else(|| self.not_found_error("complete", path))?;
-        if taken != file.size {
-            let what = format!("{path} has {} bytes, of which {taken} were received", file.size);
+        let accepted_bytes = entry.accepted_bytes.ok_or_else(|| self.not_found_error("complete", path))?;
+        if accepted_bytes != file.size {
+            let what = format!("{path} has {} bytes, of which {accepted_bytes} were received", file.size);
             return Err(TransferError::BadJob { what });
         }
-        entry.taken = None;
+        entry.accepted_bytes = None;
         // The last part is sent with it: 64 MiB at most in files of up to 640 GB.
         let limit = STEP_LIMIT + body_limit(file.size.min(64 << 20));
         let close = self.dal.with_timeout("complete", limit, entry.writer.close()).await?;

@@ -81,7 +81,7 @@ impl S3Backend {
     /// If the URI or an option is invalid.
     pub fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         if bucket.is_empty() || bucket.contains(['@', '?', '#', ':']) {
             return Err(bad("it must be `s3://bucket/prefix`".to_owned()));
         }
@@ -94,7 +94,7 @@ impl S3Backend {
         if !prefix.is_empty() {
             RelativePath::parse(prefix).map_err(|error| bad(error.to_string()))?;
         }
-        let name = location.shown();
+        let name = location.redacted();
         let client = Client::new(location, bucket, name.clone())?;
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         Ok(Self {

@@ -45,7 +45,7 @@ impl Store {
     /// # Errors
     /// When the URI or an option cannot be used.
     pub(crate) fn webhdfs(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         if authority.is_empty() || authority.contains(['@', '?', '#']) {
             return Err(bad("it must be `webhdfs://HOST:PORT/DIR`, with the name node's HTTP port".to_owned()));
@@ -65,7 +65,7 @@ impl Store {
             }
             let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
             // The name node redirects reads to a data node.
-            Dal::new(operator, Policy::limited(MAX_REDIRECTS), location.shown()).map_err(bad)
+            Dal::new(operator, Policy::limited(MAX_REDIRECTS), location.redacted()).map_err(bad)
         };
         let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
         let mut endpoints = endpoints.split(',');
@@ -134,7 +134,7 @@ impl Store {
             if entry.metadata().is_dir() {
                 below.push(format!("{full}/"));
             }
-            if found.send(found_of(path, entry.metadata())).await.is_err() {
+            if found.send(to_found(path, entry.metadata())).await.is_err() {
                 return Ok(None);
             }
         }
@@ -155,7 +155,7 @@ fn size_of(tag: &Tag) -> Option<u64> {
     tag.0.rsplit_once(' ')?.1.parse().ok()
 }
 
-fn found_of(path: RelativePath, metadata: &Metadata) -> Found {
+fn to_found(path: RelativePath, metadata: &Metadata) -> Found {
     if metadata.is_dir() {
         return Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) };
     }
@@ -188,7 +188,7 @@ impl Source for Store {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        Ok(found_of(path.clone(), &self.stat_entry("stat", &self.key(path)?, path.as_str()).await?))
+        Ok(to_found(path.clone(), &self.stat_entry("stat", &self.key(path)?, path.as_str()).await?))
     }
 
     async fn read(

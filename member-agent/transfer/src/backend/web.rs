@@ -75,7 +75,7 @@ impl Web {
     /// # Errors
     /// When the URI or an option cannot be used.
     pub(crate) fn new(location: &Location) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let mut url = Url::parse(&location.uri).map_err(|error| bad(error.to_string()))?;
         if !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.fragment().is_some() {
             return Err(bad("it must not contain a user, password, query or fragment".to_owned()));
@@ -105,7 +105,7 @@ impl Web {
             (None, None) => None,
         };
         let http = client(Policy::limited(MAX_REDIRECTS)).map_err(bad)?;
-        Ok(Self { http, url, single, is_directory: OnceCell::new(), authorization, name: location.shown() })
+        Ok(Self { http, url, single, is_directory: OnceCell::new(), authorization, name: location.redacted() })
     }
 
     /// The file's name, if the location is one file.

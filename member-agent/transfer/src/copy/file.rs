@@ -90,7 +90,7 @@ pub(super) async fn copy_entry(
         if earlier.is_none() && size <= part_size_of(size) {
             return shared.small_with_metadata(row, size).await;
         }
-        let Some(found) = shared.settled(&row, backend.stat(&shared.below(&row)).await)? else { return Ok(()) };
+        let Some(found) = shared.unless_changed(&row, backend.stat(&shared.below(&row)).await)? else { return Ok(()) };
         if found.tag != row.tag {
             shared.record_changed(&row.path);
             return Ok(());
@@ -136,7 +136,7 @@ impl Shared {
     }
 
     /// Passes a source result through, or records the file as changed and returns `None`.
-    fn settled<T>(&self, row: &Listed, answer: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+    fn unless_changed<T>(&self, row: &Listed, answer: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
         match answer {
             Ok(answer) => Ok(Some(answer)),
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
@@ -149,7 +149,7 @@ impl Shared {
 
     async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Option<Bytes>, TransferError> {
         let data = self.sources[row.mount].backend.read(&self.below(row), Some(&row.tag), offset, length).await;
-        match self.settled(row, data)? {
+        match self.unless_changed(row, data)? {
             Some(data) if data.len() as u64 == length => Ok(Some(data)),
             Some(_) => {
                 self.record_changed(&row.path);
@@ -210,7 +210,7 @@ impl Shared {
         // An ETag does not cover mode and time.
         let now = match backend.source_detail() {
             Detail::Full => Some(row.entry.clone()),
-            Detail::Tags => self.settled(row, backend.stat(&self.below(row)).await)?.map(|found| found.entry),
+            Detail::Tags => self.unless_changed(row, backend.stat(&self.below(row)).await)?.map(|found| found.entry),
         };
         Ok(now == Some(without_digest(&copied.entry)))
     }
@@ -256,7 +256,7 @@ impl Shared {
         let Some(file) = self.in_manifest(&row.path).await? else { return Ok(false) };
         let Some(digest) = file.digest.filter(|_| file.size == row_size(row)) else { return Ok(false) };
         let copied = self.target.copy_server_side(&row.path, &file, backend, &self.below(row), &row.tag).await;
-        let Some(written) = self.settled(row, copied)? else { return Ok(true) };
+        let Some(written) = self.unless_changed(row, copied)? else { return Ok(true) };
         let Some(Written { tag, checked }) = written else { return Ok(false) };
         if !self.trusts(checked) && self.digest_at_target(&row.path, &tag, file.size).await? != Some(digest) {
             return Err(self.mismatch(&row.path));
@@ -313,7 +313,7 @@ impl Shared {
     async fn small_with_metadata(&self, row: Listed, size: u64) -> Result<(), TransferError> {
         let memory = self.memory(size).await?;
         let answer = self.sources[row.mount].backend.read_listed(&self.below(&row), &row.tag, size).await;
-        let Some((entry, data)) = self.settled(&row, answer)? else { return Ok(()) };
+        let Some((entry, data)) = self.unless_changed(&row, answer)? else { return Ok(()) };
         let row = Listed { entry, ..row };
         match &row.entry {
             Entry::File(file) => self.write_small(&row, file, data, memory).await,
@@ -399,7 +399,7 @@ impl Shared {
                 let completed = self.target.complete_checked(&row.path, &upload, file, &receipts).await;
                 if completed.as_ref().is_err_and(TransferError::lost_part) {
                     self.give_up(&row.path, &upload).await?;
-                    self.meter.undone(file.size);
+                    self.meter.subtract_done(file.size);
                 }
                 completed?
             }

@@ -116,7 +116,7 @@ impl Meter {
     }
 
     /// `bytes` bytes that were done are to be copied again.
-    pub(super) fn undone(&self, bytes: u64) {
+    pub(super) fn subtract_done(&self, bytes: u64) {
         self.sender.send_modify(|progress| progress.bytes_done = progress.bytes_done.saturating_sub(bytes));
     }
 

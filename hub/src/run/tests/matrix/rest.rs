@@ -112,7 +112,7 @@ const LINES: &[Line] = &[
 ];
 
 /// A kind by its resource, who writes it, and whether users delete it.
-const KIND_LINES: &[(&str, Writer)] = &[
+const EXPECTED_WRITERS: &[(&str, Writer)] = &[
     ("namespaces", Writer::Users),
     ("secrets", Writer::Users),
     ("events", Writer::Users),
@@ -173,10 +173,13 @@ fn filled(template: &str) -> String {
 
 #[test]
 fn matrix_covers_every_kind_and_route() {
-    let missing: Vec<String> =
-        KINDS.iter().map(resource).filter(|resource| !KIND_LINES.iter().any(|(line, _)| line == resource)).collect();
-    assert!(missing.is_empty(), "add a row to KIND_LINES for {missing:?}");
-    assert_eq!(KIND_LINES.len(), KINDS.len(), "KIND_LINES has an entry for an unknown kind");
+    let missing: Vec<String> = KINDS
+        .iter()
+        .map(resource)
+        .filter(|resource| !EXPECTED_WRITERS.iter().any(|(line, _)| line == resource))
+        .collect();
+    assert!(missing.is_empty(), "add a row to EXPECTED_WRITERS for {missing:?}");
+    assert_eq!(EXPECTED_WRITERS.len(), KINDS.len(), "EXPECTED_WRITERS has an entry for an unknown kind");
     let api = api::routes().into_iter().map(|(path, _)| path);
     let views = views::routes().into_iter().map(|(path, _)| path);
     let has_line = |path: &str| LINES.iter().any(|(_, _, route, ..)| filled(route) == path);
@@ -276,7 +279,7 @@ async fn every_kind_and_route_admits_only_its_allowed_callers() {
     let mut all: Vec<(&str, String, Open, u16)> =
         LINES.iter().map(|(method, path, _, open, code)| (*method, concrete(path), *open, *code)).collect();
     for kind in KINDS {
-        let (_, writer) = KIND_LINES.iter().find(|(line, _)| *line == resource(kind)).unwrap();
+        let (_, writer) = EXPECTED_WRITERS.iter().find(|(line, _)| *line == resource(kind)).unwrap();
         all.extend(calls(kind, *writer));
     }
     let mut wrong = Vec::new();

@@ -97,10 +97,10 @@ impl Store {
 
     /// How many bytes must be freed for `bytes` more to fit.
     fn bytes_to_free(&self, inner: &Inner, tier: usize, bytes: u64) -> u64 {
-        self.taken(inner, tier).saturating_add(bytes).saturating_sub(self.tiers[tier].quota_bytes)
+        self.used_bytes(inner, tier).saturating_add(bytes).saturating_sub(self.tiers[tier].quota_bytes)
     }
 
-    fn taken(&self, inner: &Inner, tier: usize) -> u64 {
+    fn used_bytes(&self, inner: &Inner, tier: usize) -> u64 {
         inner.used[tier].saturating_add(inner.promised[tier])
     }
 
@@ -141,10 +141,10 @@ impl Store {
         let bytes = |held: Option<DatasetTotals>| {
             held.iter().flat_map(|held| &held.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
         };
-        if bytes(store::held(&inner, uid, Vec::new())?) > most_bytes {
+        if bytes(store::totals(&inner, uid, Vec::new())?) > most_bytes {
             inner.discard_partial_files(self, uid)?;
         }
-        let mut held = bytes(inner.index.held(uid)?);
+        let mut held = bytes(inner.index.totals(uid)?);
         let mut chosen = Vec::new();
         for object in inner.index.read_of(uid)? {
             if held <= most_bytes {
@@ -162,7 +162,7 @@ impl Store {
     /// Whether a file fits below some tier's high watermark without eviction.
     pub(in crate::nodecache) fn has_space(&self, bytes: u64) -> bool {
         let inner = self.lock();
-        let fits = |tier: usize| self.taken(&inner, tier).saturating_add(bytes) <= self.tiers[tier].high_bytes();
+        let fits = |tier: usize| self.used_bytes(&inner, tier).saturating_add(bytes) <= self.tiers[tier].high_bytes();
         (0..self.tiers.len()).any(|tier| !is_backing_off(&inner.tier_failure[tier]) && fits(tier))
     }
 
@@ -170,17 +170,17 @@ impl Store {
     #[cfg(test)]
     pub(in crate::nodecache) fn is_high(&self) -> bool {
         let inner = self.lock();
-        (0..self.tiers.len()).any(|tier| self.taken(&inner, tier) > self.tiers[tier].high_bytes())
+        (0..self.tiers.len()).any(|tier| self.used_bytes(&inner, tier) > self.tiers[tier].high_bytes())
     }
 
     /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
     /// batches.
     pub(in crate::nodecache) fn sweep(&self) -> Result<(), EngineError> {
         for (tier, made) in self.tiers.iter().enumerate() {
-            let mut sweeping = self.taken(&self.lock(), tier) > made.high_bytes();
+            let mut sweeping = self.used_bytes(&self.lock(), tier) > made.high_bytes();
             while sweeping {
                 let mut inner = self.lock();
-                let aim = self.taken(&inner, tier).saturating_sub(made.low_bytes());
+                let aim = self.used_bytes(&inner, tier).saturating_sub(made.low_bytes());
                 let (chosen, _) = self.choose(&inner, tier, aim, SWEEP_BATCH)?;
                 sweeping = aim > 0 && !chosen.is_empty();
                 if sweeping {

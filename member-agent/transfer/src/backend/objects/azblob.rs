@@ -38,7 +38,7 @@ impl Objects {
     /// # Errors
     /// When the URI or an option cannot be used.
     pub(crate) fn azblob(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let Opened { bucket, prefix } = split(location, rest, "azblob://container/prefix")?;
         known_options(location, &OPTIONS)?;
         let (account, key, token) =
@@ -48,7 +48,9 @@ impl Objects {
             .ok_or_else(|| bad("option `account_name` or `endpoint` is needed".to_owned()))?;
         let builder = services::Azblob::default().root("/").container(bucket).endpoint(&endpoint);
         let builder = match (key, token) {
-            (Some(_), Some(_)) => return Err(bad("`account_key` and `sas_token` are both given: give one".to_owned())),
+            (Some(_), Some(_)) => {
+                return Err(bad("`account_key` and `sas_token` are both set: set only one".to_owned()));
+            }
             (Some(key), None) => {
                 let account = account.ok_or_else(|| bad("`account_key` is given without `account_name`".to_owned()))?;
                 builder.account_name(account).account_key(key)
@@ -58,7 +60,7 @@ impl Objects {
             (None, None) => builder.skip_signature(),
         };
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        let dal = Dal::new(operator, Policy::none(), location.shown()).map_err(bad)?;
+        let dal = Dal::new(operator, Policy::none(), location.redacted()).map_err(bad)?;
         Ok(Self::new(dal, prefix, CAPABILITIES, None))
     }
 }

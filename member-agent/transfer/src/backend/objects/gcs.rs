@@ -56,7 +56,7 @@ impl Objects {
     /// # Errors
     /// When the URI or an option cannot be used.
     pub(crate) fn gcs(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let Opened { bucket, prefix } = split(location, rest, "gs://bucket/prefix")?;
         known_options(location, &OPTIONS)?;
         let endpoint = endpoint_of(location, None)?.unwrap_or_else(|| ENDPOINT.to_owned());
@@ -64,14 +64,14 @@ impl Objects {
         let builder = services::Gcs::default().root("/").bucket(bucket).endpoint(&endpoint);
         let builder = builder.disable_config_load().disable_vm_metadata();
         let builder = match (location.option("credential"), location.option("token")) {
-            (Some(_), Some(_)) => return Err(bad("`credential` and `token` are both given: give one".to_owned())),
+            (Some(_), Some(_)) => return Err(bad("`credential` and `token` are both set: set only one".to_owned())),
             (Some(key), None) => builder.credential(&service_account(key).map_err(|why| bad(why.to_owned()))?),
             (None, Some(token)) => builder.token(token.to_owned()),
             (None, None) => builder.skip_signature(),
         };
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        let transport = StoredBytes(transport(Policy::none(), &location.shown()).map_err(bad)?);
-        let dal = Dal::over(operator, HttpTransporter::new(transport), location.shown());
+        let transport = StoredBytes(transport(Policy::none(), &location.redacted()).map_err(bad)?);
+        let dal = Dal::over(operator, HttpTransporter::new(transport), location.redacted());
         Ok(Self::new(dal, prefix, CAPABILITIES, None))
     }
 }

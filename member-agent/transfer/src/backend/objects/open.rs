@@ -17,7 +17,7 @@ pub(super) struct Opened<'a> {
 }
 
 fn bad(location: &Location, why: impl Into<String>) -> TransferError {
-    TransferError::BadLocation { uri: location.shown(), why: why.into() }
+    TransferError::BadLocation { uri: location.redacted(), why: why.into() }
 }
 
 /// Splits the URI after the scheme into bucket and prefix. `example` appears in error messages.

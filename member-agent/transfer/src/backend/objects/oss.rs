@@ -44,13 +44,13 @@ impl Objects {
     /// # Errors
     /// When the URI or an option cannot be used.
     pub(crate) fn oss(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let transport = transport(Policy::none(), &location.shown());
-        let transport = transport.map_err(|why| TransferError::BadLocation { uri: location.shown(), why })?;
-        Self::oss_over(location, rest, transport)
+        let transport = transport(Policy::none(), &location.redacted());
+        let transport = transport.map_err(|why| TransferError::BadLocation { uri: location.redacted(), why })?;
+        Self::oss_with_transport(location, rest, transport)
     }
 
-    fn oss_over(location: &Location, rest: &str, inner: HttpTransporter) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+    fn oss_with_transport(location: &Location, rest: &str, inner: HttpTransporter) -> Result<Self, TransferError> {
+        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let Opened { bucket, prefix } = split(location, rest, "oss://bucket/prefix")?;
         known_options(location, &OPTIONS)?;
         let region = location.option("region");
@@ -67,7 +67,7 @@ impl Objects {
         let builder = builder.addressing_style(style).skip_signature();
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
         let transport = Transport { inner, signer, metadata: HeaderMap::new() };
-        let dal = Dal::over(operator, HttpTransporter::new(transport.clone()), location.shown());
+        let dal = Dal::over(operator, HttpTransporter::new(transport.clone()), location.redacted());
         Ok(Self::new(dal, prefix, CAPABILITIES, Some(transport)))
     }
 }
@@ -123,7 +123,8 @@ mod tests {
             location.options.insert((*key).into(), (*value).into());
         }
         let captured = CapturedRequests::default();
-        let backend = Objects::oss_over(&location, "bucket/x", HttpTransporter::new(captured.clone())).unwrap();
+        let backend =
+            Objects::oss_with_transport(&location, "bucket/x", HttpTransporter::new(captured.clone())).unwrap();
         backend.stat(&RelativePath::parse("a").unwrap()).await.unwrap_err();
         let heads = captured.0.lock().unwrap();
         let header = |name: &str| heads[0].headers.get(name).map_or("", |value| value.to_str().unwrap()).to_owned();

@@ -166,7 +166,7 @@ async fn exchange(
 
 impl Client {
     pub(super) fn new(location: &Location, bucket: &str, backend: String) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let option = |key: &str| location.option(key).map(Cow::Borrowed);
         options::check(location).map_err(bad)?;
         let given = option("endpoint");

@@ -1,8 +1,8 @@
 //! The interface that a writable mount's backends implement.
 //!
 //! Calls block, and run on blocking threads. Errors are returned to the calling program. Paths are relative to the
-//! home, whose root always exists. Every implementation is tested against an in-memory model, with random operations
-//! through a mount (the `mount_model` system test).
+//! write target, whose root always exists. Every implementation is tested against an in-memory model, with random
+//! operations through a mount (the `mount_model` system test).
 
 use std::io;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ pub struct OpenMode {
 /// A time to set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Time {
-    /// Now, by the home's clock.
+    /// Now, by the write target's clock.
     Now,
     /// The given time.
     At(SystemTime),
@@ -237,13 +237,13 @@ pub trait OpenFile: Send + Sync {
     /// `EOPNOTSUPP` if the backend does not support the mode.
     fn reserve(&self, mode: i32, offset: u64, length: u64) -> io::Result<()>;
 
-    /// Writes pending data to the home. Called on `close`.
+    /// Writes pending data to the write target. Called on `close`.
     ///
     /// # Errors
     /// If the data could not be written.
     fn flush(&self) -> io::Result<()>;
 
-    /// Writes pending data to the home and makes it durable.
+    /// Writes pending data to the write target and makes it durable.
     ///
     /// # Errors
     /// If writing or syncing fails.

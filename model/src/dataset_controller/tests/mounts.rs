@@ -1,0 +1,134 @@
+//! Tests of conflicting, writable and read-only mounts.
+
+use super::*;
+
+#[test]
+fn invalid_mount_reports_the_reason() {
+    let mut world = World::new("s3://bucket/data", &["a"]);
+    world.scanned();
+    world.mount("first", "a", "/data");
+    world.mount("second", "a", "/data/");
+    world.mount("nowhere", "c", "/data");
+    let next = world.plan();
+    assert!(
+        next.mounts["second"].message.contains("\"first\" already uses this directory"),
+        "{:?}",
+        next.mounts["second"]
+    );
+    assert_eq!(next.mounts["second"].phase, DatasetMountPhase::Failed);
+    assert!(next.mounts["nowhere"].message.contains("\"c\" is not registered"), "{:?}", next.mounts["nowhere"]);
+    assert_eq!(next.mounts["first"].phase, DatasetMountPhase::Mounting);
+}
+
+fn writable(world: &mut World, mode: &str) {
+    world.dataset.spec.access_modes = vec![mode.to_owned()];
+}
+
+fn mount_messages(world: &World) -> Vec<(DatasetMountPhase, String)> {
+    world.plan().mounts.into_values().map(|status| (status.phase, status.message)).collect()
+}
+
+#[test]
+fn writable_mount_uses_the_sources_and_no_cache() {
+    let mut world = World::new("s3://bucket/x", &["a"]);
+    world.scanned();
+    world.mount("m", "a", "/mnt");
+    writable(&mut world, "ReadWriteMany");
+    let works: Vec<Work> = world.plan().assignments.into_iter().map(|(_, work)| work.0).collect();
+    let [Work::Mount(work)] = &works[..] else { panic!("{works:?}") };
+    assert_eq!((work.write_targets.len(), work.root.as_str()), (1, ""), "a new version does not change the assignment");
+    world.mounts[0].spec.read_only = true;
+    let kinds: Vec<String> = world.plan().assignments.into_iter().map(|(_, work)| work.0.id()).collect();
+    assert_eq!(kinds, ["cache/default/d/u", "mount/default/d/m"]);
+    writable(&mut world, "ReadOnlyMany");
+    world.mounts[0].spec.read_only = false;
+    assert_eq!(world.plan().assignments.len(), 2);
+}
+
+#[test]
+fn read_write_once_allows_one_writable_mount() {
+    let mut world = World::new("s3://bucket/x", &["a", "b"]);
+    world.scanned();
+    world.mount("first", "a", "/one");
+    world.mount("second", "b", "/two");
+    writable(&mut world, "ReadWriteOnce");
+    let messages = mount_messages(&world);
+    assert_eq!((messages[0].0, messages[1].0), (DatasetMountPhase::Mounting, DatasetMountPhase::Failed));
+    assert!(messages[1].1.contains("mount \"first\" on cluster \"a\" already writes to the dataset"), "{messages:?}");
+    world.mounts[1].spec.read_only = true;
+    assert_eq!(mount_messages(&world)[1].0, DatasetMountPhase::Mounting);
+    world.mounts[1].spec.read_only = false;
+    writable(&mut world, "ReadWriteMany");
+    assert_eq!(mount_messages(&world)[1].0, DatasetMountPhase::Mounting);
+}
+
+#[test]
+fn local_directory_is_writable_only_on_its_machine() {
+    let mut world = World::new("file:///data", &["a", "b"]);
+    world.mount("m", "b", "/mnt");
+    writable(&mut world, "ReadWriteMany");
+    assert_eq!(mount_messages(&world)[0].0, DatasetMountPhase::Pending, "the dataset has not been scanned");
+    world.scanned();
+    let (phase, message) = mount_messages(&world).remove(0);
+    assert_eq!(phase, DatasetMountPhase::Failed);
+    assert!(message.contains("cluster \"b\" does not reach file:///data, which is on cluster \"a\""), "{message}");
+    for name in ["a", "b"] {
+        world.clusters.get_mut(name).unwrap().status.as_mut().unwrap().machine = "one".into();
+    }
+    assert_eq!(mount_messages(&world)[0].0, DatasetMountPhase::Mounting, "one machine");
+}
+
+#[test]
+fn writes_trigger_one_rescan() {
+    let mut world = World::new("s3://bucket/x", &["a"]);
+    world.scanned();
+    world.mount("m", "a", "/mnt");
+    writable(&mut world, "ReadWriteMany");
+    world.now = Timestamp::from_second(1000).unwrap();
+    let reported = |written: &str| MountReport { written: written.into(), writable: true, ..MountReport::default() };
+    let settle = |world: &mut World| {
+        world.dataset.status = Some(world.plan().status);
+        world.plan().assignments.into_iter().filter(|(_, work)| matches!(work.0, Work::Scan(_))).count()
+    };
+    assert_eq!(settle(&mut world), 0);
+    world.add_report("a", "mount", Report::Mount(reported("1")));
+    assert_eq!(settle(&mut world), 1);
+    list_again(&mut world, "other");
+    assert_eq!(settle(&mut world), 0, "a write report triggers only one rescan");
+    world.now = Timestamp::from_second(2000).unwrap();
+    world.add_report("a", "mount", Report::Mount(reported("2")));
+    assert_eq!(settle(&mut world), 1);
+    list_again(&mut world, "third");
+    world.now = Timestamp::from_second(3000).unwrap();
+    world.reports.clear();
+    assert_eq!(settle(&mut world), 1, "the last writes of a deleted mount trigger a rescan");
+}
+
+#[test]
+fn failed_mount_does_not_block_another_writer() {
+    let mut world = World::new("file:///data", &["a", "b"]);
+    world.scanned();
+    writable(&mut world, "ReadWriteOnce");
+    world.mount("first", "b", "/one");
+    world.mounts[0].status = world.plan().mounts.remove("first");
+    world.mount("second", "a", "/two");
+    let phases: Vec<_> = mount_messages(&world).into_iter().map(|(phase, _)| phase).collect();
+    assert_eq!(phases, [DatasetMountPhase::Failed, DatasetMountPhase::Mounting]);
+}
+
+#[test]
+fn status_says_why_a_mount_is_read_only() {
+    let mut world = World::new("s3://bucket/x", &["a"]);
+    world.scanned();
+    world.mount("m", "a", "/mnt");
+    let reason = |world: &World| world.plan().mounts["m"].read_only_reason.clone();
+    assert!(reason(&world).starts_with("the dataset's access mode is ReadOnlyMany; writing needs"));
+    writable(&mut world, "ReadWriteMny");
+    assert!(reason(&world).starts_with("the dataset's access mode is ReadWriteMny; writing needs"));
+    writable(&mut world, "ReadWriteMany");
+    assert_eq!(reason(&world), "");
+    world.dataset.spec.mounts[0].read_only = true;
+    assert_eq!(reason(&world), "all of the dataset's sources set readOnly");
+    world.mounts[0].spec.read_only = true;
+    assert_eq!(reason(&world), "the mount sets readOnly");
+}
