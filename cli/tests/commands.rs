@@ -324,8 +324,15 @@ fn datasets_placements_and_migrations_are_created_as_they_are_written() {
     );
     let unread = bed.run(&["dataset", "ls", "d"]).unwrap_err();
     assert!(unread.contains("has not been scanned yet"), "{unread}");
-    let wait = bed.run(&["dataset", "create", "w", "--mount", "/data", "--wait", "--timeout", "1s"]).unwrap_err();
-    assert!(wait.contains("dataset \"w\" was not scanned within 1s: waiting for a Ready cluster"), "{wait}");
+    // The dataset controller writes the reason, which can take longer than the command's timeout.
+    let mut attempts = 0;
+    wait_for(DEADLINE, "a timeout that names its reason", || {
+        attempts += 1;
+        let name = format!("w{attempts}");
+        let wait = bed.run(&["dataset", "create", &name, "--mount", "/data", "--wait", "--timeout", "1s"]).unwrap_err();
+        assert!(wait.contains(&format!("dataset \"{name}\" was not scanned within 1s: ")), "{wait}");
+        if wait.contains("within 1s: waiting for a Ready cluster") { Ok(()) } else { Err(wait) }
+    });
 
     let place = [
         "placement",

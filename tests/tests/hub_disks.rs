@@ -22,7 +22,11 @@ fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> Stri
             other => Err(other),
         }
     });
-    assert!(federation.log(&format!("hub-{hub}")).contains(words), "the reason is missing from the hub's log");
+    // `/readyz` shows the failure at once; another task logs it.
+    wait_for(DEADLINE, "the reason in the hub's log", || {
+        let process = format!("hub-{hub}");
+        if federation.log(&process).contains(words) { Ok(()) } else { Err(federation.last_log_lines(&process)) }
+    });
     output
 }
 

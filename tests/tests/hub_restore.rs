@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -63,7 +64,11 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, u64> {
     let mut waiting = vec![folder.to_owned()];
     while let Some(folder) = waiting.pop() {
         for entry in fs::read_dir(folder).unwrap().flatten() {
-            let data = entry.metadata().unwrap();
+            let data = match entry.metadata() {
+                // The agent has removed the file since it was listed.
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                data => data.unwrap(),
+            };
             if data.is_dir() {
                 waiting.push(entry.path());
             } else {

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use fluvial_tests::clients::Clients;
-use fluvial_tests::faults::more;
+use fluvial_tests::faults::{follows, more};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
@@ -235,6 +235,10 @@ fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
         federation.run_hub(hub);
     }
     federation.until_voters(1, 3);
+    // Hub 1 lists the voters from its own log, even before the others are up.
+    for hub in 1..=3 {
+        follows(&federation, hub);
+    }
     let joined = federation.add_hub();
     federation.until_voters(1, 4);
     for hub in [1, 2, 3, joined] {
