@@ -136,8 +136,8 @@ fn join_token_is_single_use_cluster_bound_and_expires() {
     let reused = join("second", &token).unwrap_err();
     assert!(reused.contains("used"), "{reused}");
     assert!(join("nonsense", "no-token").is_err());
-    let made = Instant::now();
     let short = federation.token(&["--cluster", "late", "--ttl", "1s"]);
+    let made = Instant::now();
     wait_for(DEADLINE, "the one-second token to expire", || {
         let age = made.elapsed();
         if age > Duration::from_millis(2500) { Ok(()) } else { Err(age) }

@@ -98,9 +98,9 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     scanned(&survivor, "last", &folder);
 
     // All hubs have the same audit log, including the restarted one and one that resyncs from scratch.
-    let audit_log = |api: &Api| api.query("select sequence, hash from audit order by sequence").unwrap();
+    let audit_log = |api: &Api| api.query("select sequence, hash from audit order by sequence");
     wait_for(DEADLINE, "the audit logs to match", || {
-        let (ours, theirs) = (audit_log(&survivor), audit_log(&back));
+        let (ours, theirs) = (audit_log(&survivor)?, audit_log(&back)?);
         let long = ours.as_array().is_some_and(|rows| rows.len() > 5);
         if long && ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });
@@ -108,7 +108,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     std::fs::remove_dir_all(federation.hub_dir(leader).join("replica")).unwrap();
     federation.run_hub(leader);
     wait_for(DEADLINE, "the rebuilt audit log to match", || {
-        let (ours, theirs) = (audit_log(&survivor), back.query("select sequence, hash from audit order by sequence")?);
+        let (ours, theirs) = (audit_log(&survivor)?, audit_log(&back)?);
         if ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });
 

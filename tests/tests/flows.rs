@@ -75,7 +75,11 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     assert!(both[0].1 <= both[1].0, "two migrations of one dataset ran at once: {both:?}");
     api.home("tree", "s3");
     api.home("tree", "disk");
-    assert_eq!(api.get("datamigrate", "there"), None, "its TTL had expired by the time it was seen as complete");
+    // Expired operations are deleted on the planner's tick.
+    wait_for(DEADLINE, "the migration with a zero TTL to be deleted", || match api.get("datamigrate", "there") {
+        None => Ok(()),
+        Some(migration) => Err(migration),
+    });
 }
 
 #[test]
@@ -169,9 +173,13 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
         } })
     };
     let word = "echo ${parameters.word}; echo ${parameters.word} > $FLUVIAL_RESULT";
+    // The second step runs for as long as this file exists.
+    let hold = federation.folder().join("hold");
+    std::fs::write(&hold, "").unwrap();
+    let held = format!("while [ -e '{}' ]; do sleep 0.1; done; cat /mnt/missing", hold.display());
     let steps = json!([
         run("first", &[], word),
-        run("second", &["first"], "sleep 1; cat /mnt/missing"),
+        run("second", &["first"], &held),
         run("last", &["second"], "echo ${steps.first.result}"),
     ]);
     let flow = json!({
@@ -186,6 +194,7 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
     let leader = federation.leader();
     federation.api.wait_until("dataflow", "words", "/status/steps/1/phase", |phase| phase == "Running");
     federation.kill_hub(leader);
+    std::fs::remove_file(&hold).unwrap();
     let witness = leader % 3 + 1;
     wait_for_new_leader(&federation, witness, leader);
     let current = |federation: &Federation| {

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::{DEADLINE, Up, stdout_of};
 use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
 
 fn dataset(name: &str, uri: &str) -> String {
     format!(
@@ -104,6 +105,14 @@ fn everyday_kubectl_commands_work() {
         }
     });
     let mut message = vec![lines.recv_timeout(DEADLINE).unwrap()];
+    // kubectl prints the object before it opens the watch, and would miss a deletion in between.
+    let mut changes = 0;
+    wait_for(DEADLINE, "the watch to deliver a change", || {
+        changes += 1;
+        kubectl(&["annotate", "--overwrite", "dataset", "two", &format!("change={changes}")]);
+        message.extend(lines.try_iter());
+        if message.iter().any(|line| line.starts_with("MODIFIED")) { Ok(()) } else { Err(message.clone()) }
+    });
     kubectl(&["delete", "dataset", "two"]);
     while !message.iter().any(|line| line.starts_with("DELETED")) {
         message.push(lines.recv_timeout(DEADLINE).unwrap_or_else(|_| panic!("{message:?}")));

@@ -132,12 +132,15 @@ fn fluid_dataload_is_accepted_and_unknown_fields_are_rejected() {
     fs::write(source.join("new"), "newer than the listing").unwrap();
     apply("").unwrap();
     let done = api.wait_until("dataload", "warm", "/status/phase", |phase| phase == "Complete");
-    let held = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
+    let seen = api.get("dataset", "set").unwrap();
+    // The cache reports separately from the load, and may still be Ready with the previous version.
+    let held = api.wait_until("cachelocation", "set.a", "/status", |status| {
+        status["phase"] == "Ready" && status["totalFiles"] == seen["status"]["files"]
+    });
     assert_eq!(
         done["status"]["progress"]["bytesDone"], held["status"]["totalBytes"],
         "the new file should be loaded too: {done}"
     );
-    let seen = api.get("dataset", "set").unwrap();
     assert_eq!(done["status"]["progress"]["filesDone"], seen["status"]["files"], "{done}");
     assert_eq!(done["status"]["conditions"][0]["type"], "Complete", "{done}");
 }

@@ -103,8 +103,11 @@ fn second_concurrent_migration_of_a_dataset_is_rejected() {
     api.s3_storage("two", "cloud", "bucket-two", &minio);
     api.path_dataset("tree", &source);
 
+    // Hang the object store so that the first cannot finish before the second is created.
+    minio.hang();
     api.begin_migration("first", "tree", "one");
     let refused = api.fluvial(&["migrate", "tree", "--to", "two", "--name", "second"]).unwrap_err();
+    minio.resume();
 
     assert!(refused.contains("\"first\"") && refused.contains("wait for it"), "{refused}");
     assert_eq!(api.get("datamigrate", "second"), None);
