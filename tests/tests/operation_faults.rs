@@ -155,7 +155,9 @@ impl World {
                 assert_eq!(fs::read_to_string(self.start_log.join(name)).unwrap(), "begun\n", "{name} ran twice")
             }
             "DataMigrate" => {
-                let homes = self.federation.api.get("dataset", dataset).unwrap()["status"]["homes"].clone();
+                // The kubeconfig's hub may still be starting after the last kill.
+                let found = self.federation.api.wait_until("dataset", dataset, "/status", Value::is_object);
+                let homes = &found["status"]["homes"];
                 assert_eq!(homes.as_array().map(Vec::len), Some(1), "{name}: {homes}");
                 same(Path::new(homes[0]["uri"].as_str().unwrap().strip_prefix("file://").unwrap()));
             }
