@@ -14,7 +14,7 @@ use fluvial_model::kinds::MigrateVerify;
 use fluvial_model::report::{CachePhase, MigratePhase, Report, Version};
 use fluvial_model::uri::Uri;
 use fluvial_proto::v1::ask::Question;
-use fluvial_proto::v1::{Ask, ReadFile};
+use fluvial_proto::v1::{Ask, Rate, Rates, ReadFile};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tonic::Status;
@@ -240,6 +240,9 @@ async fn migration_resumes_after_crash_and_runs_once() {
         let contents: Vec<u8> = (0..1 << 20).map(|at: u32| (at.wrapping_mul(number + 1) >> 3) as u8).collect();
         bed.write(&format!("dir/{number}"), &contents);
     }
+    // Without a limit, the second half could be copied between two looks at the target.
+    let rate = Rate { operation: bed.migrate().operation, bytes_per_second: Some(8 << 20) };
+    bed.hub.with(|memory| memory.rates = Some(Rates { lease_ms: 600_000, rates: vec![rate] }));
     let running = agent(&bed.data()).await;
     let id = bed.hub.assign(Work::Migrate(bed.migrate()));
     let written = crash_in_mid_copy(running, &bed.path("target.partial/dir")).await;
@@ -255,6 +258,8 @@ async fn migration_resumes_after_crash_and_runs_once() {
     let version = report.version.unwrap();
     assert_eq!((version.totals.files, version.totals.bytes, version.digested), (40, 40 << 20, true));
     assert!(bed.hub.memory().blocks.contains_key(&version.root.parse().unwrap()));
+    // The agent handles messages in order, so after a later assignment it knows that its report is stored.
+    bed.scanned(1).await;
     running.shutdown().await;
 
     // Modify the target, so that a repeated copy would be detected.

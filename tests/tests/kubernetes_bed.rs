@@ -25,6 +25,15 @@ fn wait_for_phase(cluster: &Cluster, node: &Node, name: &str, phase: &str) {
     });
 }
 
+/// Waits until a pod's log is `expected`. A pod is `Running` before it has printed anything.
+#[track_caller]
+fn wait_for_log(cluster: &Cluster, name: &str, expected: &str) {
+    wait_for(DEADLINE, &format!("pod {name} to log {expected:?}"), || match cluster.kubectl(&["logs", name]) {
+        Ok(log) if log == expected => Ok(()),
+        other => Err(other),
+    });
+}
+
 /// The kernel's id of a namespace, such as `net:[4026532177]`, as seen by `command`.
 fn namespace(mut command: Command, kind: &str) -> String {
     stdout_of(command.arg(format!("/proc/self/ns/{kind}")).output().unwrap()).unwrap().trim().to_owned()
@@ -55,10 +64,13 @@ fn pod_runs_on_a_real_node_and_is_cleaned_up() {
     let command = json!(["sh", "-c", "echo from the pod; sleep 1000000"]);
     cluster.create(&pod("real", &json!({ "image": BUSYBOX, "command": command }), &json!([]))).unwrap();
     wait_for_phase(&cluster, &node, "real", "Running");
-    assert_eq!(cluster.kubectl(&["logs", "real"]).unwrap(), "from the pod\n");
+    wait_for_log(&cluster, "real", "from the pod\n");
     assert_eq!(cluster.kubectl(&["exec", "real", "--", "hostname"]).unwrap(), "real\n");
     let connect = "nc -w 5 kubernetes.default.svc $KUBERNETES_SERVICE_PORT </dev/null";
-    cluster.kubectl(&["exec", "real", "--", "sh", "-c", connect]).unwrap();
+    // A ready node does not imply that kube-proxy and CoreDNS have synced.
+    wait_for(DEADLINE, "the pod to reach the API server", || {
+        cluster.kubectl(&["exec", "real", "--", "sh", "-c", connect])
+    });
 
     // Build an image from a host binary.
     node.import("uname", &Image::of(Path::new("/bin/uname")));
@@ -141,8 +153,8 @@ fn two_clusters_do_not_disturb_each_other() {
         let (one, other) = (scope.spawn(start("one")), scope.spawn(start("other")));
         (one.join().unwrap(), other.join().unwrap())
     });
-    assert_eq!(one.0.kubectl(&["logs", "same"]).unwrap(), "one\n");
-    assert_eq!(other.0.kubectl(&["logs", "same"]).unwrap(), "other\n");
+    wait_for_log(&one.0, "same", "one\n");
+    wait_for_log(&other.0, "same", "other\n");
     drop(one);
     assert_eq!(other.0.kubectl(&["exec", "same", "--", "hostname"]).unwrap(), "same\n");
 }

@@ -55,6 +55,8 @@ pub struct Memory {
     pub blocks_put: usize,
     pub renewals: u32,
     pub asks: Vec<Ask>,
+    /// Sent once, so a restarted agent has no limit.
+    pub rates: Option<Rates>,
 }
 
 pub struct Hub {
@@ -93,6 +95,7 @@ impl Hub {
             blocks_put: 0,
             renewals: 0,
             asks: Vec::new(),
+            rates: None,
         };
         let inner = Arc::new(Inner {
             authority: authority.clone(),
@@ -318,6 +321,10 @@ impl Service {
             };
             if let Some(status) = refuse {
                 return Err(status);
+            }
+            let rates = self.memory().rates.take();
+            if let Some(rates) = rates {
+                send(FromHub::Rates(rates)).await.map_err(gone)?;
             }
             let any = first || !news.is_empty();
             for (revision, id, desired) in news {

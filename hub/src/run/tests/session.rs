@@ -208,7 +208,11 @@ async fn a_changed_secret_reaches_the_agents_that_use_it() {
     let (_, _, cursor) = agent.until_synced(assigned_at).await;
 
     let changed = put_secret(&hub, "s3", "second").await;
-    let second = agent.assign().await;
+    let mut second = agent.assign().await;
+    // The session resends the assignment if it hears of the Secret's creation late.
+    while second == first {
+        second = agent.assign().await;
+    }
     assert_eq!((&second.id, second.generation, second.work == first.work), (&id, changed, true));
     assert_eq!(second.secrets["default/s3/password"], "second");
     drop(agent);

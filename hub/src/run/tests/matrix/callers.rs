@@ -18,7 +18,7 @@ use rustls::ClientConfig;
 
 use crate::peers::dial;
 use crate::revocations::{Revocation, revocation_key};
-use crate::run::tests::fixture::{LIMIT, TestHub, cluster, user};
+use crate::run::tests::fixture::{LIMIT, TestHub, cluster, eventually, user};
 
 /// A test identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -112,7 +112,20 @@ impl Callers {
             let key = revocation_key(&who.identity().unwrap());
             hub.put(&key, Revocation { before: Timestamp::now() }.to_bytes()).await;
         }
-        Self { hub, tls }
+        let callers = Self { hub, tls };
+        // Revocations and the default roles take effect once the hub's watches have seen them.
+        for (who, path, status) in [
+            (TestIdentity::Revoked, "/version", StatusCode::FORBIDDEN),
+            (TestIdentity::RemovedHub, "/version", StatusCode::FORBIDDEN),
+            (TestIdentity::UserWithoutRights, "/apis", StatusCode::OK),
+        ] {
+            let answered = || async {
+                let outcome = callers.call(&mut None, who, ("GET", path), &[], b"").await;
+                (outcome == Outcome::Answer { status, grpc: None }).then_some(())
+            };
+            eventually(&format!("{status} for {who:?}"), answered).await;
+        }
+        callers
     }
 
     /// A connection as `who`, which may end at any time.
