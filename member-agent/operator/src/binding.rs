@@ -12,14 +12,10 @@ use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions
 use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
-use serde_json::json;
 
-use crate::context::{Context, apply_params, claimed_by, now};
+use crate::context::{Context, apply_params, claimed_by};
 use crate::dataset::{self, Binding, MANAGER};
 use crate::error::Error;
-
-/// Changed on a pending claim. After a write conflict Kubernetes' volume controller waits for a change, or for 15 s.
-const BIND_ATTEMPT: &str = "fluvial.io/bind-attempt";
 
 /// The dataset that a volume handle names. A view's handle continues with `#` and its own name.
 fn dataset_of(handle: &str) -> &str {
@@ -64,28 +60,15 @@ impl Context {
             }
             // Not earlier: a claim whose volume the volume controller has not seen waits for its next resync.
             (Some("Available"), None) => {
-                let desired = Patch::Apply(dataset::claim(dataset, &volume.name_any()));
+                let desired = Patch::Apply(dataset::claim(dataset));
                 self.claims_api(dataset)
                     .patch(&meta.name, &apply_params(), &desired)
                     .await
                     .map_err(Error::api("create the claim"))?;
             }
-            (_, Some(claim)) => self.retry_binding(dataset, claim).await?,
-            (_, None) => {}
+            _ => {}
         }
         Ok(Binding::Pending)
-    }
-
-    /// Makes the volume controller recheck a pending claim when it is 1, 2, 4, … seconds old.
-    async fn retry_binding(&self, dataset: &Dataset, claim: &PersistentVolumeClaim) -> Result<(), Error> {
-        let age = claim.creation_timestamp().map_or(0, |created| now().as_second().abs_diff(created.0.as_second()));
-        let attempt = age.checked_ilog2().map(|attempt| attempt.to_string());
-        if attempt.is_none() || claim.annotations().get(BIND_ATTEMPT) == attempt.as_ref() {
-            return Ok(());
-        }
-        let patch = Patch::Merge(json!({ "metadata": { "annotations": { BIND_ATTEMPT: attempt } } }));
-        let patched = self.claims_api(dataset).patch(&claim.name_any(), &PatchParams::default(), &patch).await;
-        Error::unless_stale(patched, "annotate the pending claim")
     }
 
     /// Deletes a Dataset's claim and volume. Both remain until the pods that use them exit.

@@ -64,6 +64,8 @@ pub(crate) struct Context {
     pub(crate) references: Mutex<BTreeMap<NamespacedName, DatasetReference>>,
     /// Recent status writes by uid, which the informer cache may not show yet.
     pub(crate) recent_statuses: Mutex<HashMap<String, (Value, Instant)>>,
+    /// When any new Dataset last made progress; see [`crate::dataset::Inputs::status_delay`].
+    pub(crate) last_progress: Mutex<Timestamp>,
     /// Wakes the controller.
     pub(crate) reconcile_trigger: mpsc::Sender<ObjectRef<DynamicObject>>,
     /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
@@ -80,8 +82,7 @@ pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
 pub(crate) fn check_again(binding: &Binding) -> Duration {
     match binding {
         Binding::Bound => REREGISTER_INTERVAL,
-        Binding::Pending => Duration::from_secs(1),
-        Binding::Terminating | Binding::Refused(_) => RECHECK,
+        Binding::Pending | Binding::Terminating | Binding::Refused(_) => RECHECK,
     }
 }
 

@@ -195,7 +195,7 @@ impl Context {
             self.unbind(&dataset).await?;
         }
         let inputs = Inputs { binding: &binding, ..inputs };
-        if let Some(pause) = inputs.may_wait() {
+        if let Some(pause) = inputs.status_delay(self.record_progress(&inputs)) {
             return Ok(Action::requeue(pause.min(again)));
         }
         let status = dataset::status(&inputs);
@@ -210,6 +210,14 @@ impl Context {
         }
         exporter?;
         Ok(Action::requeue(again))
+    }
+
+    /// Records this Dataset's progress, and returns the latest of all new Datasets.
+    fn record_progress(&self, inputs: &Inputs<'_>) -> Timestamp {
+        let mut last = self.last_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        // The clock may have been set back.
+        *last = inputs.progress_time().unwrap_or_default().max(*last).min(inputs.now);
+        *last
     }
 
     /// The engine choice for a Dataset; `None` while that is unknown, because falling back would stop a running engine.

@@ -9,7 +9,7 @@ use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::report::Problem;
 use fluvial_model::resource::Resource as _;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 
@@ -35,8 +35,10 @@ const READY: &str = "Ready";
 /// Length of the uid suffix that disambiguates volume names.
 const UID_SUFFIX_LENGTH: usize = 8;
 
-/// How long a Dataset counts as new.
-const NEW: Duration = Duration::from_secs(5);
+/// How long after the last progress of any new Dataset a status may say that one of them is waiting.
+const STATUS_DEBOUNCE: SignedDuration = SignedDuration::from_secs(5);
+/// The longest that a Dataset goes without a status while others keep making progress.
+const MAX_STATUS_DELAY: SignedDuration = SignedDuration::from_mins(2);
 
 // Reasons of the condition `Ready` that other modules act on.
 pub(crate) const SERVED: &str = "Served";
@@ -121,17 +123,27 @@ impl Inputs<'_> {
         (self.runtime.is_some() || self.is_from_hub()) && self.known_as.is_ok()
     }
 
-    /// How long to defer a new Dataset's first status. Its runtime usually follows and it is served quickly; without
-    /// the delay, half of all status writes would only say that it is waiting.
+    /// When a Dataset without a status last made progress: its creation, or now if its claim is bound.
     #[must_use]
-    pub fn may_wait(&self) -> Option<Duration> {
+    pub fn progress_time(&self) -> Option<Timestamp> {
+        let created = self.dataset.metadata.creation_timestamp.filter(|_| self.dataset.status.is_none())?;
+        Some(if *self.binding == Binding::Bound { self.now } else { created.min(self.now) })
+    }
+
+    /// How long to defer the first status of a Dataset that is on its way to being served. `last_progress` is the latest
+    /// [`Self::progress_time`] of all Datasets. Without the delay, most status writes and events of a burst of new
+    /// Datasets would only say that they are waiting, and would slow down what they wait for.
+    #[must_use]
+    pub fn status_delay(&self, last_progress: Timestamp) -> Option<Duration> {
         let is_well =
             self.known_as.is_ok() && self.dataset_state.is_none_or(|dataset_state| dataset_state.problem.is_none());
         if self.dataset.status.is_some() || (self.is_served() && *self.binding != Binding::Pending) || !is_well {
             return None;
         }
         let age = self.now.duration_since(self.dataset.metadata.creation_timestamp?);
-        NEW.checked_sub(Duration::try_from(age).ok()?).filter(|left| !left.is_zero())
+        let quiet_for = self.now.duration_since(last_progress);
+        let left = (STATUS_DEBOUNCE - quiet_for).min(MAX_STATUS_DELAY - age);
+        Duration::try_from(left).ok().filter(|left| !left.is_zero() && !age.is_negative())
     }
 }
 
@@ -188,8 +200,12 @@ pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Valu
 }
 
 /// The PersistentVolumeClaim, owned by the Dataset.
+///
+/// It gets its volume through that volume's `claimRef`; the selector excludes other people's volumes. With `volumeName`
+/// set, two workers of Kubernetes' volume controller would race to update the volume, and after a conflict the claim
+/// would wait up to 15 s for the next resync.
 #[must_use]
-pub fn claim(dataset: &Dataset, volume: &str) -> Value {
+pub fn claim(dataset: &Dataset) -> Value {
     let meta = &dataset.metadata;
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
@@ -200,7 +216,8 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
             }],
         },
         "spec": {
-            "accessModes": access_modes(dataset), "storageClassName": CLASS, "volumeName": volume,
+            "accessModes": access_modes(dataset), "storageClassName": CLASS,
+            "selector": { "matchLabels": { MANAGED_BY: MANAGER } },
             "resources": { "requests": size(dataset, REQUEST) },
         },
     })
@@ -441,7 +458,7 @@ pub(crate) mod tests {
                 binding: &Binding::Bound,
                 now: at(now),
             }
-            .may_wait()
+            .status_delay(at(100))
         };
         let (runtime, away) = (Some(&runtime), Refusal::HubUnreachable("gone".into()));
         assert_eq!(waits(&dataset, runtime, Ok("set"), None, 102), Some(Duration::from_secs(3)));
@@ -458,14 +475,39 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn first_status_is_deferred_while_other_new_datasets_make_progress() {
+        let (mut dataset, runtime, ready) = (dataset(), BoundRuntime::default(), ready());
+        let at = |second| Timestamp::from_second(second).unwrap();
+        dataset.metadata.creation_timestamp = Some(at(0));
+        let pending = Inputs {
+            dataset: &dataset,
+            runtime: Some(&runtime),
+            known_as: Ok("set"),
+            dataset_state: Some(&ready),
+            referencing_datasets: &[],
+            choice: &Choice::Native,
+            binding: &Binding::Pending,
+            now: at(40),
+        };
+        assert_eq!(pending.progress_time(), Some(at(0)));
+        assert_eq!(Inputs { binding: &Binding::Bound, ..pending }.progress_time(), Some(at(40)));
+
+        let delay =
+            |now, progress| Inputs { now: at(now), ..pending }.status_delay(at(progress)).map(|it| it.as_secs());
+        assert_eq!([delay(40, 38), delay(40, 35)], [Some(3), None]);
+        assert_eq!([delay(119, 119), delay(120, 120)], [Some(1), None], "the delay has a limit");
+        assert_eq!(delay(-60, -60), None, "the API server's clock is ahead");
+    }
+
+    #[test]
     fn a_claim_finds_the_volume_of_its_dataset() {
         let mut dataset = dataset();
         dataset.spec.access_modes = vec!["ReadOnlyMany".into(), "ReadWriteMany".into()];
         let [name, second] = volume_names(&dataset);
         assert_eq!((name.as_str(), second.as_str()), ("vision-set", "vision-set-01234567"));
-        let (volume, claim) = (volume(&dataset, &name, "vision/set-a", "csi.fluvial.io"), claim(&dataset, &name));
+        let (volume, claim) = (volume(&dataset, &name, "vision/set-a", "csi.fluvial.io"), claim(&dataset));
         assert_eq!(volume["spec"]["csi"]["volumeHandle"], "vision/set-a");
-        assert_eq!(claim["spec"]["volumeName"], volume["metadata"]["name"]);
+        assert_eq!(claim["spec"]["selector"]["matchLabels"], volume["metadata"]["labels"]);
         for field in ["accessModes", "storageClassName"] {
             assert_eq!(claim["spec"][field], volume["spec"][field]);
         }

@@ -182,6 +182,7 @@ async fn run_controllers(
         exporters: Default::default(),
         references: Default::default(),
         recent_statuses: Default::default(),
+        last_progress: Default::default(),
         registration_lock: Default::default(),
     });
     let triggers = Triggers { datasets: touched, runtimes: changed, volumes: of_volumes, claims: of_claims };

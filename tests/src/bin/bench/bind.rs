@@ -1,8 +1,9 @@
-//! The `bind` benchmark: time from creating a Kubernetes Dataset until pods can read it.
+//! The `bind` benchmark: time from creating a Kubernetes Dataset until pods can read it, which is when both the Dataset
+//! and its claim are `Bound`.
 //!
 //! The control plane, hub and single agent are real; the nodes are fake.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -31,14 +32,18 @@ const CREATORS: usize = 16;
 /// Timeout for the next watch event.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A `kubectl` watch on Datasets, and its output.
-type Watch = (Child, Lines<BufReader<ChildStdout>>);
+/// A `kubectl` watch that prints the name and phase of each changed object.
+struct Watch {
+    _kubectl: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+    /// The objects that were `Bound` when last seen.
+    bound: HashSet<String>,
+}
 
-/// The cluster and its Dataset watch.
+/// The cluster and its watches.
 struct Bed {
-    watch: Watch,
-    /// When each unbound Dataset was first seen.
-    since: HashMap<String, Instant>,
+    datasets: Watch,
+    claims: Watch,
     federation: Federation,
     cluster: Cluster,
 }
@@ -59,7 +64,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     for number in 0..SINGLE {
         times.extend(bed.bind(&format!("single-{number}"), 1).await?);
     }
-    let note = "sequential: time from creating a Dataset until it is Bound";
+    let note = "sequential: time from creating a Dataset until it and its claim are Bound";
     let [half, max] = spread(times);
     add("single-p50", Unit::Milliseconds, half, LIMIT, note)?;
     add("single-p99", Unit::Milliseconds, max, LIMIT, note)?;
@@ -81,8 +86,8 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
 
     block_in_place(|| bed.cluster.restart_api_server(&SCARCE));
     let started = Instant::now();
-    // The restart broke the watch too.
-    bed.watch = watch(&bed.cluster)?;
+    // The restart broke the watches too.
+    (bed.datasets, bed.claims) = (Watch::start(&bed.cluster, "datasets")?, Watch::start(&bed.cluster, "pvc")?);
     let [_, max] = spread(bed.bind("scarce", datasets / 10).await?);
     let note = "after restarting the API server with a limit of 12 in-flight requests";
     add("scarce-p99", Unit::Milliseconds, max, LIMIT, note)?;
@@ -105,7 +110,8 @@ impl Bed {
         let source = federation.folder().join("source");
         std::fs::create_dir(&source)?;
         std::fs::write(source.join("file"), "content")?;
-        Ok(Self { watch: watch(&cluster)?, since: HashMap::new(), federation, cluster })
+        let (datasets, claims) = (Watch::start(&cluster, "datasets")?, Watch::start(&cluster, "pvc")?);
+        Ok(Self { datasets, claims, federation, cluster })
     }
 
     /// Creates `count` Datasets and returns their bind latencies.
@@ -133,34 +139,47 @@ impl Bed {
                 .arg(&file);
             makers.push(create.stdout(Stdio::null()).kill_on_drop(true).spawn().context("starting kubectl")?);
         }
-        let mut times = Vec::new();
+        let (mut first_seen, mut times) = (HashMap::new(), HashMap::new());
         while times.len() < count {
-            let line = tokio::time::timeout(TIMEOUT, self.watch.1.next_line()).await;
-            let Some(line) = line.with_context(|| format!("{} of {count} are Bound", times.len()))?? else {
-                bail!("the kubectl watch ended");
+            let changed = tokio::select! {
+                changed = self.datasets.next() => changed?,
+                changed = self.claims.next() => changed?,
+                () = tokio::time::sleep(TIMEOUT) => bail!("only {} of {count} Datasets are Bound", times.len()),
             };
-            let Some((dataset, phase)) = line.split_once(' ').filter(|(dataset, _)| dataset.starts_with(name)) else {
+            if !changed.starts_with(&format!("{name}-")) {
                 continue;
-            };
-            if phase != "Bound" {
-                self.since.entry(dataset.to_owned()).or_insert_with(Instant::now);
-            } else if let Some(since) = self.since.remove(dataset) {
-                times.push(since.elapsed());
+            }
+            let since = *first_seen.entry(changed.clone()).or_insert_with(Instant::now);
+            if self.datasets.bound.contains(&changed) && self.claims.bound.contains(&changed) {
+                times.entry(changed).or_insert_with(|| since.elapsed());
             }
         }
         for mut maker in makers {
             ensure!(maker.wait().await?.success(), "kubectl failed to create the Datasets");
         }
-        Ok(times)
+        Ok(times.into_values().collect())
     }
 }
 
-/// Starts a `kubectl` watch that prints each changed Dataset's name and phase.
-fn watch(cluster: &Cluster) -> Result<Watch> {
-    let mut watch = Command::new(bed_bin("kubectl"));
-    watch.arg("--kubeconfig").arg(&cluster.kubeconfig).args(["get", "datasets", "--watch"]);
-    watch.arg("--output=jsonpath={.metadata.name} {.status.phase}{\"\\n\"}");
-    let mut watcher = watch.stdout(Stdio::piped()).kill_on_drop(true).spawn().context("starting kubectl")?;
-    let output = watcher.stdout.take().context("kubectl's stdout is not piped")?;
-    Ok((watcher, BufReader::new(output).lines()))
+impl Watch {
+    fn start(cluster: &Cluster, kind: &str) -> Result<Self> {
+        let mut watch = Command::new(bed_bin("kubectl"));
+        watch.arg("--kubeconfig").arg(&cluster.kubeconfig).args(["get", kind, "--watch"]);
+        watch.arg("--output=jsonpath={.metadata.name} {.status.phase}{\"\\n\"}");
+        let mut kubectl = watch.stdout(Stdio::piped()).kill_on_drop(true).spawn().context("starting kubectl")?;
+        let output = kubectl.stdout.take().context("kubectl's stdout is not piped")?;
+        Ok(Self { _kubectl: kubectl, lines: BufReader::new(output).lines(), bound: HashSet::new() })
+    }
+
+    /// Waits for the next change and returns the object's name. Cancel safe.
+    async fn next(&mut self) -> Result<String> {
+        let line = self.lines.next_line().await?.context("the kubectl watch ended")?;
+        let (name, phase) = line.split_once(' ').with_context(|| format!("kubectl printed {line:?}"))?;
+        if phase == "Bound" {
+            self.bound.insert(name.to_owned());
+        } else {
+            self.bound.remove(name);
+        }
+        Ok(name.to_owned())
+    }
 }
