@@ -31,6 +31,9 @@ pub mod rescan;
 mod runtimes;
 pub mod writes;
 
+/// The key in `status.operationRef` for the unfinished migrations, whose names are joined by commas.
+const MIGRATIONS: &str = "DataMigrate";
+
 /// Decides what the dataset needs.
 #[must_use]
 pub fn plan(inputs: &Inputs<'_>) -> Plan {
@@ -371,29 +374,44 @@ fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
 }
 
 fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
-    let unreadable = is_unreadable(status);
     if runtimes::holds_objects(status) {
         status.files = status.engines.iter().filter_map(|engine| engine.objects).sum();
         status.total_bytes = locations.iter().flat_map(|location| &location.status).map(|held| held.cached_bytes).sum();
     }
-    let is_down = status.engines.first().is_some_and(|engine| engine.ready_workers == 0);
-    status.phase = match status.root {
-        _ if !inputs.migrations.is_empty() => DatasetPhase::DataMigrating,
-        Some(_) if !is_down && status.observed_generation == inputs.dataset.metadata.generation => DatasetPhase::Bound,
-        _ if unreadable => DatasetPhase::Failed,
-        _ => DatasetPhase::NotBound,
-    };
     status.operation_ref.clear();
     if !inputs.migrations.is_empty() {
-        status.operation_ref.insert("DataMigrate".to_owned(), inputs.migrations.join(","));
+        status.operation_ref.insert(MIGRATIONS.to_owned(), inputs.migrations.join(","));
     }
-    let known = status.root.is_some();
-    status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
-    status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
+    derive_phase_and_sizes(status, inputs.dataset.metadata.generation);
     status.cache_states = cache_states(locations.iter().filter_map(|location| location.status.as_ref()));
     if runtimes::holds_objects(status) {
         status.cache_states.remove("cachedPercentage");
     }
+}
+
+/// Removes a finished migration from the status, so that its result and the dataset's phase change together.
+pub fn record_migration_end(status: &mut DatasetStatus, migration: &str, generation: i64) {
+    let names = status.operation_ref.remove(MIGRATIONS).unwrap_or_default();
+    let others: Vec<_> = names.split_terminator(',').filter(|name| *name != migration).collect();
+    if !others.is_empty() {
+        status.operation_ref.insert(MIGRATIONS.to_owned(), others.join(","));
+    }
+    derive_phase_and_sizes(status, generation);
+}
+
+/// Sets the fields that follow from the rest of the status. Whoever records a version calls it, so that no reader sees
+/// the version without them.
+pub(crate) fn derive_phase_and_sizes(status: &mut DatasetStatus, generation: i64) {
+    let is_down = status.engines.first().is_some_and(|engine| engine.ready_workers == 0);
+    status.phase = match status.root {
+        _ if status.operation_ref.contains_key(MIGRATIONS) => DatasetPhase::DataMigrating,
+        Some(_) if !is_down && status.observed_generation == generation => DatasetPhase::Bound,
+        _ if is_unreadable(status) => DatasetPhase::Failed,
+        _ => DatasetPhase::NotBound,
+    };
+    let known = status.root.is_some();
+    status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
+    status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
 }
 
 /// The totals of all caches in Fluid's `cacheStates` format; empty if there are no caches.

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use super::endpoint;
+use crate::dataset_controller::derive_phase_and_sizes;
 use crate::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
 use crate::kinds::{
     BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
@@ -269,7 +270,9 @@ fn complete(
         }
         None => recreated_dataset(inputs, report.catalog.as_deref(), &version, home),
     };
-    dataset.status.get_or_insert_default().top_mode = report.top_mode;
+    let restored = dataset.status.get_or_insert_default();
+    restored.top_mode = report.top_mode;
+    derive_phase_and_sizes(restored, dataset.metadata.generation);
     let mut next = finish(inputs, status, OperationPhase::Complete, "Restored", &message);
     next.dataset = Some(dataset);
     Ok(next)

@@ -33,7 +33,8 @@ fn deletion_reports_or_removes_copies_and_a_recreated_storage_starts_empty() {
     };
     let migrate = |dataset: &str| {
         fluvial(&format!("migrate {dataset} --to disk --mode copy --wait --timeout 60s"));
-        api.wait_until("dataset", dataset, "/status/phase", |phase| phase == "Bound");
+        let status = &api.get("dataset", dataset).unwrap()["status"];
+        assert!(status["phase"] == "Bound" && status["operationRef"]["DataMigrate"].is_null(), "{status}");
         api.home(dataset, "disk")
     };
     api.path_storage("disk", "a", &disk);

@@ -2,6 +2,7 @@
 //! verified.
 
 use fluvial_model::bandwidth;
+use fluvial_model::dataset_controller::record_migration_end;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
@@ -40,6 +41,7 @@ impl Handler for DataMigrate {
             .assign(next.serving, Work::Serve);
         let mut plan = Plan { cost, remove_finalizer: next.remove_finalizer, ..plan };
         let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
+        let before = dataset.status.clone();
         if let Some(cut_over) = next.cut_over {
             let status = dataset.status.get_or_insert_default();
             status.homes = cut_over.homes;
@@ -48,9 +50,14 @@ impl Handler for DataMigrate {
             status.files = cut_over.version.totals.files;
             status.directories = cut_over.version.totals.directories;
             status.total_bytes = cut_over.version.totals.bytes;
-            plan.change.put(context, &dataset, Some(revision))?;
         } else if let Some(status) = external::arrived(&plan.operation, self.phase(), &dataset) {
             dataset.status = Some(status);
+        }
+        let has_ended = plan.operation.phase().is_final() && !self.phase().is_final();
+        if let Some(status) = dataset.status.as_mut().filter(|_| has_ended) {
+            record_migration_end(status, &self.metadata.name, dataset.metadata.generation);
+        }
+        if dataset.status != before {
             plan.change.put(context, &dataset, Some(revision))?;
         }
         Ok(plan)
