@@ -152,20 +152,9 @@ fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
     federation.run_member("m");
     assert_eq!(fs::read(mounts[0].directory.join("unopened")).unwrap(), b"contents");
     assert_eq!(fs::read(mounts[1].directory.join("closed")).unwrap(), b"new\n");
-    for mount in &mounts {
-        unmount_after_restart(&mut federation, mount);
-        assert!(!mount.is_mounted());
+    for mount in mounts {
+        mount.end(&federation.api);
     }
-}
-
-/// `unmount` finds a directory only in a Ready cluster. A restarted agent serves reads before it has a session, so its
-/// cluster may still be Suspect, or about to become so.
-#[track_caller]
-fn unmount_after_restart(federation: &mut Federation, mount: &Mounted) {
-    wait_for(DEADLINE, "the unmount", || {
-        let unmounted = federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]);
-        unmounted.map_err(|error| (error, federation.ended("m"), federation.last_log_lines("member-m")))
-    });
 }
 
 /// Migrates the dataset first so that its files have digests, then reads them through the fault proxy.
@@ -449,5 +438,8 @@ fn random_kills_never_give_a_reader_a_wrong_byte() {
     }
     let [mounts, agents, sources, power] = counts;
     println!("killed: mount {mounts}, agent {agents}, source {sources}, power {power}; {right:?} reads were correct");
-    unmount_after_restart(&mut federation, &mount);
+    let unmounted = federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]);
+    unmounted.unwrap_or_else(|error| {
+        panic!("{error}: {:?} {:?}", federation.ended("m"), federation.last_log_lines("member-m"))
+    });
 }

@@ -460,6 +460,23 @@ fn mount_is_restored_after_both_process_and_agent_die() {
 }
 
 #[test]
+fn unmount_finds_the_directory_while_its_agent_is_away() {
+    let mut federation = Federation::start(1, &["m"]);
+    let source = federation.folder().join("source");
+    tree::make(&source, 9, 2, 100);
+    federation.api.path_dataset("set", &source);
+    let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
+    federation.kill_member("m");
+    federation.api.wait_until("cluster", "m", "/status/state", |state| state != "Ready");
+
+    let waited = federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap(), "--timeout", "1s"]);
+
+    assert!(waited.as_ref().is_err_and(|error| error.contains("its agent may be disconnected")), "{waited:?}");
+    federation.run_member("m");
+    wait_for(DEADLINE, "the agent to unmount it", || if mount.is_mounted() { Err("mounted") } else { Ok(()) });
+}
+
+#[test]
 fn a_directory_of_a_hundred_thousand_files_is_listed() {
     let up = Up::start(1, &["a"]);
     let source = up.folder().join("source");

@@ -147,8 +147,7 @@ fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
     federation.run_member("a");
     wait_for_nodes(&federation, 3);
     for mount in mounted.iter().chain([&gone]) {
-        // `unmount` finds a directory only in a Ready cluster, and this one may have become Suspect.
-        wait_for(DEADLINE, "the unmount", || api.fluvial(&["unmount", mount.directory.to_str().unwrap()]));
+        api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
     }
 }
 

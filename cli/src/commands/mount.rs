@@ -90,7 +90,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
     let Some(shown) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
     objects::check_exists::<Dataset>(&client, &namespace, &arguments.dataset).await?;
-    let here = match local_clusters(&client, &namespace, &arguments.dataset).await {
+    let here = match local_clusters(&client, &namespace, &arguments.dataset, States::Ready).await {
         Err(_) if arguments.cluster.is_some() => Vec::new(),
         here => here?,
     };
@@ -169,7 +169,8 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
         if !named && Path::new(&mount.spec.directory) != directory {
             continue;
         }
-        let local = local_clusters(&client, &namespace, &mount.spec.dataset).await?.contains(&mount.spec.cluster);
+        let here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
+        let local = here.contains(&mount.spec.cluster);
         if named || local {
             found = Some((mount, local));
         }
@@ -205,7 +206,7 @@ async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Pa
     // The source is `NAMESPACE/DATASET@UID`.
     if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
         let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
-        for cluster in local_clusters(client, namespace, dataset).await? {
+        for cluster in local_clusters(client, namespace, dataset, States::Any).await? {
             let spec = DatasetMountSpec { dataset: dataset.to_owned(), cluster, ..DatasetMountSpec::default() };
             names.extend(
                 [plain.clone(), format!("{plain}/")]
@@ -238,21 +239,29 @@ fn check_directory(directory: &Path) -> Result<()> {
     }
 }
 
-/// The Ready clusters whose agents see the same mounts as this process.
-async fn local_clusters(client: &Client, namespace: &str, dataset: &str) -> Result<Vec<String>> {
-    let machine = platform::host::machine();
+/// Which clusters to look for. New mounts need a Ready one; existing mounts outlive their agent's session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum States {
+    Ready,
+    Any,
+}
+
+/// The clusters whose agents see the same mounts as this process.
+async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states: States) -> Result<Vec<String>> {
+    let (machine, any_state) = (platform::host::machine(), states == States::Any);
     let mut here = match objects::list::<Cluster>(client, "").await {
         // A user who may read the dataset may still look up these cluster names.
         Err(error) if client::is_forbidden(&error) => {
             let path = format!("{}/clusters", super::dataset::path(namespace, dataset)?);
-            let answer = client::get(client, &client::with_query(&path, [("machine", machine.as_str())]), JSON).await;
+            let query = [("machine", machine.as_str()), ("anyState", if any_state { "true" } else { "false" })];
+            let answer = client::get(client, &client::with_query(&path, query), JSON).await;
             return serde_json::from_value(answer?["items"].take()).context("reading the hub's response");
         }
         clusters => clusters?,
     };
     here.retain(|cluster| {
         let same = cluster.status.as_ref().is_some_and(|status| !machine.is_empty() && status.machine == machine);
-        same && cluster.state() == ClusterState::Ready
+        same && (any_state || cluster.state() == ClusterState::Ready)
     });
     Ok(here.into_iter().map(|cluster| cluster.metadata.name).collect())
 }

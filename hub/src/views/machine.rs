@@ -11,19 +11,23 @@ use super::state::ViewsState;
 use crate::status::ApiError;
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct MachineQuery {
     /// Boot ID and mount namespace, as agents report them.
     machine: String,
+    /// Also lists clusters that are not Ready, whose mounts may still be there.
+    #[serde(default)]
+    any_state: bool,
 }
 
 /// `GET clusters`.
 pub(super) async fn clusters(
     State(state): State<ViewsState>,
-    Query(MachineQuery { machine }): Query<MachineQuery>,
+    Query(MachineQuery { machine, any_state }): Query<MachineQuery>,
 ) -> Result<Json<Value>, ApiError> {
     let is_there = |cluster: &Cluster| {
         let same = cluster.status.as_ref().is_some_and(|status| !machine.is_empty() && status.machine == machine);
-        same && cluster.state() == ClusterState::Ready
+        same && (any_state || cluster.state() == ClusterState::Ready)
     };
     let all = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
     let names: Vec<String> = all.filter(is_there).map(|cluster| cluster.metadata.name).collect();
