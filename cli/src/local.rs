@@ -357,7 +357,7 @@ async fn voters(hubs: &[RunningHub]) -> Result<()> {
     const POLL_INTERVAL: Duration = Duration::from_millis(20);
     let Some(first) = hubs.first() else { return Ok(()) };
     let all = async {
-        while first.voters() < hubs.len() {
+        while first.voters() < hubs.len() || first.is_changing_membership() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };

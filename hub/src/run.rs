@@ -142,6 +142,8 @@ pub struct RunningHub {
     objects: Objects,
     liveness: Arc<Liveness>,
     rights: AuthorizationCache,
+    /// Counts the changes of the deny list; 0 until it is loaded.
+    denied_changed: watch::Receiver<u64>,
     server: RunningServer,
     sessions: Sessions,
     audit: AuditBuffer,
@@ -288,13 +290,14 @@ impl Hub {
                 tasks.set.spawn(planner::run(planning, cancel.clone()));
             }
             tracing::info!(id = record.node_id, address = %server.address(), "hub started");
-            let liveness = context.liveness;
+            let (liveness, denied_changed) = (context.liveness, context.denied_changed);
             Ok(RunningHub {
                 record,
                 store,
                 objects,
                 liveness,
                 rights,
+                denied_changed,
                 server,
                 sessions,
                 audit,
@@ -379,19 +382,26 @@ impl RunningHub {
         self.store.members().into_iter().filter(|member| member.role == fluvial_raft::Role::Voter).count()
     }
 
+    /// Whether a membership change is under way. Until it ends, a quorum also needs a majority of the old voters.
+    #[must_use]
+    pub fn is_changing_membership(&self) -> bool {
+        Membership::is_changing(&self.store)
+    }
+
     /// Subscribes to leadership changes.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.store.leadership()
     }
 
-    /// Waits until the hub serves linearizable reads, has synced its access rules, and the fleet is initialized.
-    /// Returns false after `limit`.
+    /// Waits until the hub serves linearizable reads, has synced its access rules and revocations, and the fleet is
+    /// initialized. Returns false after `limit`.
     pub fn ready(&self, limit: Duration) -> BoxFuture<'_, bool> {
         async move {
             const POLL_INTERVAL: Duration = Duration::from_millis(20);
             let ready = async {
-                while setup::is_bootstrapped(&self.objects).await != Some(true) || !self.rights.are_known() {
+                let is_synced = || self.rights.are_known() && *self.denied_changed.borrow() > 0;
+                while setup::is_bootstrapped(&self.objects).await != Some(true) || !is_synced() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };

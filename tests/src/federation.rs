@@ -429,13 +429,14 @@ impl Federation {
         self.urls.push(format!("https://{listen}"));
     }
 
-    /// Waits until `witness` reports exactly `voters` hubs, all of them voters.
+    /// Waits until `witness` reports exactly `voters` hubs, all of them voters, and the last promotion is committed.
     #[track_caller]
     pub fn until_voters(&self, witness: usize, voters: usize) {
         wait_for(DEADLINE, "the hubs to become voters", || {
             let members = self.read_on(witness, HUBS)?;
             let (all, of_them) = (members.matches("\"role\"").count(), members.matches("\"voter\"").count());
-            if (all, of_them) == (voters, voters) { Ok(()) } else { Err(members) }
+            let is_changing = members.contains("\"changing\":true");
+            if (all, of_them) == (voters, voters) && !is_changing { Ok(()) } else { Err(members) }
         });
     }
 

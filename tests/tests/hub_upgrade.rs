@@ -80,11 +80,6 @@ fn a_leader_that_is_removed_hands_over_first_and_no_write_fails() {
 #[test]
 fn a_peer_outage_is_logged_once_at_its_start_and_once_at_its_end() {
     let mut federation = Federation::start(3, &[]);
-    // Hub 3 is listed as a voter before its promotion is committed, and until then a quorum needs both other hubs.
-    wait_for(DEADLINE, "the change of voters to finish", || {
-        let hubs = federation.read_on(1, HUBS)?;
-        if hubs.contains("\"changing\":false") { Ok(()) } else { Err(hubs) }
-    });
     let away = federation.leader() % 3 + 1;
     let others: Vec<String> = (1..=3).filter(|hub| *hub != away).map(|hub| format!("hub-{hub}")).collect();
     let before: Vec<usize> = others.iter().map(|hub| federation.log(hub).len()).collect();

@@ -13,7 +13,6 @@ use super::session::{Agent, assign, register};
 use crate::enrol::TokenRequest;
 use crate::error::RunError;
 use crate::hub_registry::{admitted_hubs, hub_key};
-use crate::peers::Membership;
 use crate::run::{JoinOptions, admin_kubeconfig, join};
 
 async fn another(first: &TestHub, id: u64) -> TestHub {
@@ -37,7 +36,7 @@ async fn another(first: &TestHub, id: u64) -> TestHub {
 /// Waits until there are `expected` voters and joint consensus, which also needs a majority of the old ones, is over.
 async fn voters(hub: &TestHub, expected: usize) {
     let count = || hub.hub.store().members().into_iter().filter(|m| m.role == Role::Voter).count();
-    let settled = || count() == expected && !Membership::is_changing(hub.hub.store());
+    let settled = || count() == expected && !hub.hub.is_changing_membership();
     eventually("the hubs to become voters", || async { settled().then_some(()) }).await;
 }
 
