@@ -77,14 +77,6 @@ macro_rules! operation {
         });
     };
     (@ $kind:ty, $dataset:expr, $own:ident, $run_after:expr) => {
-        $crate::kinds::operation::operation!(
-            @@ $kind,
-            $own,
-            $run_after,
-            $crate::kinds::trigger::Repetition::of(&$own.spec.policy, &$own.spec.schedule, $own.spec.trigger.as_ref())
-                .map(|it| it.suspended_if($own.spec.pause))
-        );
-
         impl $crate::kinds::Recurring for $kind {
             fn dataset_of(&self) -> (&str, &str) {
                 let dataset: fn(&Self) -> (&str, &str) = $dataset;
@@ -98,8 +90,7 @@ macro_rules! operation {
                 Self::new(&self.metadata.namespace, "", spec)
             }
         }
-    };
-    (@@ $kind:ty, $own:ident, $run_after:expr, $repetition:expr) => {
+
         impl $crate::kinds::Operation for $kind {
             fn operation_status(&self) -> Option<&$crate::kinds::OperationStatus> {
                 self.status.as_ref().map(|status| &status.operation)
@@ -115,8 +106,9 @@ macro_rules! operation {
             }
 
             fn repetition(&self) -> Option<$crate::kinds::trigger::Repetition> {
-                let $own = self;
-                $repetition
+                let spec = &self.spec;
+                $crate::kinds::trigger::Repetition::of(&spec.policy, &spec.schedule, spec.trigger.as_ref())
+                    .map(|it| it.suspended_if(spec.pause))
             }
 
             fn cancel(&mut self) {
