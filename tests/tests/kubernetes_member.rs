@@ -432,6 +432,9 @@ fn new_pods_run_where_their_data_is() {
     cluster.wait_until("mutatingwebhookconfiguration", "fluvial-pods", "/webhooks/0/name", |name| {
         name == "pods.fluvial.io"
     });
+    // The webhook fails open after 2 s, so a stall of this machine would admit pods unchanged.
+    let patient = json!([{ "op": "replace", "path": "/webhooks/0/timeoutSeconds", "value": 30 }]).to_string();
+    cluster.kubectl(&["patch", "mutatingwebhookconfiguration", "fluvial-pods", "--type=json", "-p", &patient]).unwrap();
 
     let land = |name: &str, labels: &Value| cluster.land(name, "models", (PODS, "0"), labels);
     let all_there = BTreeMap::from([(node.to_owned(), PODS)]);
@@ -463,6 +466,8 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     for node in ["n1", "n2"] {
         federation.add_node("k", node);
     }
+    // A node that connects after a load may displace the worker that holds the data.
+    api.wait_until("cluster", "k", "/status/nodes", |nodes| nodes.as_array().is_some_and(|nodes| nodes.len() == 3));
     let (folder, _) = source(federation.folder().join("source"));
     cluster.apply(&fluids("set", &folder)).unwrap();
     let keep = |count: usize| {
@@ -509,6 +514,11 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     cluster.kubectl(&["scale", "alluxioruntime", "set", "--replicas=2"]).unwrap();
     let there = cluster.wait_until("alluxioruntime", "set", "/status/workerPhase", |phase| phase == "PartialReady");
     assert_eq!(there["status"]["workerNumberReady"], 1, "{there}");
+    // Scaling out also passes through PartialReady, possibly before the affinity is evaluated.
+    wait_for(DEADLINE, "the other nodes to drop the dataset", || {
+        let rows = api.query("select distinct node from cache_nodes where dataset = 'set' and cached_bytes > 0")?;
+        if rows == json!([]) || rows == json!([{ "node": "n2" }]) { Ok(()) } else { Err(rows.to_string()) }
+    });
     load("three", "Complete");
     wait_for(DEADLINE, "only the eligible node to cache the dataset", || {
         let rows = api.query("select distinct node from cache_nodes where dataset = 'set' and cached_bytes > 0")?;

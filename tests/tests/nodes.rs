@@ -188,13 +188,13 @@ fn duplicate_or_removed_nodes_are_rejected() {
     federation.add_node("a", "n1");
     wait_for_nodes(&federation, 2);
 
-    // A mount on an unknown node reports that.
+    // A mount on an unknown node reports that. The command gives up by itself once the problem has lasted.
     let missing = federation.folder().join("mount");
     let source = federation.folder().join("source");
     tree::make(&source, 3, 5, 1000);
     api.path_dataset("set", &source);
     let refused =
-        api.fluvial(&["mount", "set", missing.to_str().unwrap(), "--cluster", "a", "--node", "n9", "--timeout", "5s"]);
+        api.fluvial(&["mount", "set", missing.to_str().unwrap(), "--cluster", "a", "--node", "n9", "--timeout", "60s"]);
     let refused = refused.unwrap_err();
     assert!(refused.contains("n9") && refused.contains("no session"), "{refused}");
     api.kubectl(&["delete", "dataset", "set"]).unwrap();

@@ -97,7 +97,8 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     assert!(missing.contains("NotStarted") && missing.contains("no-such-program"), "{missing}");
 
     let long = "echo begun; sleep 1000.51";
-    begin(api, "late", &["--time-limit", "1s"], long);
+    // The limit includes the script's start, which a busy machine can delay by seconds.
+    begin(api, "late", &["--time-limit", "8s"], long);
     let late = api.wait_until("dataprocess", "late", "/status/phase", |phase| phase == "Failed");
     assert_eq!(late["status"]["reason"], "DeadlineExceeded", "{late}");
     begin(api, "cancelled", &[], long);

@@ -55,6 +55,8 @@ fn users_are_limited_to_their_roles() {
     let ann = user(admin, up.folder(), &["ann", "--group", "vision"]);
     let bob = user(admin, up.folder(), &["bob", "--token"]);
     assert!(admin.fluvial(&["user", "list"]).unwrap().contains("vision"));
+    // A token is unknown until the hub's authorization cache has it.
+    wait_for(DEADLINE, "bob's token to be accepted", || bob.kubectl(&["auth", "whoami"]));
 
     // Initially only discovery is allowed.
     for who in [&ann, &bob] {

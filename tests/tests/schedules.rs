@@ -72,7 +72,8 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     let expected: Vec<i64> = (0..).map(|number| seconds[0] + number * SECONDS).take(seconds.len()).collect();
     assert_eq!(seconds, expected);
 
-    let before = runs(&listed(&federation, leader).unwrap(), "licenses-changed").len();
+    let loads = wait_for(DEADLINE, "the leader to list the loads", || listed(&federation, leader));
+    let before = runs(&loads, "licenses-changed").len();
     fs::write(source.join("new"), "as it is now").unwrap();
     wait_for(DEADLINE, "a run triggered by the change", || {
         let runs = runs(&listed(&federation, leader)?, "licenses-changed");
