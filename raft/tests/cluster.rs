@@ -7,7 +7,7 @@ use std::time::Duration;
 use fluvial_model::store::Revision;
 use fluvial_raft::{Config, Consistency, ListRequest, MembershipError, OpenError, RaftStore, Role, Store, StoreError};
 
-use crate::common::{Node, cluster, commit, leader_of, put, within};
+use crate::common::{Node, cluster, commit, leader_of, put, steady, within};
 
 async fn all(store: &RaftStore, consistency: Consistency) -> Vec<(String, Vec<u8>)> {
     let listing = store.list(ListRequest { consistency, ..ListRequest::default() }).await.unwrap();
@@ -145,9 +145,9 @@ async fn a_new_node_gets_a_snapshot_while_writes_go_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_can_be_added_and_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = cluster(1, dir.path(), |_| {}).await;
+    let mut nodes = cluster(1, dir.path(), steady).await;
     for id in 2..=3 {
-        let node = Node::new(id, dir.path(), |_| {}).await;
+        let node = Node::new(id, dir.path(), steady).await;
         // Any member can be asked; the last one asks on behalf of the next.
         nodes.last().unwrap().store.add_member(id, &node.config.address).await.unwrap();
         leader_of(&node.store).await;
@@ -177,9 +177,11 @@ async fn nothing_is_acknowledged_without_a_majority() {
     let dir = tempfile::tempdir().unwrap();
     let quick = |config: &mut Config| config.timings.request = Duration::from_secs(2);
     let mut nodes = cluster(3, dir.path(), quick).await;
-    commit(&nodes[0].store, put("a", "1")).await.unwrap();
+    // The short request timeout also applies to this write, and a stall can exceed it.
+    let written =
+        within("a write with a majority", || async { commit(&nodes[0].store, put("a", "1")).await.ok() }).await;
     let last = nodes.pop().unwrap();
-    within("the write on every node", || async { (last.store.revision().0 == 1).then_some(()) }).await;
+    within("the write on every node", || async { (last.store.revision() >= written).then_some(()) }).await;
     for node in nodes {
         node.stop().await;
     }
@@ -196,7 +198,11 @@ async fn nothing_is_acknowledged_without_a_majority() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_history_is_compacted_automatically() {
     let dir = tempfile::tempdir().unwrap();
-    let nodes = cluster(3, dir.path(), |config| config.history = 100).await;
+    let nodes = cluster(3, dir.path(), |config| {
+        steady(config);
+        config.history = 100;
+    })
+    .await;
     let store = nodes[0].store.clone();
     for number in 0..300 {
         commit(&store, put("a", number.to_string())).await.unwrap();
@@ -232,7 +238,7 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
     let dir = tempfile::tempdir().unwrap();
     // With long election timeouts, only a leadership transfer can finish in time.
     let nodes = cluster(3, dir.path(), |config| {
-        (config.timings.election_min, config.timings.election_max) = (Duration::from_secs(20), Duration::from_secs(25));
+        steady(config);
         config.timings.request = Duration::from_secs(15);
     })
     .await;

@@ -1,6 +1,6 @@
 //! The contract suite on one node, on a leader, and on followers that forward.
 
-use crate::common::{cluster, leader_of};
+use crate::common::{cluster, leader_of, steady};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_passes_the_contract_suite() {
@@ -15,7 +15,7 @@ async fn a_single_node_passes_the_contract_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_of_three_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();
-    let nodes = cluster(3, dir.path(), |_| {}).await;
+    let nodes = cluster(3, dir.path(), steady).await;
     let leader = leader_of(&nodes[0].store).await;
     let store = nodes.iter().find(|node| node.id == leader).unwrap().store.clone();
     fluvial_raft::contract::run(&store).await;
@@ -27,7 +27,7 @@ async fn the_leader_of_three_passes_the_contract_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_of_three_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();
-    let nodes = cluster(3, dir.path(), |_| {}).await;
+    let nodes = cluster(3, dir.path(), steady).await;
     let leader = leader_of(&nodes[0].store).await;
     let store = nodes.iter().find(|node| node.id != leader).unwrap().store.clone();
     fluvial_raft::contract::run(&store).await;

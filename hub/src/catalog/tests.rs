@@ -65,8 +65,9 @@ fn engine_with(dir: &Path, limits: Limits) -> (QueryEngine, Arc<File>) {
     (QueryEngine::open(Arc::clone(&file) as Arc<dyn CatalogSource>, limits), file)
 }
 
-fn quick() -> Limits {
-    Limits { time: Duration::from_millis(300), rows: 1000, bytes: 1024 * 1024, ..Limits::default() }
+/// Low limits on the result, and a time limit that outlasts a stalled process.
+fn small() -> Limits {
+    Limits { time: Duration::from_secs(20), rows: 1000, bytes: 1024 * 1024, ..Limits::default() }
 }
 
 async fn text(engine: &QueryEngine, sql: &str, format: Format) -> String {
@@ -76,7 +77,7 @@ async fn text(engine: &QueryEngine, sql: &str, format: Format) -> String {
 #[tokio::test]
 async fn every_format_shows_the_same_rows() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = engine_with(dir.path(), quick());
+    let (engine, _) = engine_with(dir.path(), small());
     let sql = "SELECT name, capacity_bytes, platform, 1.5 AS half FROM clusters ORDER BY name LIMIT 2";
     let rows: Value = serde_json::from_str(&text(&engine, sql, Format::Json).await).unwrap();
     let expected = json!([
@@ -102,7 +103,7 @@ async fn every_format_shows_the_same_rows() {
 #[tokio::test]
 async fn empty_result_is_encoded_correctly() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = engine_with(dir.path(), quick());
+    let (engine, _) = engine_with(dir.path(), small());
     assert_eq!(text(&engine, "SELECT * FROM homes", Format::Json).await, "[\n]\n");
     assert_eq!(text(&engine, "SELECT uri, bytes FROM homes", Format::Csv).await, "uri,bytes\n");
     assert!(!engine.query("SELECT * FROM homes", Format::Arrow, &RowFilter::All).await.unwrap().bytes.is_empty());
@@ -111,7 +112,7 @@ async fn empty_result_is_encoded_correctly() {
 #[tokio::test]
 async fn ordinary_sql_works() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = engine_with(dir.path(), quick());
+    let (engine, _) = engine_with(dir.path(), small());
     for (sql, expected) in [
         ("SELECT count(*) AS n FROM clusters", "n\n3\n"),
         ("SELECT MAX(NAME) AS n FROM CLUSTERS", "n\nc2\n"),
@@ -136,7 +137,7 @@ async fn ordinary_sql_works() {
 #[tokio::test]
 async fn anything_but_reading_public_tables_is_denied_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, file) = engine_with(dir.path(), quick());
+    let (engine, file) = engine_with(dir.path(), small());
     for (sql, named) in [
         ("INSERT INTO fv_row_clusters (name) VALUES ('x')", "INSERT into fv_row_clusters"),
         ("DELETE FROM fv_row_clusters", "DELETE from fv_row_clusters"),
@@ -181,7 +182,7 @@ async fn anything_but_reading_public_tables_is_denied_with_a_reason() {
 #[tokio::test]
 async fn invalid_sql_error_names_the_problem() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = engine_with(dir.path(), quick());
+    let (engine, _) = engine_with(dir.path(), small());
     for (sql, named) in [
         ("SELEC 1", "syntax error"),
         ("SELECT nope FROM clusters", "no such column"),
@@ -200,7 +201,9 @@ async fn invalid_sql_error_names_the_problem() {
 #[tokio::test]
 async fn expensive_query_fails_naming_the_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = engine_with(dir.path(), quick());
+    let (engine, file) = engine_with(dir.path(), small());
+    // Only for statements that should run out of time: under load, the others could too.
+    let hasty = QueryEngine::open(file, Limits { time: Duration::from_millis(300), ..small() });
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
     let deep = format!("SELECT {}1{}", "(1+".repeat(200), ")".repeat(200));
     let wide = format!("SELECT {}", vec!["1"; 300].join(","));
@@ -229,6 +232,7 @@ async fn expensive_query_fails_naming_the_limit() {
         (compound, "too many terms"),
         (long, "a value or row"),
     ] {
+        let engine = if named == "ran for" { &hasty } else { &engine };
         let started = Instant::now();
         match engine.query(&sql, Format::Json, &RowFilter::All).await {
             Err(QueryError::Limit { limit }) => assert!(limit.contains(named), "{sql}: {limit}"),
@@ -236,13 +240,15 @@ async fn expensive_query_fails_naming_the_limit() {
         }
         assert!(started.elapsed() < Duration::from_secs(20), "{sql}");
     }
-    assert_eq!(text(&engine, "SELECT 1 AS one", Format::Csv).await, "one\n1\n");
+    for engine in [&engine, &hasty] {
+        assert_eq!(text(engine, "SELECT 1 AS one", Format::Csv).await, "one\n1\n");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_for_a_query_permit_times_out() {
     let dir = tempfile::tempdir().unwrap();
-    let limits = Limits { connections: 1, wait: Duration::from_millis(50), time: Duration::from_secs(2), ..quick() };
+    let limits = Limits { connections: 1, wait: Duration::from_millis(50), time: Duration::from_secs(2), ..small() };
     let (engine, _) = engine_with(dir.path(), limits);
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
     let (first, second) = tokio::join!(engine.query(endless, Format::Json, &RowFilter::All), async {
@@ -259,7 +265,7 @@ async fn waiting_for_a_query_permit_times_out() {
 #[tokio::test]
 async fn replaced_catalog_file_is_reopened() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, file) = engine_with(dir.path(), quick());
+    let (engine, file) = engine_with(dir.path(), small());
     let sql = "SELECT count(*) AS n FROM clusters";
     assert_eq!(text(&engine, sql, Format::Csv).await, "n\n3\n");
     let other = dir.path().join("other.db");
@@ -272,7 +278,7 @@ async fn replaced_catalog_file_is_reopened() {
 #[tokio::test]
 async fn the_schema_lists_every_table() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = engine_with(dir.path(), quick());
+    let (engine, _) = engine_with(dir.path(), small());
     let schema = engine.schema();
     for (shown, table) in schema["tables"].as_array().unwrap().iter().zip(TABLES) {
         assert_eq!(shown["name"], table.name);

@@ -60,7 +60,8 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
         .spawn()
         .unwrap();
     let deadline = std::time::Instant::now() + Duration::from_secs(60);
-    while locks().is_empty() {
+    // restic writes the lock under a temporary name, which locks nothing, and then renames it to its SHA-256.
+    while !locks().iter().any(|lock| lock.file_name().is_some_and(|name| name.len() == 64)) {
         assert!(std::time::Instant::now() < deadline, "restic did not take a lock");
         std::thread::sleep(Duration::from_millis(20));
     }

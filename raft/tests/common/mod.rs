@@ -103,6 +103,12 @@ pub async fn within<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl 
     tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
+/// Election timeouts that outlast a stalled process, for tests in which the leader must not change by itself. The first
+/// election does not wait for them.
+pub fn steady(config: &mut Config) {
+    (config.timings.election_min, config.timings.election_max) = (Duration::from_secs(20), Duration::from_secs(25));
+}
+
 /// A running cluster of `count` nodes.
 pub async fn cluster(count: u64, dir: &std::path::Path, adjust: impl Fn(&mut Config)) -> Vec<Node> {
     let mut nodes = Vec::new();

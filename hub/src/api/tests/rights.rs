@@ -86,7 +86,8 @@ async fn forbidden_message_matches_kubernetes() {
 #[tokio::test]
 async fn user_without_a_role_gets_discovery_but_no_rows() {
     let hub = Hub::with_roles().await;
-    hub.settled(|rights| rights.policy().rules(UserInfo { user: "ann", groups: &[] }, "").count() >= 3).await;
+    // One rule for discovery, two for reviews, and one for queries, which is bound last.
+    hub.settled(|rights| rights.policy().rules(UserInfo { user: "ann", groups: &[] }, "").count() >= 4).await;
     for path in ["/api", "/apis", "/api/v1", "/apis/data.fluid.io/v1alpha1", "/openapi/v3"] {
         assert_eq!(hub.send(by_ann("GET", path, "")).await.code, 200, "{path}");
     }

@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use fluvial_transfer::Location;
 
-use super::bed;
 use super::sas::account_token;
+use super::{bed, reserve_port};
 
 /// The emulator's well-known account.
 pub const ACCOUNT: &str = "devstoreaccount1";
@@ -28,7 +28,7 @@ pub struct Azurite {
 impl Azurite {
     pub fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let (port, _reservation) = reserve_port();
         let log = fs::File::create(data.path().join("log")).unwrap();
         let child = Command::new(bed("azurite"))
             .args(["--blobHost", "127.0.0.1", "--blobPort", &port.to_string(), "--location"])

@@ -12,7 +12,7 @@ pub mod web;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -55,11 +55,20 @@ pub fn bed(name: &str) -> PathBuf {
     binary
 }
 
+/// A loopback port for a server that is about to start, and a socket that keeps the kernel from assigning the port to
+/// another test meanwhile. The socket does not listen, so a server that sets `SO_REUSEADDR` can bind beside it.
+fn reserve_port() -> (u16, tokio::net::TcpSocket) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    (socket.local_addr().unwrap().port(), socket)
+}
+
 impl Minio {
     pub fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
         fs::create_dir(data.path().join(BUCKET)).unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let (port, _reservation) = reserve_port();
         let child = Command::new(bed("minio"))
             .args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")])
             .arg(data.path())
