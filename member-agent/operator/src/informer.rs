@@ -1,8 +1,10 @@
 //! ⑤ The operator's informer caches: one watch per kind, for lookups and reconcile triggers.
 
+use std::collections::HashSet;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::resource::KindInfo;
@@ -118,17 +120,30 @@ where
     let writer = Writer::new(kind);
     let (is_listed, listed) = watch::channel(false);
     let known = Informer { objects: writer.as_reader(), listed };
-    let events = reflector(writer, events).inspect(move |event| {
-        if matches!(event, Ok(watcher::Event::InitDone)) {
-            is_listed.send_replace(true);
-        }
-    });
-    let touched = events.touched_objects().filter_map(move |touched| {
-        if let Err(error) = &touched {
-            let error = error as &dyn std::error::Error;
-            tracing::warn!(kind = name, error, "the watch on the API server failed; retrying");
-        }
-        std::future::ready(touched.ok().map(Ok))
+    let (store, mut before_relist) = (known.store(), Vec::new());
+    let touched = reflector(writer, events).flat_map(move |event| {
+        let touched = match event {
+            Ok(watcher::Event::Apply(object) | watcher::Event::Delete(object)) => vec![Arc::new(object)],
+            Ok(watcher::Event::Init) => {
+                before_relist = store.state();
+                Vec::new()
+            }
+            // The store shows a list only once it is complete, so a reconcile triggered now would read the old state.
+            Ok(watcher::Event::InitApply(_)) => Vec::new(),
+            Ok(watcher::Event::InitDone) => {
+                is_listed.send_replace(true);
+                let mut touched = store.state();
+                let uids: HashSet<_> = touched.iter().map(|object| object.meta().uid.clone()).collect();
+                touched.extend(before_relist.drain(..).filter(|object| !uids.contains(&object.meta().uid)));
+                touched
+            }
+            Err(error) => {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(kind = name, error, "the watch on the API server failed; retrying");
+                Vec::new()
+            }
+        };
+        futures::stream::iter(touched).map(|object| Ok(Arc::unwrap_or_clone(object)))
     });
     (known, touched.boxed())
 }
@@ -172,9 +187,8 @@ pub(crate) fn reference(kind: &ApiResource, namespace: &str, name: &str) -> Obje
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::stream;
+    use kube::ResourceExt as _;
     use tokio::sync::Notify;
     use tokio::task::{JoinSet, yield_now};
 
@@ -204,6 +218,25 @@ mod tests {
         watch.abort();
         assert!(watch.await.unwrap_err().is_cancelled());
         assert!(nodes.wait_for_sync().await, "it stays synced once listed");
+    }
+
+    #[tokio::test]
+    async fn relist_reports_changed_and_deleted_objects_once_the_cache_shows_them() {
+        use watcher::Event::{Init, InitApply, InitDone};
+        let node = |name: &str, version: &str| {
+            let metadata = serde_json::json!({ "name": name, "uid": name, "resourceVersion": version });
+            InitApply(serde_json::from_value::<Node>(serde_json::json!({ "metadata": metadata })).unwrap())
+        };
+        let events = [Init, node("kept", "1"), node("deleted", "1"), InitDone, Init, node("kept", "2"), InitDone];
+        let (nodes, touched) = remember((), stream::iter(events).map(Ok));
+
+        let cached_version = |touched: watcher::Result<Node>| {
+            let name = touched.unwrap().name_any();
+            (nodes.get(&ObjectRef::new(&name)).and_then(|node| node.resource_version()), name)
+        };
+        let seen: Vec<_> = touched.map(cached_version).skip(2).collect().await;
+
+        assert_eq!(seen, [(Some("2".to_owned()), "kept".to_owned()), (None, "deleted".to_owned())]);
     }
 
     #[tokio::test]
