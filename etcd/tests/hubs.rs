@@ -108,7 +108,7 @@ async fn a_write_with_a_lost_response_is_unknown_and_not_retried() {
         let store = Arc::clone(&store);
         async move { store.txn(Txn::create("lost", b"1".to_vec())).await }
     });
-    // Longer than it takes to send, shorter than the deadline; the outcome is the same if it was not sent by then.
+    // Longer than it takes to send, shorter than the deadline.
     tokio::time::sleep(Duration::from_millis(500)).await;
     etcd.kill(0);
     let outcome = writing.await.unwrap();

@@ -10,9 +10,10 @@ use crate::common::{Node, cluster, commit, leader_of, put, within};
 
 /// Enough writes to purge the log, which takes 256 entries more than are retained.
 const KEYS: usize = 500;
+const SNAPSHOT_AFTER: u64 = 100;
 
 fn quick(config: &mut Config) {
-    (config.snapshot_after, config.keep_log) = (100, 20);
+    (config.snapshot_after, config.keep_log) = (SNAPSHOT_AFTER, 20);
     config.timings.heartbeat = Duration::from_millis(50);
     (config.timings.election_min, config.timings.election_max) =
         (Duration::from_millis(150), Duration::from_millis(300));
@@ -103,6 +104,11 @@ async fn corruption_is_detected_or_harmless() {
     for number in 0..30 {
         commit(&store, put(format!("key/{number}"), format!("after the snapshot {number}"))).await.unwrap();
     }
+    within("the snapshots that are due", || async {
+        let metrics = store.metrics();
+        (metrics.applied_index? < metrics.snapshot_index? + SNAPSHOT_AFTER).then_some(())
+    })
+    .await;
     let expected = all(&store).await;
     // One image of an idle node that was killed, and one after a clean shutdown.
     let images = [dir.path().join("killed"), dir.path().join("stopped")];
