@@ -1,7 +1,7 @@
 //! Snapshot transfers and membership changes under write load.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fluvial_tests::clients::Clients;
 use fluvial_tests::faults::{follows, more, other_than, under_fault, under_fault_at, wait_for_new_leader};
@@ -32,11 +32,9 @@ fn snapshot(federation: &Federation, hub: usize) -> u64 {
 /// Waits until a hub has received part of a snapshot. The incoming file disappears on completion, so seeing it means
 /// that the transfer is incomplete.
 #[track_caller]
-fn receives(federation: &Federation, hub: usize, since: SystemTime) -> u64 {
+fn receives(federation: &Federation, hub: usize) -> u64 {
     wait_for_transient(DEADLINE, "part of a snapshot to arrive", || {
         let parts = files(federation, hub, "incoming-").into_iter().filter_map(|path| path.metadata().ok());
-        // A killed hub leaves its part behind until it has restarted.
-        let parts = parts.filter(|part| part.modified().is_ok_and(|time| time > since));
         parts.map(|part| part.len()).find(|bytes| *bytes > 0).ok_or(())
     })
 }
@@ -73,7 +71,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         let network = federation.network.as_ref().unwrap();
         [leader, other].into_iter().for_each(|hub| network.slow(hub, 2048));
         federation.run_hub(away);
-        let bytes = receives(federation, away, SystemTime::now());
+        let bytes = receives(federation, away);
         federation.kill_hub(away);
         has_none(federation);
         assert!(
@@ -81,7 +79,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
             "the hub was killed too late, after the transfer had finished"
         );
         federation.run_hub(away);
-        receives(federation, away, SystemTime::now());
+        receives(federation, away);
         let sender = federation.leader_seen_by(other).unwrap_or(leader);
         federation.kill_hub(sender);
         has_none(federation);
