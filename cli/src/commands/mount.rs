@@ -260,8 +260,7 @@ async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states:
         clusters => clusters?,
     };
     here.retain(|cluster| {
-        let same = cluster.status.as_ref().is_some_and(|status| !machine.is_empty() && status.machine == machine);
-        same && (any_state || cluster.state() == ClusterState::Ready)
+        cluster.machine() == Some(machine.as_str()) && (any_state || cluster.state() == ClusterState::Ready)
     });
     Ok(here.into_iter().map(|cluster| cluster.metadata.name).collect())
 }

@@ -26,8 +26,7 @@ pub(super) async fn clusters(
     Query(MachineQuery { machine, any_state }): Query<MachineQuery>,
 ) -> Result<Json<Value>, ApiError> {
     let is_there = |cluster: &Cluster| {
-        let same = cluster.status.as_ref().is_some_and(|status| !machine.is_empty() && status.machine == machine);
-        same && (any_state || cluster.state() == ClusterState::Ready)
+        cluster.machine() == Some(machine.as_str()) && (any_state || cluster.state() == ClusterState::Ready)
     };
     let all = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
     let names: Vec<String> = all.filter(is_there).map(|cluster| cluster.metadata.name).collect();

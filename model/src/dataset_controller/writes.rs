@@ -192,10 +192,7 @@ pub(super) fn volume_write_targets(
 
 /// Whether two clusters see the same files: they are one, or their agents run on one machine.
 fn share_file_system(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
-    let machine = |name: &str| {
-        let status = inputs.clusters.get(name).and_then(|cluster: &Cluster| cluster.status.as_ref());
-        status.map(|status| status.machine.clone()).filter(|machine| !machine.is_empty())
-    };
+    let machine = |name: &str| inputs.clusters.get(name).and_then(Cluster::machine);
     cluster == owner || machine(cluster).is_some_and(|here| machine(owner) == Some(here))
 }
 

@@ -199,4 +199,10 @@ impl Cluster {
     pub fn state(&self) -> ClusterState {
         self.status.as_ref().map_or(ClusterState::Pending, |s| s.state)
     }
+
+    /// The boot ID and mount namespace of its agent, if it has reported them.
+    #[must_use]
+    pub fn machine(&self) -> Option<&str> {
+        self.status.as_ref().map(|status| status.machine.as_str()).filter(|machine| !machine.is_empty())
+    }
 }
