@@ -409,6 +409,11 @@ pub(crate) fn derive_phase_and_sizes(status: &mut DatasetStatus, generation: i64
         _ if is_unreadable(status) => DatasetPhase::Failed,
         _ => DatasetPhase::NotBound,
     };
+    derive_size_texts(status);
+}
+
+/// Sets Fluid's `ufsTotal` and `fileNum` from the numeric totals.
+pub fn derive_size_texts(status: &mut DatasetStatus) {
     let known = status.root.is_some();
     status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
     status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };

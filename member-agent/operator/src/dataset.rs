@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use fluvial_model::dataset_controller::{cache_states, cache_status, human_bytes};
+use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts, human_bytes};
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::report::Problem;
@@ -304,9 +304,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
             status.cache_states.insert("cacheCapacity".to_owned(), human_bytes(quota.saturating_mul(nodes)));
         }
     }
-    let known = status.root.is_some();
-    status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
-    status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
+    derive_size_texts(&mut status);
     status.mounts.clone_from(&dataset.spec.mounts);
     status.dataset_ref = referencing_datasets.to_vec();
     status.runtimes = runtime.map(|runtime| BoundRuntime { settings: None, ..runtime.clone() }).into_iter().collect();
