@@ -78,10 +78,12 @@ pub(crate) async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
 
 /// etcd's current revision, confirmed by a quorum.
 pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
+    // Taken before the request: while it is under way, the watch can move the catalog past the response's revision.
+    let here = inner.replica.revision();
     let key = inner.keys.meta("fleet");
     let answer = inner.range(&key, &GetOptions::new().with_keys_only()).await?;
     let header = header(answer.header())?;
-    let (newest, here) = (revision(header.revision()), inner.replica.revision());
+    let newest = revision(header.revision());
     if newest < here {
         return Err(revision_decreased(here, newest));
     }

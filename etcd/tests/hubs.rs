@@ -196,6 +196,28 @@ async fn a_hub_resyncs_after_etcd_compacted_what_it_missed() {
     two.shutdown().await;
 }
 
+/// The watch can apply a later write before etcd's response to a read is handled.
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_overtake_a_read_are_not_mistaken_for_a_rollback() {
+    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let store = open(&etcd, 1, dir.path()).await;
+    led_by(&store, 1).await;
+    let mut writers = tokio::task::JoinSet::new();
+    for _ in 0..8 {
+        let store = store.clone();
+        writers.spawn(async move {
+            for _ in 0..100 {
+                put(&store, "/busy", "").await;
+            }
+        });
+    }
+    while !writers.is_empty() {
+        assert_eq!(value(&store, "/absent").await, None);
+        writers.try_join_next().transpose().unwrap();
+    }
+    store.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolled_back_etcd_is_not_followed() {
     let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
