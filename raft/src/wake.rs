@@ -57,10 +57,10 @@ impl Watchers {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a watcher. The caller must mark it for earlier revisions.
-    pub fn enter(&self, prefix: &str) -> Arc<Subscription> {
-        let subscription =
-            Arc::new(Subscription { prefix: prefix.to_owned(), due: AtomicU64::new(0), wake: Notify::new() });
+    /// Registers a watcher. It starts as marked for `published`, since earlier commits could not mark it.
+    pub fn enter(&self, prefix: &str, published: Revision) -> Arc<Subscription> {
+        let due = AtomicU64::new(published.0);
+        let subscription = Arc::new(Subscription { prefix: prefix.to_owned(), due, wake: Notify::new() });
         let mut table = self.table();
         if prefix.ends_with('/') {
             table.folders.entry(prefix.to_owned()).or_default().push(subscription.clone());
@@ -118,11 +118,6 @@ impl Watchers {
         all.filter(|subscription| subscription.raise(revision)).cloned().collect()
     }
 
-    /// Marks a new watcher before its first read.
-    pub fn begin(subscription: &Subscription, revision: Revision) {
-        subscription.raise(revision);
-    }
-
     /// Wakes the marked watchers.
     pub fn wake(marked: &[Arc<Subscription>]) {
         for subscription in marked {
@@ -149,7 +144,7 @@ mod tests {
     fn a_change_marks_only_watchers_with_a_matching_prefix() {
         let watchers = Watchers::default();
         let [all, folder, sibling, name, longer] =
-            ["/", "/a/b/", "/a/bc/", "/a/b", "/a/b/c/d/"].map(|prefix| watchers.enter(prefix));
+            ["/", "/a/b/", "/a/bc/", "/a/b", "/a/b/c/d/"].map(|prefix| watchers.enter(prefix, Revision(0)));
         let marked = watchers.mark(&[event("/a/b/c", 7), event("/a/b/d", 7)]);
         assert_eq!(marked.len(), 3, "each is woken once per revision");
         assert_eq!([&all, &folder, &name].map(|subscription| subscription.due()), [Revision(7); 3]);
@@ -165,7 +160,7 @@ mod tests {
     #[test]
     fn watchers_of_one_prefix_unregister_independently() {
         let watchers = Watchers::default();
-        let (one, other) = (watchers.enter("/a/"), watchers.enter("/a/"));
+        let (one, other) = (watchers.enter("/a/", Revision(0)), watchers.enter("/a/", Revision(0)));
         watchers.leave(&one);
         assert_eq!(watchers.mark(&[event("/a/x", 1)]).len(), 1);
         assert_eq!((one.due(), other.due()), (Revision(0), Revision(1)));

@@ -85,6 +85,9 @@ pub struct Shared {
     applied: watch::Sender<u64>,
     ring: RwLock<Ring>,
     watchers: Watchers,
+    /// Held from marking watchers until the revision is published. A watcher that registered in between would be neither
+    /// marked for that revision nor see it as the latest.
+    publishing: Mutex<()>,
     readers: Mutex<Readers>,
     permits: Arc<Semaphore>,
     generation: AtomicU64,
@@ -99,6 +102,7 @@ impl Shared {
             applied: watch::Sender::new(applied),
             ring: RwLock::new(Ring { floor: revision, ..Ring::default() }),
             watchers: Watchers::default(),
+            publishing: Mutex::default(),
             readers: Mutex::new(Readers { path: path.to_owned(), generation, idle: Vec::new() }),
             permits: Arc::new(Semaphore::new(READERS)),
             generation: AtomicU64::new(generation),
@@ -108,6 +112,10 @@ impl Shared {
 
     fn readers(&self) -> MutexGuard<'_, Readers> {
         self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publishing(&self) -> MutexGuard<'_, ()> {
+        self.publishing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn path(&self) -> PathBuf {
@@ -132,11 +140,13 @@ impl Shared {
 
     /// Publishes the changes of a catalog commit.
     pub fn publish(&self, events: Vec<Arc<Event>>, revision: Revision, applied: u64) {
+        let publishing = self.publishing();
         let concerned = self.watchers.mark(&events);
         if !events.is_empty() {
             self.ring.write().unwrap_or_else(PoisonError::into_inner).push(events);
         }
         self.revision.send_if_modified(|current| std::mem::replace(current, revision) != revision);
+        drop(publishing);
         self.applied.send_replace(applied);
         Watchers::wake(&concerned);
     }
@@ -149,22 +159,39 @@ impl Shared {
             self.generation.store(generation, Ordering::Release);
         }
         *self.ring.write().unwrap_or_else(PoisonError::into_inner) = Ring { floor: revision, ..Ring::default() };
+        let publishing = self.publishing();
         let concerned = self.watchers.mark_all(revision);
         self.revision.send_replace(revision);
+        drop(publishing);
         self.applied.send_replace(applied);
         Watchers::wake(&concerned);
     }
 
+    /// Registers a watcher, marked for the revisions that were published before it.
+    fn subscribe(&self, prefix: &str) -> Arc<Subscription> {
+        let _publishing = self.publishing();
+        self.watchers.enter(prefix, self.revision())
+    }
+
+    /// Takes an idle reading connection or opens one, and returns it with its catalog's generation.
+    fn connection(&self) -> Result<(Connection, u64), StoreError> {
+        loop {
+            let (idle, path, generation) = {
+                let mut readers = self.readers();
+                (readers.idle.pop(), readers.path.clone(), readers.generation)
+            };
+            match idle.map_or_else(|| schema::open_reader(&path), Ok) {
+                Ok(db) => return Ok((db, generation)),
+                // A snapshot was installed meanwhile, and the old file deleted.
+                Err(_) if self.generation() != generation => {}
+                Err(error) => return Err(StoreError::storage(error)),
+            }
+        }
+    }
+
     /// Runs `read` on a reading connection. Blocks the thread for as long as it reads.
     pub fn read<T>(&self, read: impl FnOnce(&mut Connection) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        let (idle, path, generation) = {
-            let mut readers = self.readers();
-            (readers.idle.pop(), readers.path.clone(), readers.generation)
-        };
-        let mut db = match idle {
-            Some(db) => db,
-            None => schema::open_reader(&path).map_err(StoreError::storage)?,
-        };
+        let (mut db, generation) = self.connection()?;
         let result = read(&mut db);
         let mut readers = self.readers();
         if readers.generation == generation && readers.idle.len() < READERS {
@@ -233,9 +260,7 @@ impl LocalWatch {
         if after < oldest {
             return Err(StoreError::Compacted { oldest });
         }
-        let mark = shared.watchers.enter(prefix);
-        // Revisions from before the registration did not mark this watcher.
-        Watchers::begin(&mark, shared.revision());
+        let mark = shared.subscribe(prefix);
         let failures = shared.health.failures();
         Ok(Self { shared: Arc::clone(shared), at: after, prefix: prefix.to_owned(), mark, failures })
     }
@@ -290,5 +315,31 @@ impl WatchSource for LocalWatch {
     fn revision(&self) -> Revision {
         let newest = self.shared.revision();
         if self.mark.due() <= self.at { self.at.max(newest) } else { self.at }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watcher_that_registers_during_a_commit_is_marked_for_it() {
+        let shared = Shared::new(Path::new("unused"), 0, Revision(0), 0, Arc::default());
+        for revision in (1..=50).map(Revision) {
+            // A large commit takes long to publish.
+            let event = Arc::new(Event { revision, key: "/a/b".to_owned(), value: None, previous: None });
+            let events = vec![event; RING_EVENTS];
+            std::thread::scope(|scope| {
+                let commit = scope.spawn(|| shared.publish(events, revision, revision.0));
+                while !commit.is_finished() {
+                    let subscription = shared.subscribe("/a/");
+                    std::thread::yield_now();
+                    // The order in which `LocalWatch::next` reads them.
+                    let (newest, due) = (shared.revision(), subscription.due());
+                    assert!(due >= newest, "marked up to {due}, but {newest} is published");
+                    shared.watchers.leave(&subscription);
+                }
+            });
+        }
     }
 }
