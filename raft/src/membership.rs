@@ -9,15 +9,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fluvial_proto::v1;
+use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 use tokio::time::Instant;
 
 use crate::context::Inner;
 use crate::propose::leader;
-use crate::types::StoredMembership;
+use crate::types::{StoredMembership, TypeConfig};
 
 /// How long a new hub may take to catch up. After a timeout it stays a learner, and adding it again resumes from there.
 const CATCH_UP: Duration = Duration::from_secs(300);
+/// How often a leader whose lease has lapsed repeats a change, and the delay in between: some heartbeats in all.
+const LEASE_RETRIES: u32 = 40;
+const LEASE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// What a node may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +159,7 @@ async fn add(inner: &Inner, id: u64, address: String) -> Result<(), MembershipEr
             return finish(inner).await;
         }
     }
-    let learn = inner.raft.add_learner(id, BasicNode::new(address), true);
+    let learn = with_lease(inner, || inner.raft.add_learner(id, BasicNode::new(&address), true));
     match tokio::time::timeout(CATCH_UP, learn).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => return Err(MembershipError::Failed { reason: error.to_string() }),
@@ -186,9 +190,26 @@ async fn finish(inner: &Inner) -> Result<(), MembershipError> {
 
 async fn run(inner: &Inner, change: ChangeMembers<u64, BasicNode>, retain: bool) -> Result<(), MembershipError> {
     let failed = |reason: String| MembershipError::Failed { reason };
-    match tokio::time::timeout(inner.timings.request, inner.raft.change_membership(change, retain)).await {
+    let change = with_lease(inner, || inner.raft.change_membership(change.clone(), retain));
+    match tokio::time::timeout(inner.timings.request, change).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(failed(error.to_string())),
         Err(_) => Err(failed("not confirmed by a majority in time; it may still take effect".into())),
     }
+}
+
+/// Repeats a change that this leader refuses because its lease has lapsed, as after a voter's slow sync. The next
+/// heartbeat renews the lease.
+async fn with_lease<T, F>(inner: &Inner, change: impl Fn() -> F) -> F::Output
+where
+    F: Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
+{
+    for _ in 0..LEASE_RETRIES {
+        match change().await {
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if inner.leadership.borrow().is_self => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(LEASE_RETRY_DELAY).await;
+    }
+    change().await
 }
