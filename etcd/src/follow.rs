@@ -54,8 +54,9 @@ async fn read_meta(inner: &Inner) -> Result<(Meta, u64), StoreError> {
     Ok((meta, header.cluster_id()))
 }
 
-async fn follow(inner: &Inner) -> Result<(), StoreError> {
-    let (mut meta, cluster) = read_meta(inner).await?;
+/// Reads the metadata and the name of etcd's history, and checks that this hub may follow it.
+async fn checked_meta(inner: &Inner) -> Result<(Meta, String), StoreError> {
+    let (meta, cluster) = read_meta(inner).await?;
     if meta.fleet.as_ref() != Some(&inner.fleet) {
         let found = meta.fleet.map_or_else(|| "no fleet".to_owned(), |fleet| format!("fleet {fleet}"));
         let prefix = inner.keys.prefix();
@@ -65,11 +66,15 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
     if meta.at < here {
         return Err(revision_decreased(here, meta.at));
     }
-    let source = inner.source(cluster);
-    if inner.replica.source() != source {
+    Ok((meta, inner.source(cluster)))
+}
+
+async fn follow(inner: &Inner) -> Result<(), StoreError> {
+    let (mut meta, mut source) = checked_meta(inner).await?;
+    while inner.replica.source() != source {
         fill(inner, &source).await?;
         // The watch starts after the resync, so reread the metadata in case it changed meanwhile.
-        (meta, _) = read_meta(inner).await?;
+        (meta, source) = checked_meta(inner).await?;
     }
     let (forget, newest) = (meta.compacted, meta.at);
     inner.meta.send_replace(meta);
@@ -259,6 +264,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     }
     let filling = filling.order_audit(decode_audit).await?;
     inner.replica.install(filling, source, revision(at)).await?;
+    inner.caught_up.send_replace(true);
     tracing::info!(count, revision = at, took = ?started.elapsed(), "filled the catalog from etcd");
     Ok(())
 }

@@ -206,7 +206,7 @@ async fn writes_that_overtake_a_read_are_not_mistaken_for_a_rollback() {
     for _ in 0..8 {
         let store = store.clone();
         writers.spawn(async move {
-            for _ in 0..100 {
+            for _ in 0..250 {
                 put(&store, "/busy", "").await;
             }
         });
