@@ -49,6 +49,10 @@ async fn reconcile_one(
     name: DatasetName,
     stored: Option<KeyValue>,
 ) -> Result<Option<DatasetName>, ObjectError> {
+    // The other inputs come from the informer cache and must not be older. The pending event queues the dataset again.
+    if stored.as_ref().is_some_and(|kv| kv.mod_revision > informer.revision) {
+        return Ok(None);
+    }
     let is_reported = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
         Some(Ok(dataset)) => plan(context, informer, &name, dataset).await?,
         // Skip it: the informer cache has already logged the decode error.
