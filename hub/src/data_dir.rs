@@ -47,7 +47,13 @@ pub enum DataDirError {
         #[source]
         source: io::Error,
     },
-    #[error("removing keys from {path}")]
+    #[error("listing the keys in {path}")]
+    List {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("removing the key {path}")]
     Forget {
         path: PathBuf,
         #[source]
@@ -305,25 +311,35 @@ impl DataDirectory {
         Ok(files::write_secret(&self.kept(key, id), secret)?)
     }
 
+    /// The ids of the keys of this type in `keys/`.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub fn stored_key_ids(&self, key: SharedKey) -> Result<Vec<String>, DataDirError> {
+        let path = self.file("keys");
+        let failed = |source| DataDirError::List { path: path.clone(), source };
+        let entries = match fs::read_dir(&path) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(failed(error)),
+        };
+        let mut ids = Vec::new();
+        for entry in entries {
+            let name = entry.map_err(failed)?.file_name();
+            let id = name.to_str().and_then(|name| name.strip_prefix(key.as_str())?.strip_prefix('-'));
+            ids.extend(id.map(str::to_owned));
+        }
+        Ok(ids)
+    }
+
     /// Deletes the keys of this type from `keys/`, except `ids`.
     ///
     /// # Errors
     /// On an I/O error.
     pub fn forget_keys(&self, key: SharedKey, ids: &[&str]) -> Result<(), DataDirError> {
-        let path = self.file("keys");
-        let failed = |source| DataDirError::Forget { path: path.clone(), source };
-        let entries = match fs::read_dir(&path) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(failed(error)),
-        };
-        for entry in entries {
-            let entry = entry.map_err(failed)?;
-            let name = entry.file_name();
-            let id = name.to_str().and_then(|name| name.strip_prefix(key.as_str())?.strip_prefix('-'));
-            if id.is_some_and(|id| !ids.contains(&id)) {
-                fs::remove_file(entry.path()).map_err(failed)?;
-            }
+        for id in self.stored_key_ids(key)?.iter().filter(|id| !ids.contains(&id.as_str())) {
+            let path = self.kept(key, id);
+            fs::remove_file(&path).map_err(|source| DataDirError::Forget { path, source })?;
         }
         Ok(())
     }

@@ -97,7 +97,13 @@ impl Keys {
         let issuing = Arc::new(data_dir.authority()?);
         let trust_domain = issuing.trust_domain().clone();
         let trust = Trust { issuing, certificates: data_dir.certificates()?.into() };
-        let vault = Arc::new(Vault::new(&data_dir.data_key()?));
+        // During a rotation, Secrets can be encrypted with either key.
+        let (active, mut others) = (data_dir.data_key()?, Vec::new());
+        for id in data_dir.stored_key_ids(SharedKey::Secrets)? {
+            others.extend(data_dir.stored_key(SharedKey::Secrets, &id)?.as_ref().and_then(read_data_key));
+        }
+        let vault = Arc::new(Vault::new(&active));
+        vault.replace(&active, &others);
         Ok(Self { trust: watch::channel(trust).0, vault, trust_domain, disk_lock: Mutex::default(), data_dir })
     }
 

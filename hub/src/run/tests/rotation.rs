@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_certs::tls;
+use fluvial_model::rotation::SharedKey;
 use fluvial_proto::v1::hub_message::Message as ToAgent;
 use fluvial_proto::v1::hub_service_client::HubServiceClient;
 use serde_json::{Value, json};
@@ -12,7 +13,9 @@ use tonic::Code;
 use super::fixture::{TestHub, cluster, eventually, user};
 use super::session::{Agent, register};
 use super::snapshot::{restored, saved};
-use crate::data_dir::DataDirectory;
+use crate::data_dir::{DataDirectory, data_key_text};
+use crate::keys::Keys;
+use crate::vault::{DataKey, KEY_BYTES, Vault, key_id};
 
 const KEYS: &str = "/apis/fluvial.io/v1alpha1/hubs/keys";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -183,4 +186,15 @@ async fn shared_key_is_given_only_to_member_hubs() {
     let refused = HubServiceClient::new(hub.channel(Some(&stranger))).get_shared_key(request(&id)).await;
     assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied);
     hub.hub.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hub_that_starts_during_a_rotation_reads_secrets_of_both_keys_at_once() {
+    let TestHub { hub, directory, .. } = TestHub::start().await;
+    hub.shutdown().await;
+    let data_dir = DataDirectory::new(directory.path());
+    let former = DataKey::new([7; KEY_BYTES]);
+    data_dir.store_key(SharedKey::Secrets, &key_id(&former), &data_key_text(&former)).unwrap();
+    let sealed = Vault::new(&former).seal("/secret", b"plain").unwrap();
+    assert_eq!(*Keys::open(data_dir).unwrap().vault().open("/secret", &sealed).unwrap(), b"plain");
 }
