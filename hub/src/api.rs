@@ -8,7 +8,7 @@
 //! a `Status`.
 //!
 //! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current
-//! [`AuthorizationCache`](crate::rights::AuthorizationCache) to the request).
+//! [`AuthorizationCache`] to the request).
 
 pub mod body;
 mod checks;
@@ -66,6 +66,7 @@ pub use self::state::ApiState;
 use crate::access::{Caller, Verb};
 use crate::catalog::RowFilter;
 use crate::path::{self, Part, Target};
+use crate::rights::AuthorizationCache;
 use crate::status::{ApiError, Subject, json_response};
 
 /// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
@@ -181,7 +182,11 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     };
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
     let recorded = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
-    act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await
+    let response = act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
+    if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
+        caller(&parts.extensions).1.catch_up(&*state.objects.store).await;
+    }
+    Ok(response)
 }
 
 /// Maps an HTTP method and target to a verb.

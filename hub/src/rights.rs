@@ -1,7 +1,7 @@
 //! ① This replica's authorization cache: roles, bindings, users, tokens and identity providers.
 //!
 //! Requests consult only this cache, so authorization costs no round trip. A change takes effect on each hub as soon as
-//! that hub applies it.
+//! that hub applies it. The hub that takes the write responds only then ([`AuthorizationCache::catch_up`]).
 //!
 //! Invariants: nothing is granted before the first sync; undecodable objects grant nothing;
 //! [`AuthorizationCache::changed`] signals every change.
@@ -17,10 +17,11 @@ use fluvial_model::access::Policy;
 use fluvial_model::kinds::rbac;
 use fluvial_model::kinds::{IdentityProvider, User, UserToken, UserTokenSpec};
 use fluvial_model::resource::Resource as _;
-use fluvial_raft::{Store, StoreError};
+use fluvial_model::store::Revision;
+use fluvial_raft::{Consistency, Store, StoreError};
 use jiff::Timestamp;
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::objects::follow;
 
@@ -28,6 +29,8 @@ use crate::objects::follow;
 const USERS: &str = "/registry/fluvial.io/user";
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
+/// How long the response to a write waits for this cache.
+const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// Why a bearer token was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -73,16 +76,14 @@ impl AuthCache {
 }
 
 /// The authorization cache, shared between clones.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct AuthorizationCache {
     known: Arc<RwLock<AuthCache>>,
     changed: watch::Sender<u64>,
-}
-
-impl Default for AuthorizationCache {
-    fn default() -> Self {
-        Self { known: Arc::default(), changed: watch::channel(0).0 }
-    }
+    /// The cache has every change up to this revision.
+    revision: watch::Sender<Revision>,
+    /// Asks for `revision` to be updated: watches do not wake for commits under other prefixes.
+    revision_wanted: Arc<Notify>,
 }
 
 impl AuthorizationCache {
@@ -141,6 +142,28 @@ impl AuthorizationCache {
         *self.changed.borrow() > 0
     }
 
+    /// Whether the cache holds the objects with this key prefix.
+    #[must_use]
+    pub fn holds(prefix: &str) -> bool {
+        [&rbac::prefix(), USERS, &IdentityProvider::INFO.prefix()].iter().any(|held| prefix.starts_with(held))
+    }
+
+    /// Waits until the cache has every acknowledged write, so that a client's next request sees what it just granted or
+    /// revoked. The write itself has succeeded, so this gives up silently after [`CATCH_UP`].
+    pub async fn catch_up(&self, store: &dyn Store) {
+        let caught_up = async {
+            // A linearizable read brings this replica up to date.
+            if self.are_known() && store.get(USERS, Consistency::Linearizable).await.is_ok() {
+                let newest = store.revision();
+                self.revision_wanted.notify_one();
+                let _ = self.revision.subscribe().wait_for(|revision| *revision >= newest).await;
+            }
+        };
+        if tokio::time::timeout(CATCH_UP, caught_up).await.is_err() {
+            tracing::debug!("the authorization cache is behind a write");
+        }
+    }
+
     /// Watches the store forever.
     pub async fn run(self, store: Arc<dyn Store>) {
         loop {
@@ -163,10 +186,14 @@ impl AuthorizationCache {
         items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
         self.change(|old| *old = known);
         loop {
+            self.revision.send_replace(of_roles.revision().min(of_users.revision()).min(of_providers.revision()));
             let events = tokio::select! {
+                // A watch advances its revision when it is polled.
+                biased;
                 events = of_roles.next() => events?,
                 events = of_users.next() => events?,
                 events = of_providers.next() => events?,
+                () = self.revision_wanted.notified() => continue,
             };
             self.change(|known| {
                 for event in &events {

@@ -121,6 +121,9 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         }
         Err(error) => return Err(error.into()),
     };
+    // Permissions may have changed since the request was authorized.
+    let mut rights_changed = caller(&parts.extensions).1.changed();
+    rights_changed.mark_changed();
     let now = Instant::now();
     let stage = WatchState {
         state: state.clone(),
@@ -135,7 +138,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         // The watch ends when its token expires.
         expires_at: parts.extensions.get::<Bearer>().map(|bearer| bearer.until),
         deadline: now + options.timeout()?.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
-        rights_changed: caller(&parts.extensions).1.changed(),
+        rights_changed,
         extensions: parts.extensions.clone(),
         waiting,
         over: false,

@@ -82,7 +82,11 @@ pub(super) async fn create(
     authorize_impersonation(&rights, &caller, &name, &user.object.spec.groups)?;
     match (&request.csr, request.token) {
         (Some(csr), false) => certificate(&state, &user, csr, life, &origin).await,
-        (None, true) => token(&state, &user, life, &origin).await,
+        (None, true) => {
+            let response = token(&state, &user, life, &origin).await?;
+            rights.catch_up(&*state.objects.store).await;
+            Ok(response)
+        }
         _ => Err(ApiError::BadRequest("specify either csr (for a certificate) or token, but not both".into())),
     }
 }
@@ -161,12 +165,13 @@ pub(super) async fn revoke(
     let own = tokens.into_iter().filter(|token| token.object.spec.user == name);
     ops.extend(own.map(|token| Op::Delete { key: token.object.key() }));
     let taken = ops.len() - 1;
-    let origin = Origin::of(request.extensions());
+    let (origin, (_, rights)) = (Origin::of(request.extensions()), caller(request.extensions()));
     let entry =
         origin.entry(&AuditAction::of_fleet("revoke", "certificates", &identity.path()), 200, state.issuer.clock.now());
     // Transactions are limited in size, so delete many tokens in batches.
     for part in ops.chunks(fluvial_raft::store::COMMON_TXN_OPS) {
         state.objects.store.txn(Txn { ops: part.to_vec(), audit: vec![entry.clone()], ..Txn::default() }).await?;
     }
+    rights.catch_up(&*state.objects.store).await;
     Ok((StatusCode::OK, axum::Json(json!({ "user": name, "tokens": taken }))).into_response())
 }

@@ -35,11 +35,21 @@ fn binding(name: &str, role: &str, user: &str) -> Value {
     })
 }
 
-/// Binds a ClusterRole to `user` in a namespace and waits for it to take effect.
+/// Binds a ClusterRole to `user` in a namespace, which takes effect before the response.
 async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
     let path = format!("{RBAC}/namespaces/{namespace}/rolebindings");
     hub.post(&path, &binding(&format!("{user}-{role}"), role, user)).await.ok(201);
-    hub.settled(|rights| may(rights, user, "list", "datasets", namespace)).await;
+    assert!(may(&hub.rights, user, "list", "datasets", namespace));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn permission_changes_take_effect_before_the_response() {
+    let hub = Hub::with_roles().await;
+    for _ in 0..30 {
+        give(&hub, "default", "view", "ann").await;
+        hub.delete(&format!("{RBAC}/namespaces/default/rolebindings/ann-view")).await.ok(200);
+        assert!(!may(&hub.rights, "ann", "list", "datasets", "default"));
+    }
 }
 
 #[tokio::test]
