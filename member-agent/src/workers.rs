@@ -54,7 +54,7 @@ impl Workers {
 
     fn requirements(&self, uid: &str, requirements: WorkerRequirements) {
         let exclusive = requirements.exclusive || self.requirements_of(uid).exclusive;
-        self.by_dataset.send_if_modified(|known| {
+        let changed = self.by_dataset.send_if_modified(|known| {
             if known.get(uid).unwrap_or(&WorkerRequirements::default()) == &requirements {
                 return false;
             }
@@ -63,12 +63,12 @@ impl Workers {
             } else {
                 known.insert(uid.to_owned(), requirements);
             }
-            if exclusive {
-                // Trigger a node list update.
-                self.unmet.send_modify(|_| ());
-            }
             true
         });
+        if changed && exclusive {
+            // Trigger a node list update. Not while `by_dataset` is locked: `mark` takes the locks in the other order.
+            self.unmet.send_modify(|_| ());
+        }
     }
 
     /// Records the placement rules that each node fails.
