@@ -19,6 +19,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 struct Task {
     running: Running,
     cancel: CancellationToken,
+    /// Space was freed while it ran, so it runs again when it ends.
+    repeat: bool,
 }
 
 /// Starts and stops tasks.
@@ -106,7 +108,7 @@ impl Runner {
             }
         });
         self.assignments.insert(task.id(), id.clone());
-        self.running.insert(id, Task { running, cancel });
+        self.running.insert(id, Task { running, cancel, repeat: false });
     }
 
     /// Waits for a task to exit and returns the assignments to reconcile. Pends forever if there are no tasks.
@@ -121,15 +123,19 @@ impl Runner {
             }
         };
         let ended = self.assignments.remove(&task).and_then(|id| self.running.remove(&id));
-        let Some(Task { running, .. }) = ended else { return Due::All };
+        let Some(Task { running, repeat, .. }) = ended else { return Due::All };
         let due = if running.task_kind == TaskKind::Cleaning {
             // Cleanup may have freed space for caches that did not fit.
-            self.ended.retain(|id, _| !id.starts_with("cache/"));
+            let is_cache = |id: &str| id.starts_with("cache/");
+            self.ended.retain(|id, _| !is_cache(id));
+            for task in self.running.values_mut() {
+                task.repeat = task.running.task_kind == TaskKind::Working && is_cache(&task.running.id);
+            }
             Due::All
         } else {
             Due::Only(BTreeSet::from([running.id.clone()]))
         };
-        if outcome == Outcome::Settled {
+        if outcome == Outcome::Settled && !repeat {
             self.ended.insert(running.id, (running.generation, running.task_kind));
         }
         due
