@@ -23,7 +23,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use fluvial_model::desired::{Acceptance, DatasetKey, accept, caches_of};
+use fluvial_model::desired::{Acceptance, DatasetKey, Work, accept, caches_of};
 use fluvial_model::report::{Report, StoredReport};
 use jiff::Timestamp;
 use rusqlite::Connection;
@@ -275,6 +275,13 @@ impl Ledger {
         let found =
             held.with_prefix(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.unassigned);
         found.max_by_key(|assignment| assignment.generation).map(|assignment| assignment.work.dataset().clone())
+    }
+
+    /// Whether the mount with this id is assigned.
+    #[must_use]
+    pub fn has_mount(&self, id: &str) -> bool {
+        let is_it = |entry: &Entry| matches!(&entry.assignment.work, Work::Mount(work) if work.mount == id);
+        self.with_prefix("mount/").iter().any(is_it)
     }
 
     /// Returns the active assignments with this id prefix, with their latest reports.

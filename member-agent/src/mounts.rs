@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use fluvial_engine::Engine;
@@ -98,6 +98,8 @@ struct Shared {
     staging_bytes: u64,
     entries: Mutex<HashMap<String, Entry>>,
     tasks: Mutex<JoinSet<()>>,
+    /// Set by [`Mounts::unmount_all`]: the status of every mount that is desired afterwards.
+    closed: OnceLock<watch::Sender<MountState>>,
 }
 
 /// The mount manager. Clones share state.
@@ -168,6 +170,7 @@ impl Mounts {
             staging_bytes,
             entries: Mutex::default(),
             tasks: Mutex::default(),
+            closed: OnceLock::new(),
         };
         Ok((Self { shared: Arc::new(shared) }, listener))
     }
@@ -176,8 +179,14 @@ impl Mounts {
         self.shared.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves mount processes until cancelled, and leaves them running.
-    pub async fn run(self, mut listener: UnixSeqpacketListener, cancel: CancellationToken) {
+    /// Serves mount processes until cancelled, and leaves them running. A process is told to unmount unless
+    /// `is_assigned` returns true for its mount's id.
+    pub async fn run(
+        self,
+        mut listener: UnixSeqpacketListener,
+        is_assigned: impl Fn(&str) -> bool + Clone + Send + 'static,
+        cancel: CancellationToken,
+    ) {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
@@ -186,8 +195,8 @@ impl Mounts {
                 Some(_) = connections.join_next() => {}
                 accepted = listener.accept() => match accepted {
                     Ok(socket) => {
-                        let mounts = self.clone();
-                        connections.spawn(async move { mounts.connection(socket).await });
+                        let (mounts, is_assigned) = (self.clone(), is_assigned.clone());
+                        connections.spawn(async move { mounts.connection(socket, is_assigned).await });
                     }
                     Err(error) => {
                         tracing::warn!(%error, "a mount process could not connect");
@@ -201,15 +210,17 @@ impl Mounts {
         supervisors.shutdown().await;
     }
 
-    async fn connection(&self, socket: UnixSeqpacket) {
+    async fn connection(&self, socket: UnixSeqpacket, is_assigned: impl Fn(&str) -> bool) {
         let hello = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
         let Ok(Ok(hello)) = hello else { return };
         let (id, pid) = (hello.mount.clone(), hello.pid);
         let slot = self.entries().get(&id).map(|entry| entry.slot.clone());
         let Some(slot) = slot else {
-            // The assignment may be about to arrive. A serving process will reconnect.
+            // The assignment may be about to arrive, or still be waiting for its manifest or engine. A serving process
+            // will reconnect.
             tokio::time::sleep(RECONNECT_GRACE).await;
-            if !self.entries().contains_key(&id) {
+            let is_known = self.entries().contains_key(&id);
+            if !is_known && !is_assigned(&id) {
                 tracing::info!(mount = id, pid, "unmounting an unassigned mount");
                 let _ = serve::request_unmount(&socket).await;
                 // Wait until the process disconnects or sends a message.
@@ -242,6 +253,9 @@ impl Mounts {
     #[must_use]
     pub fn set_desired(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
+        if let Some(not_mounted) = self.shared.closed.get() {
+            return not_mounted.subscribe();
+        }
         if let Some(entry) = entries.get(&desired.id) {
             if entry.slot.show(&desired.content) {
                 return entry.state.clone();
@@ -300,8 +314,9 @@ impl Mounts {
         Ok(())
     }
 
-    /// Unmounts everything, for a shutdown with full cleanup.
+    /// Unmounts everything, for a shutdown with full cleanup. Nothing is mounted afterwards.
     pub async fn unmount_all(&self) {
+        self.shared.closed.get_or_init(watch::Sender::default);
         let all: Vec<Arc<Slot>> = self.entries().values().map(|entry| entry.slot.clone()).collect();
         for slot in all {
             if let Err(error) = self.remove_mount(&slot.id, &slot.directory, &slot.source).await {

@@ -21,13 +21,16 @@ use std::time::{Duration, Instant};
 use fluvial_model::causes::chain;
 use fluvial_model::desired::ProcessWork;
 use fluvial_model::report::{Problem, ProcessPhase, ProcessReport};
+use fluvial_mount::device;
 use fluvial_mount::lock_file::is_locked;
+use nix::errno::Errno;
+use nix::sys::statvfs::statvfs;
 use nix::unistd::User;
 
 use self::job_spec::JobSpec;
 pub use self::supervise::supervise;
 use self::supervise::{ALIVE, ENDED, GROUPS, LOG, ORDERS, PAUSE, STOP, Stop, group, runs, write};
-use crate::control_group;
+use crate::{control_group, mounts};
 
 /// Parent of the job directories, in the data directory.
 const FOLDER: &str = "processes";
@@ -103,10 +106,16 @@ impl Processes {
         if let Some(end) = ended(&folder).map_err(failed)? {
             return Ok(end);
         }
+        let phase = if runs > 0 { ProcessPhase::Running } else { ProcessPhase::Waiting };
         if !alive && !self.ending.load(Ordering::Relaxed) {
+            // The hub waits for the mounts only before it assigns the job, not after this machine has restarted.
+            let will_run = !work.cancel && runs <= work.retries;
+            if will_run && !mount_points(work).all(is_mounted) {
+                let message = "waiting for its datasets to be mounted".to_owned();
+                return Ok(ProcessReport { phase, message, ..ProcessReport::default() });
+            }
             self.start(&folder).map_err(failed)?;
         }
-        let phase = if runs > 0 { ProcessPhase::Running } else { ProcessPhase::Waiting };
         let message = if runs > 1 { format!("run {runs}") } else { String::new() };
         Ok(ProcessReport { phase, message, ..ProcessReport::default() })
     }
@@ -152,7 +161,7 @@ impl Processes {
         }
         stop(&folder, Stop::Cancelled)?;
         // The mounts are gone by now. Directories with other content stay.
-        for directory in std::iter::once(&work.directory).chain(work.others.iter().map(|other| &other.directory)) {
+        for directory in mount_points(work) {
             let _ = fs::remove_dir(directory);
         }
         if let Ok(orders) = JobSpec::of(work, None) {
@@ -176,6 +185,17 @@ impl Processes {
             }
         }
     }
+}
+
+/// Where the job's datasets are mounted on this machine.
+fn mount_points(work: &ProcessWork) -> impl Iterator<Item = &Path> {
+    std::iter::once(&work.directory).chain(work.others.iter().map(|other| &other.directory)).map(Path::new)
+}
+
+/// Whether there is a mount at `directory`, other than one whose process is gone.
+fn is_mounted(directory: &Path) -> bool {
+    let listed = mounts::named(directory).and_then(|directory| device::mounted_at(&directory));
+    matches!(listed, Ok(Some(_))) && statvfs(directory).err() != Some(Errno::ENOTCONN)
 }
 
 /// Whether the supervisor or any of its descendants is alive.

@@ -264,6 +264,10 @@ impl Agent {
                 cancel.clone(),
             )
             .map_err(StartError::Volumes)?;
+            let is_assigned = {
+                let (ledger, volumes) = (ledger.clone(), volumes.clone());
+                move |mount: &str| ledger.has_mount(mount) || volumes.has_mount(mount)
+            };
             let driver = csi.map(|sockets| Driver::open(&sockets, &node.node, volumes.clone())).transpose();
             let driver = driver.map_err(StartError::Csi)?;
             let kubernetes = match &platform {
@@ -393,7 +397,7 @@ impl Agent {
             let runner = Runner::new(works);
             tasks.spawn(uplink.run().boxed());
             tasks.spawn(profile.keep(reported, cancel.clone()).boxed());
-            tasks.spawn(mounts.clone().run(listener, cancel.clone()).boxed());
+            tasks.spawn(mounts.clone().run(listener, is_assigned, cancel.clone()).boxed());
             if let Some(driver) = driver {
                 tasks.spawn(driver.run(cancel.clone()).boxed());
                 let (nodes, written, cancel) = (nodes.clone(), volumes.written(), cancel.clone());

@@ -330,6 +330,12 @@ impl Volumes {
         same.then(|| ours.volume_status.borrow().clone())
     }
 
+    /// Whether a staged volume uses the mount with this id.
+    #[must_use]
+    pub fn has_mount(&self, id: &str) -> bool {
+        self.staged().values().any(|staged| staged.volume.mount == id)
+    }
+
     /// Whether the dataset is assigned to this cluster.
     #[must_use]
     pub fn has(&self, dataset: (&str, &str)) -> bool {

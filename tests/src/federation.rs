@@ -239,7 +239,7 @@ impl Up {
         up
     }
 
-    /// Starts the process, or restarts it after [`Up::kill`].
+    /// Starts the process, or restarts it after [`Up::kill`] or [`Up::stop`].
     #[track_caller]
     pub fn run(&mut self) {
         let log = self.folder.path().join("up.log");
@@ -271,6 +271,14 @@ impl Up {
     /// SIGKILL.
     pub fn kill(&mut self) {
         self.process.take().expect("the process should be running").kill();
+    }
+
+    /// SIGTERM, and waits until it has exited.
+    pub fn stop(&mut self) {
+        let mut process = self.process.take().expect("the process should be running");
+        assert!(Command::new("kill").arg(process.id().to_string()).status().expect("failed to start kill").success());
+        let exited = || process.child.try_wait().expect("failed to check the process").ok_or("it is running");
+        assert!(wait_for(DEADLINE, "`fluvial up` to exit", exited).success());
     }
 
     /// A folder of this test.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use fluvial_tests::disk::Disk;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::mount::{HomeKind, writable_dataset};
+use fluvial_tests::mount::{HomeKind, Mounted, mount_processes, writable_dataset};
 use fluvial_tests::promise::promised;
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
@@ -184,4 +184,29 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
     assert_eq!(federation.api.fluvial(&["op", "logs", "lost"]).unwrap(), "begun\n");
     let known: Value = federation.api.query("select phase from operations where name = 'lost'").unwrap();
     assert!(known.to_string().contains("Failed"), "{known}");
+}
+
+#[test]
+fn a_process_with_retries_left_sees_its_dataset_after_a_restart() {
+    let mut up = Up::start(1, &["m"]);
+    let source = up.folder().join("source");
+    tree::make(&source, 52, 5, 100);
+    up.api.path_dataset("tree", &source);
+    // The first run waits to be interrupted, and leaves a mark in its own directory for the second.
+    let first = "[ -e ~/ran ] || { touch ~/ran; echo begun; sleep 1000.54; }";
+    begin(&up.api, "again", &["--retries", "1"], &format!("{first}; cd {ANYWHERE} && {SUMS}"));
+    let others = ["a", "b", "c"].map(|name| Mounted::new(&up.api, "tree", up.folder().join(name)));
+
+    up.stop();
+    assert!(!others.iter().any(Mounted::is_mounted), "a stopped fleet leaves no mounts behind");
+    up.run();
+
+    up.api.wait_until("dataprocess", "again", "/status/phase", |phase| phase == "Complete");
+    let log = up.api.fluvial(&["op", "logs", "again"]).unwrap();
+    assert!(log.ends_with(&shell_output(&source, SUMS)), "{log}");
+    up.api.kubectl(&["delete", "datasetmounts", "--all"]).unwrap();
+    wait_for(DEADLINE, "the mount processes to exit", || match mount_processes(up.folder()) {
+        none if none.is_empty() => Ok(()),
+        some => Err(format!("{some:?}")),
+    });
 }
