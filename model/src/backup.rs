@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
+use crate::dataset_controller::rescan;
 use crate::dependency::DependencyState;
 use crate::desired::{BackupWork, DatasetKey, Endpoint, REPOSITORY_PASSWORD};
 use crate::kinds::databackup::BackupInfos;
@@ -144,6 +145,10 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
         status.operation.wait("waiting until the dataset's sources are listed".to_owned());
+        return Plan { status, assignment: None };
+    }
+    if let Some(why) = rescan::awaited_scan(&known, inputs.clusters).filter(|_| !spec.dry_run) {
+        status.operation.wait(why);
         return Plan { status, assignment: None };
     }
     let route = match route(&route::sources(dataset, inputs.storages), repository, inputs.clusters) {

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 
 use crate::bandwidth;
 use crate::budget::OVER_BUDGET;
-use crate::dataset_controller::human_bytes;
+use crate::dataset_controller::{human_bytes, rescan};
 use crate::dependency::DependencyState;
 use crate::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use crate::kinds::datamigrate::MigratePlan;
@@ -136,6 +136,9 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
         let problem = known.conditions.iter().find(|c| c.kind == scanned::CONDITION && !c.message.is_empty());
         let why = problem.map_or(String::new(), |c| format!(": {}", c.message));
         return wait(status, format!("waiting until the dataset's sources are listed{why}"));
+    }
+    if let Some(why) = rescan::awaited_scan(&known, inputs.clusters).filter(|_| !inputs.operation.spec.dry_run) {
+        return wait(status, why);
     }
     let there = known
         .homes

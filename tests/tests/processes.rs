@@ -133,13 +133,18 @@ fn process_writes_are_in_the_dataset_on_completion() {
     std::os::unix::fs::chown(&source, Some(NOBODY), Some(NOBODY)).unwrap();
     let create = ["dataset", "create", "tree", "--access-mode", "ReadWriteMany", "--wait", "--mount"];
     api.fluvial(&[&create[..], &[&file_uri(&source)]].concat()).unwrap();
-    let before = api.get("dataset", "tree").unwrap()["status"]["root"].clone();
+    api.path_storage("copy", "m", &federation.folder().join("copy"));
+    let migrate = || api.fluvial(&["migrate", "tree", "--to", "copy", "--wait", "--timeout", "60s"]).unwrap();
+    migrate();
     let at = format!("{ANYWHERE}/result");
     let process =
         ["process", "tree", "--mount-path", ANYWHERE, "--wait", "--timeout", "60s", "--env", "WORD=done", "--"];
     api.fluvial(&[&process[..], &["sh", "-c", &format!("echo $WORD > {at}")]].concat()).unwrap();
     assert_eq!(fs::read_to_string(source.join("result")).unwrap(), "done\n");
-    api.wait_until("dataset", "tree", "/status/root", |root| *root != before);
+    // The next operation must not take the earlier copy for the current version.
+    migrate();
+    let home = api.home("tree", "copy");
+    assert_eq!(fs::read_to_string(Path::new(home.trim_start_matches("file://")).join("result")).unwrap(), "done\n");
 
     let minio = Minio::start();
     writable_dataset(api, HomeKind::Bucket, "ReadWriteMany", federation.folder(), Some(&minio));

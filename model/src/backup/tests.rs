@@ -245,11 +245,7 @@ fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     assert_eq!(status.top_mode, Some(0o700));
     assert_eq!((status.phase.as_str(), status.file_num.as_str()), ("Bound", "2"));
     assert_eq!((status.homes.len(), status.root.as_deref(), status.observed_generation), (1, Some("restored"), 1));
-    assert_eq!(
-        crate::dataset_controller::rescan::request(&made, NOW),
-        None,
-        "a rescan must not overwrite the restored version"
-    );
+    assert_eq!(rescan::request(&made, NOW), None, "a rescan must not overwrite the restored version");
 
     // Snapshots written by other programs have files but no dataset metadata.
     let done = world.restore(&restoring("st"), None, Some((&cluster, &work)), Some(&restored(None)));

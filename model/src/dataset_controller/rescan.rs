@@ -4,10 +4,14 @@
 //! Invariants: each scan has a request ID, so a stale result is never mistaken for a new one; a change reported during
 //! a scan causes one more scan and never interrupts the running one.
 
+use std::collections::BTreeMap;
+
 use jiff::{SignedDuration, Timestamp};
 
 pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, every};
-use crate::kinds::{Dataset, DatasetStatus};
+use crate::kinds::dataset::scanned;
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, HomeState};
+use crate::meta::ConditionStatus;
 
 /// Changing this annotation to any new value triggers a scan.
 pub const REQUESTED: &str = "fluvial.io/rescan-requested";
@@ -71,6 +75,19 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
         status.source_changes = seen.saturating_add(1);
     }
     news
+}
+
+/// Why an operation must wait before it takes a home for the current version: a scan is about to show whether the sources
+/// have changed since. If the sources cannot be scanned, the homes are the newest data that there is.
+#[must_use]
+pub fn awaited_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
+    let has_home =
+        status.homes.iter().any(|home| home.state == HomeState::Ready && status.root.as_ref() == Some(&home.root));
+    let is_readable =
+        status.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True);
+    let scanner = clusters.get(status.source_cluster.as_ref()?).filter(|it| it.state() == ClusterState::Ready)?;
+    (status.source_changes > status.listed_changes && has_home && is_readable)
+        .then(|| format!("waiting until {} has listed the changes to the dataset's sources", scanner.metadata.name))
 }
 
 /// Records the start of a scan, unless one is running.

@@ -8,7 +8,7 @@ use super::mountable::{live, takes_precedence};
 use super::rescan;
 use crate::desired::Endpoint;
 use crate::engines::{Access, EngineWork};
-use crate::kinds::{Cluster, DatasetMount, DatasetStatus};
+use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
 use crate::report::Report;
 use crate::route;
 use crate::uri::Uri;
@@ -209,6 +209,13 @@ pub(super) fn record_change(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
         rescan::record_change(status);
         status.writes_noticed = written;
     }
+}
+
+/// Records that a process has ended which could write to the dataset, so that the next operation does not run ahead of
+/// the reports of its writes. Returns whether the status changed.
+pub fn record_process_end(dataset: &mut Dataset) -> bool {
+    let is_writable = access(&dataset.spec.access_modes) != WriteAccess::None;
+    is_writable && dataset.status.as_mut().is_some_and(rescan::record_change)
 }
 
 /// Combines the write tokens of all writable mounts and volumes into one that changes on every write.

@@ -282,6 +282,26 @@ fn a_finished_copy_becomes_a_home_and_the_operation_ends_at_once() {
 }
 
 #[test]
+fn a_home_is_not_taken_for_current_while_a_change_can_be_scanned() {
+    let mut world = world();
+    let (cluster, work) = world.started();
+    let homes = step(&world.inputs(Some((&cluster, &work)), Some(&done("listed")))).cut_over.unwrap().homes;
+    world.operation.status = None;
+    let mut phase = |source_changes, readable, scanner| {
+        let status = world.dataset.status.as_mut().unwrap();
+        (status.homes, status.source_changes) = (homes.clone(), source_changes);
+        let condition = serde_json::json!({ "type": scanned::CONDITION, "status": readable });
+        status.conditions = vec![serde_json::from_value(condition).unwrap()];
+        world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = scanner;
+        step(&world.inputs(None, None)).status.operation.phase
+    };
+    assert_eq!(phase(0, "True", ClusterState::Ready), OperationPhase::Complete);
+    assert_eq!(phase(1, "True", ClusterState::Ready), OperationPhase::Pending);
+    assert_eq!(phase(1, "False", ClusterState::Ready), OperationPhase::Complete);
+    assert_eq!(phase(1, "True", ClusterState::Unreachable), OperationPhase::Complete);
+}
+
+#[test]
 fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
     for (mode, expected) in [(MigrateMode::Move, HomeState::Removing), (MigrateMode::Copy, HomeState::Ready)] {
         let mut world = world();

@@ -1,6 +1,8 @@
 //! ③⑧ DataProcess: the dataset is mounted in the best-ranked cluster, whose agent runs a job or a script over it.
 
-use fluvial_model::dataset_controller::cache_status;
+use std::collections::BTreeSet;
+
+use fluvial_model::dataset_controller::{cache_status, writes};
 use fluvial_model::desired::Work;
 use fluvial_model::job::{self, Inputs};
 use fluvial_model::kinds::cachelocation::CacheLocationSpec;
@@ -10,11 +12,13 @@ use fluvial_model::kinds::{
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::ranking;
 use fluvial_model::resource::Resource as _;
+use fluvial_raft::Consistency;
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
 use crate::clock::begin;
-use crate::objects::ObjectError;
+use crate::objects::{ObjectError, Stored};
+use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
 use crate::planner::informer::{InformerCache, assignments};
 
@@ -56,8 +60,30 @@ impl Handler for DataProcess {
         for at in mounts.iter().filter(|at| !next.mounts.contains(&at.value.spec)) {
             plan.change.delete(at.value.key(), at.revision);
         }
+        if assigned.is_some() && plan.operation.phase().is_final() && !self.phase().is_final() {
+            record_writes(context, self, &mut plan.change).await?;
+        }
         Ok(plan)
     }
+}
+
+/// Requests a scan of the datasets that a finished process could write to.
+async fn record_writes(
+    context: &PlannerContext,
+    process: &DataProcess,
+    change: &mut Change,
+) -> Result<(), ObjectError> {
+    let claimed = process.spec.claims().into_iter().filter(|claim| !claim.read_only).map(|claim| claim.dataset);
+    let names: BTreeSet<String> = claimed.chain([process.spec.dataset.name.clone()]).collect();
+    for name in names {
+        let stored = context.objects.get::<Dataset>(&process.metadata.namespace, &name, Consistency::Stale).await?;
+        if let Some(Stored { object: mut dataset, revision }) = stored
+            && writes::record_process_end(&mut dataset)
+        {
+            change.put(context, &dataset, Some(revision))?;
+        }
+    }
+    Ok(())
 }
 
 /// Where the dataset is cached, and how much of it.
