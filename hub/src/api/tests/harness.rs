@@ -110,6 +110,17 @@ impl Hub {
         hub
     }
 
+    /// Makes the authorization cache lag, as on a busy hub.
+    pub fn delay_authorization_cache(&mut self) {
+        let mut run = Box::pin(self.rights.clone().run(Arc::new(self.store.clone())));
+        let delayed = tokio::spawn(async move {
+            while futures::poll!(&mut run).is_pending() {
+                tokio::time::sleep(Duration::from_millis(30)).await;
+            }
+        });
+        std::mem::replace(&mut self.following, delayed).abort();
+    }
+
     /// Waits until the cached access rules satisfy `condition`.
     pub async fn settled(&self, condition: impl Fn(&AuthorizationCache) -> bool) {
         let mut changed = self.rights.changed();

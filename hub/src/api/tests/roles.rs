@@ -42,10 +42,11 @@ async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
     assert!(may(&hub.rights, user, "list", "datasets", namespace));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn permission_changes_take_effect_before_the_response() {
-    let hub = Hub::with_roles().await;
-    for _ in 0..30 {
+    let mut hub = Hub::with_roles().await;
+    hub.delay_authorization_cache();
+    for _ in 0..3 {
         give(&hub, "default", "view", "ann").await;
         hub.delete(&format!("{RBAC}/namespaces/default/rolebindings/ann-view")).await.ok(200);
         assert!(!may(&hub.rights, "ann", "list", "datasets", "default"));
