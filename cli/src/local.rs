@@ -367,7 +367,12 @@ async fn voters(hubs: &[RunningHub]) -> Result<()> {
 }
 
 async fn token(client: &Client, config: &Value) -> Result<SecretString> {
-    let answer = client::post(client, "/apis/fluvial.io/v1alpha1/tokens", config).await?;
+    let create = || client::post(client, "/apis/fluvial.io/v1alpha1/tokens", config);
+    let answer = match create().await {
+        // The leader changed during the write. If that token was stored, it expires unused.
+        Err(error) if error.downcast_ref().is_some_and(client::Failure::is_transient) => create().await?,
+        answer => answer?,
+    };
     let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
     let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;
     Ok(SecretString::from(token))

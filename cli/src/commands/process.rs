@@ -9,16 +9,15 @@ use clap::Args;
 use fluvial_member_agent::processes;
 use fluvial_model::kinds::dataprocess::{JobProcessor, MountedDataset, ScriptProcessor};
 use fluvial_model::kinds::embedded::{EnvVar, PodSpec};
-use fluvial_model::kinds::{DataProcess, DataProcessSpec, Processor};
+use fluvial_model::kinds::{DataProcess, DataProcessSpec, Operation as _, Processor};
 use fluvial_model::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
 
 use super::operation;
 use crate::args::{duration, pair};
-use crate::client;
 use crate::kinds::in_path;
-use crate::output;
+use crate::{client, objects, output};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -146,7 +145,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
     Ok(operation)
 }
 
-/// Prints a process's log; with `follow`, streams it until the process ends.
+/// Prints a process's log; with `follow`, waits for the process to begin and streams the log until it ends.
 ///
 /// # Errors
 /// If the API call fails or the stream is interrupted.
@@ -155,5 +154,10 @@ pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: b
     if info.kind != DataProcess::INFO.kind {
         bail!("\"{name}\" is a {}: only a DataProcess has a log", info.kind);
     }
-    super::logs::print(client, &operation::path(info, namespace, name)?, follow).await
+    let path = operation::path(info, namespace, name)?;
+    // A recurring process never begins, and the hub's refusal says what to do instead.
+    if follow && objects::require::<DataProcess>(client, namespace, name).await?.repetition().is_none() {
+        return super::logs::follow_from_start(client, &path).await;
+    }
+    super::logs::print(client, &path, follow).await
 }
