@@ -351,6 +351,32 @@ async fn hub_restart_syncs_incrementally_and_restore_syncs_fully() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_full_sync_leaves_assignments_that_could_not_be_sent() {
+    let mut bed = Bed::new().await;
+    bed.write("a", b"12345");
+    let agent = agent(&bed.data()).await;
+    bed.scanned(1).await;
+    bed.hub.crash().await;
+    let id = bed.scan(1).id();
+    let (_, held_back) = bed.hub.memory().desired.remove(&id).unwrap();
+    bed.hub.with(|memory| (memory.epoch, memory.kept) = (2, vec![id.clone()]));
+    let other = bed.hub.assign(Work::Migrate(bed.migrate()));
+    bed.hub.revive().await;
+    bed.hub.report(&other, "a report after the sync", |_| true).await;
+
+    // Had the sync unassigned it, the same generation would now be refused.
+    bed.hub.with(|memory| {
+        memory.acks.clear();
+        memory.revision += 1;
+        memory.desired.insert(id.clone(), (memory.revision, held_back));
+    });
+    let (_, _, refused) =
+        bed.hub.until("an answer", |memory| memory.acks.iter().find(|ack| ack.0 == id).cloned()).await;
+    assert_eq!(refused, "");
+    agent.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reports_survive_hub_outage_and_are_resent_until_stored() {
     let mut bed = Bed::new().await;
     bed.write("a", b"12345");

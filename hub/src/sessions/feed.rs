@@ -157,7 +157,7 @@ impl Queue {
         let Some((id, revision)) = self.pending.pop_first() else {
             self.sync_pending = false;
             self.synced = Some(at);
-            return Ok(Some(Message::Synced(v1::Synced { revision: at.0 })));
+            return Ok(Some(Message::Synced(v1::Synced { revision: at.0, kept: Vec::new() })));
         };
         self.sync_pending = true;
         let Some((kv, resolved)) = read(&self.objects, &assignment_key(&self.cluster, &id)).await? else {

@@ -170,8 +170,9 @@ struct Session {
     /// The node name, or a description of the pod.
     node: String,
     out: mpsc::Sender<Result<v1::HubMessage, Status>>,
-    /// The generation and secrets last sent, by assignment.
-    sent: HashMap<String, (u64, Secrets)>,
+    /// The generation and secrets last sent, by assignment. One without secrets could not be sent in this session, but
+    /// the node may have it from an earlier one.
+    sent: HashMap<String, (u64, Option<Secrets>)>,
     number: u64,
     /// Whether this node was chosen to scan the folders common to all machines.
     scanned: bool,
@@ -216,7 +217,8 @@ impl Session {
         self.send_node_list(&mut sharing).await?;
         let mut reported = Instant::now();
         self.assign(true).await?;
-        self.publish(Outbound::Synced(v1::Synced { revision: position.cursor })).await?;
+        let kept = self.sent.iter().filter(|(_, (_, secrets))| secrets.is_none()).map(|(id, _)| id.clone()).collect();
+        self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept })).await?;
         let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
         let silence = tokio::time::sleep(UNREACHABLE_AFTER);
         tokio::pin!(silence);
@@ -378,6 +380,7 @@ impl Session {
             }
         }
         for Assignment { id, generation, work, mut secrets, .. } in wanted {
+            self.sent.entry(id.clone()).or_insert((generation, None));
             if self.nodes.shared.kubernetes.as_ref().is_some_and(|kubernetes| kubernetes.has_foreign_template(&work)) {
                 continue;
             }
@@ -389,11 +392,12 @@ impl Session {
                 tracing::warn!(id, node = self.node, reason = problem.reason, "{}", problem.message);
                 continue;
             }
-            if self.sent.get(&id).is_some_and(|sent| *sent == (generation, secrets.clone())) {
+            let sending = (generation, Some(secrets.clone()));
+            if self.sent.get(&id) == Some(&sending) {
                 continue;
             }
             let work = serde_json::to_vec(&work).map_err(|error| Status::internal(error.to_string()))?;
-            self.sent.insert(id.clone(), (generation, secrets.clone()));
+            self.sent.insert(id.clone(), sending);
             let secrets = secrets.0.into_iter().collect();
             self.publish(Outbound::Assign(v1::Assign { id, generation, work: work.into(), secrets })).await?;
         }

@@ -15,7 +15,7 @@ use fluvial_model::share::Node;
 use fluvial_proto::v1::agent_message::Message as Outbound;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
 use fluvial_proto::v1::hub_message::Message as Inbound;
-use fluvial_proto::v1::{Ack, AgentMessage, Assign, Heartbeat, Hello, HubMessage, Welcome, WorkReport};
+use fluvial_proto::v1::{Ack, AgentMessage, Assign, Heartbeat, Hello, HubMessage, Synced, Welcome, WorkReport};
 use fluvial_seams::known_bug;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -252,7 +252,7 @@ impl Session<'_> {
                 self.acknowledge(withdraw.id, withdraw.generation, String::new()).await?;
             }
             Some(Inbound::Rates(rates)) => self.uplink.rates.receive(rates),
-            Some(Inbound::Synced(synced)) => self.synced(synced.revision).await?,
+            Some(Inbound::Synced(synced)) => self.synced(synced).await?,
             Some(Inbound::Ask(question)) if self.queued_asks.len() >= MAX_QUEUED_QUERIES => {
                 self.send(Outbound::Reply(queries::busy(&question))).await?
             }
@@ -384,13 +384,13 @@ impl Session<'_> {
         self.send(Outbound::Ack(Ack { id, generation, refused })).await
     }
 
-    async fn synced(&mut self, revision: u64) -> Result<(), SessionError> {
+    async fn synced(&mut self, Synced { revision, kept }: Synced) -> Result<(), SessionError> {
         if self.hub_recovering {
             // Do not advance the position, so that the next session does a full sync and removes stale assignments.
             return Ok(());
         }
         let epoch = self.welcomed.as_ref().map_or(0, |welcome| welcome.epoch);
-        let mentioned = self.mentioned.take();
+        let mentioned = self.mentioned.take().map(|mentioned| mentioned.into_iter().chain(kept).collect());
         let position = Position { epoch, cursor: revision };
         self.ledger(move |ledger| ledger.synced(position, mentioned.as_ref())).await?;
         self.same_history = true;

@@ -44,6 +44,8 @@ pub struct Memory {
     pub revision: u64,
     /// By id: the revision of the last change, and the assignment, or `None` if unassigned.
     pub desired: BTreeMap<String, (u64, Option<(u64, Work)>)>,
+    /// The ids that a sync names as still assigned, without sending them.
+    pub kept: Vec<String>,
     pub refuse: Option<Status>,
     pub store_reports: bool,
     pub leaf_lifetime: Duration,
@@ -84,6 +86,7 @@ impl Hub {
             recovering: false,
             revision: 0,
             desired: BTreeMap::new(),
+            kept: Vec::new(),
             refuse: None,
             store_reports: true,
             leaf_lifetime: Duration::from_secs(24 * 3600),
@@ -338,7 +341,8 @@ impl Service {
                 send(message).await.map_err(gone)?;
             }
             if any {
-                send(FromHub::Synced(Synced { revision })).await.map_err(gone)?;
+                let kept = self.memory().kept.clone();
+                send(FromHub::Synced(Synced { revision, kept })).await.map_err(gone)?;
             }
             for ask in asks {
                 send(FromHub::Ask(ask)).await.map_err(gone)?;
