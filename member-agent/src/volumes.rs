@@ -369,9 +369,9 @@ impl Volumes {
         let cancel = self.shared.cancel.child_token();
         let follower = VolumeReconciler { shared: self.shared.clone(), volume: volume.clone(), volume_status: sender };
         let ended = cancel.clone();
-        self.shared.tasks.spawn(async move { ended.run_until_cancelled(follower.run()).await });
         let staged = Staged { volume, volume_status: volume_status.clone(), _following: cancel.drop_guard() };
         self.staged().insert(staged.volume.directory.clone(), staged);
+        self.shared.tasks.spawn(async move { ended.run_until_cancelled(follower.run()).await });
         volume_status
     }
 
@@ -440,6 +440,7 @@ impl VolumeReconciler {
                 return Ok(());
             }
             (Backing::Socket, _) => {
+                let _staged = self.keep_staged().await;
                 self.shared.engines.bind_socket(&dataset.uid, directory).map_err(|error| chain(&error))?;
                 self.volume_status.send_replace(VolumeStatus { mounted: true, problem: String::new() });
                 return Ok(());
@@ -474,6 +475,7 @@ impl VolumeReconciler {
         if let MountContent::Version(root, _) = content {
             blocks::pull(&self.shared.link, &self.shared.blocks, root).await.map_err(|error| chain(&error))?;
         }
+        let _staged = self.keep_staged().await;
         let mut state = self.shared.mounts.set_desired(&DesiredMount {
             id: mount.clone(),
             uid: dataset.uid.clone(),
@@ -484,6 +486,17 @@ impl VolumeReconciler {
         state.mark_changed();
         *view = Some((content, state));
         Ok(())
+    }
+
+    /// Holds off unstaging, so that what it removes is not mounted again. If the volume was unstaged meanwhile, this
+    /// task is already cancelled, and the call never returns.
+    async fn keep_staged(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        let guard = self.shared.staging_lock.lock().await;
+        if !(Volumes { shared: self.shared.clone() }).has_mount(&self.volume.mount) {
+            drop(guard);
+            return std::future::pending().await;
+        }
+        guard
     }
 
     fn publish(&self, state: MountState) {
