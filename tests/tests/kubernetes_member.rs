@@ -91,7 +91,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
             "{{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {{name: view, namespace: team}}, spec: {{mounts: [{{mountPoint: 'dataset://default/{of}'}}]}}}}"
         )
     };
-    let seen = |pointer, expected: &str| {
+    let seen = |member: &Member, pointer, expected: &str| {
         wait_for(DEADLINE, "the view to change", || {
             let output = member.cluster.kubectl(&["get", "dataset", "view", "--namespace=team", pointer])?;
             if output == expected { Ok(()) } else { Err(format!("{output}\n{}", member.log())) }
@@ -100,10 +100,10 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     let (phase, reason) = ("--output=jsonpath={.status.phase}", "--output=jsonpath={.status.conditions[0].reason}");
     member.cluster.kubectl(&["create", "namespace", "team"]).unwrap();
     member.cluster.apply(&view("set")).unwrap();
-    seen(reason, "NotShared");
+    seen(&member, reason, "NotShared");
     member.cluster.kubectl(&["annotate", "dataset", "set", "fluvial.io/shared-with=team"]).unwrap();
-    seen(phase, "Bound");
-    let shows = |of: &str| {
+    seen(&member, phase, "Bound");
+    let shows = |member: &Member, of: &str| {
         wait_for(DEADLINE, "its volume", || match member.cluster.get("persistentvolume", "team-view") {
             Some(volume)
                 if volume["status"]["phase"] == "Bound" && volume["spec"]["csi"]["volumeHandle"] == json!(of) =>
@@ -113,15 +113,36 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
             other => Err(format!("{other:?}\n{}", member.log())),
         });
     };
-    shows("default/set#team/view");
+    shows(&member, "default/set#team/view");
     member.cluster.wait_until("dataset", "set", "/status/datasetRef", |by| *by == json!(["team/view"]));
+    // A restart of the agent leaves the reference's claim alone.
+    let claim = "--output=jsonpath={.metadata.uid} {.metadata.deletionTimestamp}";
+    let claim = |member: &Member| member.cluster.kubectl(&["get", "pvc", "view", "--namespace=team", claim]).unwrap();
+    let before = claim(&member);
+    member.agent.take().unwrap().kill();
+    member
+        .cluster
+        .kubectl(&[
+            "patch",
+            "dataset",
+            "set",
+            "--subresource=status",
+            "--type=merge",
+            "-p",
+            r#"{"status":{"datasetRef":null}}"#,
+        ])
+        .unwrap();
+    member.run_agent();
+    member.cluster.wait_until("dataset", "set", "/status/datasetRef", |by| *by == json!(["team/view"]));
+    shows(&member, "default/set#team/view");
+    assert_eq!(claim(&member), before);
     // A reference can be retargeted, leaving nothing of its previous source.
     member.cluster.apply(&fluids("other", &folder)).unwrap();
     member.cluster.kubectl(&["annotate", "dataset", "other", "fluvial.io/shared-with=team"]).unwrap();
     member.cluster.apply(&view("other")).unwrap();
-    shows("default/other#team/view");
+    shows(&member, "default/other#team/view");
     member.cluster.kubectl(&["annotate", "dataset", "other", "fluvial.io/shared-with-"]).unwrap();
-    seen(phase, "NotBound");
+    seen(&member, phase, "NotBound");
     member.until_gone("persistentvolume", "team-view");
 
     member.cluster.kubectl(&["delete", "pod", "first", "second", "--wait=false"]).unwrap();

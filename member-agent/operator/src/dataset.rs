@@ -46,6 +46,8 @@ pub(crate) const LISTING: &str = "Listing";
 pub(crate) const SOURCE_UNREADABLE: &str = "SourceUnreadable";
 pub(crate) const CLAIM_PENDING: &str = "ClaimPending";
 pub(crate) const ENGINE_NOT_READY: &str = "EngineNotReady";
+pub(crate) const HUB_AWAY: &str = "HubAway";
+pub(crate) const HUB_BUSY: &str = "HubBusy";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
 
@@ -266,8 +268,8 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
             (DatasetPhase::NotBound, reported("NoRuntime", message))
         }
         Err(refusal @ Refusal::Final(_)) => (DatasetPhase::Failed, reported("Refused", refusal.to_string())),
-        Err(refusal @ Refusal::Busy(_)) => (DatasetPhase::NotBound, reported("HubBusy", refusal.to_string())),
-        Err(refusal @ Refusal::HubUnreachable(_)) => (DatasetPhase::NotBound, reported("HubAway", refusal.to_string())),
+        Err(refusal @ Refusal::Busy(_)) => (DatasetPhase::NotBound, reported(HUB_BUSY, refusal.to_string())),
+        Err(refusal @ Refusal::HubUnreachable(_)) => (DatasetPhase::NotBound, reported(HUB_AWAY, refusal.to_string())),
         Ok(_) => match problem {
             Some(problem) if !problem.retrying => {
                 (DatasetPhase::Failed, reported(SOURCE_UNREADABLE, describe(problem)))

@@ -21,7 +21,6 @@ use crate::agent::{NamespacedName, Refusal};
 use crate::context::{CONCURRENCY, Context, RETRY, now, waits};
 use crate::error::Error;
 use crate::informer::{ChangeStream, Informer, resource};
-use crate::operations::dependency_state;
 
 /// Status poll interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,8 +75,7 @@ impl Context {
             }
             return Ok(Action::await_change());
         }
-        let dependency_state =
-            dependency_state(O::KIND, &own, |kind, name| self.known_operation(kind, &meta.namespace, name));
+        let dependency_state = self.dependency_state(O::KIND, &own).await;
         if !next.operation_status_mut().check_dependency(dependency_state.as_ref(), now()) {
             self.update_status(object, &own, next).await?;
             return Ok(Action::requeue(POLL_INTERVAL));
@@ -163,6 +161,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::operations::dependency_state;
     use crate::operations::expires;
 
     #[test]

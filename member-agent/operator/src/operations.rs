@@ -45,8 +45,21 @@ impl Context {
         Ok(Action::await_change())
     }
 
+    /// The state of an operation's `runAfter` dependency, if any.
+    pub(crate) async fn dependency_state(
+        &self,
+        kind: OperationKind,
+        operation: &impl Operation,
+    ) -> Option<DependencyState> {
+        // A predecessor that is not listed yet would count as deleted, which fails the operation for good.
+        if let Some(predecessors) = self.operations.of(operation.run_after()?.kind) {
+            predecessors.wait_for_sync().await;
+        }
+        dependency_state(kind, operation, |kind, name| self.known_operation(kind, &operation.meta().namespace, name))
+    }
+
     /// Looks up an operation as a dependency of another.
-    pub(crate) fn known_operation(&self, kind: OperationKind, namespace: &str, name: &str) -> Option<Predecessor> {
+    fn known_operation(&self, kind: OperationKind, namespace: &str, name: &str) -> Option<Predecessor> {
         let store = self.operations.of(kind)?;
         match kind {
             OperationKind::DataLoad => before::<DataLoad>(store, namespace, name),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fluvial_model::kinds::{DatasetPhase, DatasetStatus};
 use fluvial_model::meta::ConditionStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
+use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Client, Resource as _, ResourceExt as _};
 use serde_json::json;
 
@@ -47,9 +47,27 @@ impl Context {
         let dataset =
             dataset.filter(|it| it.metadata.deletion_timestamp.is_none() && !it.labels().contains_key(FROM_HUB));
         let Some(dataset) = dataset else { return };
-        if let Err(error) = set_owner(&self.client, kind, object, dataset.owner_ref(&self.kind)).await {
+        let adopted = async {
+            // The informer cache may still show a deleted Dataset, and Kubernetes would delete whatever that owns. One that
+            // was created together with the object is not checked, which saves a request.
+            let created = |it: &DynamicObject| it.creation_timestamp().map_or(0, |time| time.0.as_second());
+            if created(object) > created(&dataset) + 1 && !self.still_exists(&dataset).await? {
+                return Ok(());
+            }
+            set_owner(&self.client, kind, object, dataset.owner_ref(&self.kind)).await
+        };
+        if let Err(error) = adopted.await {
             self.record_error(kind, object, &error).await;
         }
+    }
+
+    /// Whether the API server still has this Dataset. The agent may list Datasets, but not get them.
+    async fn still_exists(&self, dataset: &DynamicObject) -> Result<bool, Error> {
+        let namespace = dataset.namespace().unwrap_or_default();
+        let datasets = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, &self.kind);
+        let named = ListParams::default().fields(&format!("metadata.name={}", dataset.name_any()));
+        let found = datasets.list(&named).await.map_err(Error::api("look up the Dataset"))?;
+        Ok(found.iter().any(|it| it.uid() == dataset.uid()))
     }
 
     /// Why a runtime serves no Dataset: reason and message.

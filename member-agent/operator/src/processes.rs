@@ -24,7 +24,6 @@ use crate::dataset::FROM_HUB;
 use crate::error::Error;
 use crate::informer::{ChangeStream, Informer, resource};
 use crate::jobs::{ended, job, job_name, result as pod_result, without_image};
-use crate::operations::dependency_state;
 
 /// Job status poll interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -122,9 +121,7 @@ impl Context {
         if status.phase == Paused {
             status.resume();
         }
-        let dependency_state = dependency_state(OperationKind::DataProcess, process, |kind, name| {
-            self.known_operation(kind, &meta.namespace, name)
-        });
+        let dependency_state = self.dependency_state(OperationKind::DataProcess, process).await;
         if !status.check_dependency(dependency_state.as_ref(), now()) {
             return Ok(POLL_INTERVAL);
         }

@@ -14,8 +14,8 @@ use kube::api::DynamicObject;
 use kube::runtime::controller::Action;
 
 use crate::agent::NamespacedName;
-use crate::context::{Context, DatasetReference, check_again, now, read};
-use crate::dataset::{self, Binding, ENGINE_NOT_READY, SERVED, SOURCE_UNREADABLE, readiness};
+use crate::context::{Context, DatasetReference, RETRY, check_again, now, read};
+use crate::dataset::{self, Binding, ENGINE_NOT_READY, HUB_AWAY, HUB_BUSY, SERVED, SOURCE_UNREADABLE, readiness};
 use crate::error::Error;
 use crate::informer::reference;
 
@@ -78,6 +78,18 @@ fn source_status<'a>(
     status.ok_or_else(|| not_bound(of))
 }
 
+/// Whether a reference is Bound to the source that its spec names now.
+fn is_bound(dataset: &Dataset) -> bool {
+    let current = dataset.status.as_ref().filter(|status| status.observed_generation == dataset.metadata.generation);
+    current.is_some_and(|status| status.phase == DatasetPhase::Bound)
+}
+
+/// Whether a source only waits to be registered with the hub, as after a restart of the agent.
+fn awaits_hub(source: &Dataset, is_registered: bool) -> bool {
+    let Some(status) = source.status.as_ref().filter(|_| refers_to(source).is_none()) else { return false };
+    [HUB_AWAY, HUB_BUSY].contains(&dataset::reason(status)) || (!is_registered && dataset::has_cache(status))
+}
+
 fn not_bound((namespace, name): &NamespacedName) -> Refused {
     ("SourceNotBound", format!("\"{namespace}/{name}\" is not Bound"))
 }
@@ -136,6 +148,16 @@ impl Context {
             Err(_) => None,
         };
         let source = source.map(|source| read(&source)).transpose()?;
+        if let (Ok(of), Some(source)) = (&of, &source)
+            && is_bound(dataset)
+            && is_shared(source, &meta.namespace)
+            && awaits_hub(source, self.hub_name_of(&of.0, &of.1).is_some())
+        {
+            // Unbinding would delete a claim that pods use. The source's next reconcile wakes this reference.
+            let reference = DatasetReference { of: of.clone(), is_served: true };
+            self.record_reference((meta.namespace.clone(), meta.name.clone()), reference).await;
+            return Ok(Action::requeue(RETRY));
+        }
         let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
             let status = source_status(source.as_ref(), of, &meta.namespace)?;
             let known_as = self.hub_name_of(&of.0, &of.1).ok_or_else(|| not_bound(of))?;
