@@ -195,7 +195,14 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
         open.read_exact_at(&mut all, 0).unwrap();
         assert!(all == *text, "round {round}: a file that stayed open should keep its contents");
     }
-    drop(kept);
+    // A rename moves the current version, even while an earlier one is open.
+    fs::write(one.directory.join("held"), "earlier").unwrap();
+    let earlier = File::open(one.directory.join("held")).unwrap();
+    earlier.read_exact_at(&mut [0; 7], 0).unwrap();
+    fs::write(two.directory.join("held"), "current").unwrap();
+    fs::rename(one.directory.join("held"), one.directory.join("renamed")).unwrap();
+    assert_eq!(fs::read(one.directory.join("renamed")).unwrap(), b"current");
+    drop((kept, earlier));
     two.end(&up.api);
     one.end(&up.api);
 }

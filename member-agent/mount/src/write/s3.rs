@@ -391,7 +391,10 @@ impl WritableBackend for S3Target {
         }
         let replaced = self.detach(to)?;
         self.context.seen.remove(to);
-        let moving = staged.or_else(|| self.staged(from));
+        // A reader may have an earlier version open, which must not get the copy's ETag.
+        let is_current =
+            |open: &Arc<Staged>| open.is_newer() || found.as_ref().is_some_and(|found| open.is_of(&found.tag));
+        let moving = staged.or_else(|| self.staged(from).filter(is_current));
         let moved = match &moving {
             Some(moving) if moving.is_newer() => moving.move_to(to, None),
             _ => self.context.wait(self.backend().copy(from, to, found.as_ref().map_or(0, size), None)).and_then(
