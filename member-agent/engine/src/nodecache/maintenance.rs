@@ -61,17 +61,13 @@ pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
         return Ok(());
     }
     let lost = shared.store.sync_tiers_of(&files);
+    let synced = |file: &Unfinished| !lost.contains(&file.tier);
+    // Before the store's lock is taken: downloads take the two locks in the other order.
+    open.iter().filter(|it| !synced(&it.file)).for_each(|it| it.retry_checkpoint());
     {
         let mut inner = shared.store.lock();
-        let synced = |file: &Unfinished| !lost.contains(&file.tier);
-        let mut good: Vec<&Unfinished> = Vec::new();
-        for uncheckpointed in &open {
-            if !synced(&uncheckpointed.file) {
-                uncheckpointed.retry_checkpoint();
-            } else if uncheckpointed.is_valid() {
-                good.push(&uncheckpointed.file);
-            }
-        }
+        let mut good: Vec<&Unfinished> =
+            open.iter().filter(|it| synced(&it.file) && it.is_valid()).map(|it| &it.file).collect();
         good.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
         inner.index.write_checkpoints(&good)?;
     }

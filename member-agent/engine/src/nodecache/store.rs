@@ -219,6 +219,8 @@ impl Store {
             Some(Err(error)) if matches!(error.raw_os_error(), Some(nix::libc::EMFILE | nix::libc::ENFILE)) => {
                 return Err(failed("open", Path::new(&object.tier))(error));
             }
+            // It was evicted since the caller looked it up.
+            _ if inner.index.tier_of(id)?.as_ref() != Some(&object.tier) => return Ok(None),
             lost => {
                 tracing::warn!(object = id, "cached file cannot be opened; it will be fetched again");
                 inner.index.forget(std::slice::from_ref(object))?;
