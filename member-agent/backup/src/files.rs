@@ -232,7 +232,11 @@ fn list_directory(directory: &Path, spread: bool) -> io::Result<Vec<(String, u64
         } else if entry.file_type()?.is_file()
             && let Ok(name) = entry.file_name().into_string()
         {
-            found.push((name, entry.metadata()?.len()));
+            match entry.metadata() {
+                // A lock that was released, or an unfinished file that was renamed.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                metadata => found.push((name, metadata?.len())),
+            }
         }
     }
     Ok(found)
@@ -289,6 +293,21 @@ mod tests {
         let root = Location::new(format!("file://{}", directory.path().display())).open().unwrap();
         let at = At::Store { root, folders: Vec::new(), handle: runtime.handle().clone() };
         assert_eq!(Files { backend: String::new(), at }.read(RepositoryPath::Config).unwrap().len(), 3 << 20);
+    }
+
+    #[test]
+    fn files_that_vanish_during_a_listing_do_not_hide_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let (held, passing) = (directory.path().join("held"), directory.path().join("passing"));
+        fs::write(held, "").unwrap();
+        std::thread::scope(|scope| {
+            let other = scope
+                .spawn(|| (0..2000).try_for_each(|_| fs::write(&passing, "").and_then(|()| fs::remove_file(&passing))));
+            while !other.is_finished() {
+                assert!(list_directory(directory.path(), false).unwrap().contains(&("held".to_owned(), 0)));
+            }
+            other.join().unwrap().unwrap();
+        });
     }
 
     #[test]
