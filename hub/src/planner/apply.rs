@@ -155,15 +155,19 @@ impl Change {
     }
 }
 
-/// Commits and returns the revision, or `None` on a conflict.
-///
-/// An unknown outcome is an error: if the write was lost, no event would queue its object again, so the planner restarts.
+/// Commits and returns the revision, or `None` on a conflict or unknown outcome.
 pub(super) async fn committed(context: &PlannerContext, txn: Txn) -> Result<Option<Revision>, ObjectError> {
-    match context.objects.txn(txn).await? {
-        TxnOutcome::Committed { revision } => Ok(Some(revision)),
-        TxnOutcome::Conflict { key, .. } => {
+    match context.objects.txn(txn).await {
+        Ok(TxnOutcome::Committed { revision }) => Ok(Some(revision)),
+        Ok(TxnOutcome::Conflict { key, .. }) => {
             debug!(key, "the plan conflicted with a concurrent write");
             Ok(None)
         }
+        // If it committed, the watch delivers it; otherwise the next tick plans it again.
+        Err(ObjectError::Store { source: StoreError::UnknownOutcome { reason }, key }) => {
+            debug!(key, reason, "the outcome of the plan's write is unknown");
+            Ok(None)
+        }
+        Err(error) => Err(error),
     }
 }

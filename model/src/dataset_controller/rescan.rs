@@ -64,7 +64,12 @@ pub(crate) fn requested(dataset: &Dataset) -> String {
 fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
     let debounce_ends = || status.scanned_time.and_then(|time| time.checked_add(MIN_INTERVAL).ok());
     let due = if status.listing_changes.is_some() { None } else { debounce_ends() };
-    (status.source_changes > status.listed_changes).then(|| due.unwrap_or(Timestamp::MIN))
+    has_pending_change(status).then(|| due.unwrap_or(Timestamp::MIN))
+}
+
+/// Whether a change was reported that no finished scan covers.
+pub(super) fn has_pending_change(status: &DatasetStatus) -> bool {
+    status.source_changes > status.listed_changes
 }
 
 /// Records a change at the sources. Returns `false` if a scan that will cover it is already pending.
@@ -85,8 +90,9 @@ pub fn awaited_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>
         status.homes.iter().any(|home| home.state == HomeState::Ready && status.root.as_ref() == Some(&home.root));
     let is_readable =
         status.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True);
+    let is_engine_down = status.engines.iter().any(|engine| engine.source && !engine.ready);
     let scanner = clusters.get(status.source_cluster.as_ref()?).filter(|it| it.state() == ClusterState::Ready)?;
-    (status.source_changes > status.listed_changes && has_home && is_readable)
+    (has_pending_change(status) && has_home && is_readable && !is_engine_down)
         .then(|| format!("waiting until {} has listed the changes to the dataset's sources", scanner.metadata.name))
 }
 

@@ -215,7 +215,10 @@ pub(super) fn record_change(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
 /// the reports of its writes. Returns whether the status changed.
 pub fn record_process_end(dataset: &mut Dataset) -> bool {
     let is_writable = access(&dataset.spec.access_modes) != WriteAccess::None;
-    is_writable && dataset.status.as_mut().is_some_and(rescan::record_change)
+    // A restored dataset is not scanned without cause. A pending scan is not prolonged, or a series of processes that only
+    // read could hold operations up for ever; actual writes are reported by their mounts.
+    let is_settled = |status: &&mut DatasetStatus| status.scanned_root.is_some() && !rescan::has_pending_change(status);
+    is_writable && dataset.status.as_mut().filter(is_settled).is_some_and(rescan::record_change)
 }
 
 /// Combines the write tokens of all writable mounts and volumes into one that changes on every write.
@@ -232,4 +235,27 @@ fn written(inputs: &Inputs<'_>) -> String {
         }
     }
     reported.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kinds::DatasetSpec;
+
+    #[test]
+    fn a_finished_process_requests_one_scan_of_a_writable_dataset_that_was_scanned_before() {
+        let dataset = |mode: &str, scanned_root: Option<&str>| {
+            let spec: DatasetSpec = serde_json::from_value(serde_json::json!({ "accessModes": [mode] })).unwrap();
+            let status = DatasetStatus { scanned_root: scanned_root.map(str::to_owned), ..DatasetStatus::default() };
+            Dataset { status: Some(status), ..Dataset::new("default", "d", spec) }
+        };
+        assert!(!record_process_end(&mut dataset("ReadOnlyMany", Some("root"))));
+        assert!(!record_process_end(&mut dataset("ReadWriteMany", None)), "a restored version must stay");
+        let mut writable = dataset("ReadWriteMany", Some("root"));
+        assert!(record_process_end(&mut writable));
+        rescan::begin(writable.status.as_mut().unwrap());
+        assert!(!record_process_end(&mut writable));
+        rescan::end(writable.status.as_mut().unwrap());
+        assert!(!rescan::has_pending_change(writable.status.as_ref().unwrap()));
+    }
 }

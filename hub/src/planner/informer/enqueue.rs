@@ -72,12 +72,12 @@ impl InformerCache {
         self.enqueue_unfinished();
     }
 
-    /// Enqueues a created or updated Placement, since any update can have made its status write conflict. If its spec
-    /// differs from `old`, also enqueues the datasets that either spec selects.
+    /// Handles a created or updated Placement. If its spec differs from `old`, enqueues it and the datasets that either
+    /// spec selects.
     pub(super) fn enqueue_placement(&mut self, placement: &NamespacedName, old: Option<PlacementSpec>) {
         let Some(new) = self.placements.get(placement).map(|at| at.value.spec.clone()) else { return };
-        self.work_queue.placements.insert(placement.clone());
         if old.as_ref() != Some(&new) {
+            self.work_queue.placements.insert(placement.clone());
             self.enqueue_selected(&placement.0, old.iter().chain([&new]));
         }
     }
