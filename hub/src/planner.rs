@@ -21,6 +21,7 @@ mod repository;
 mod storage;
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use fluvial_model::causes::chain;
@@ -114,6 +115,9 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
                 // stale and conflict forever.
                 catch_up(context, &mut informer, &mut watch, debounce_end).await?;
                 cluster::update_liveness(context, &informer, leading.elapsed()).await?;
+                if context.needs_resync.swap(false, Ordering::Relaxed) {
+                    informer.enqueue_all();
+                }
                 informer.enqueue_unfinished();
                 informer.enqueue_due(context.clock.now());
                 operations::expire(context, &informer).await?;

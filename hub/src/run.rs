@@ -285,7 +285,12 @@ impl Hub {
             } else {
                 tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()));
             }
-            let planning = PlannerContext { objects: objects.clone(), clock, liveness: context.liveness.clone() };
+            let planning = PlannerContext {
+                objects: objects.clone(),
+                clock,
+                liveness: context.liveness.clone(),
+                needs_resync: Arc::default(),
+            };
             if config.plans {
                 tasks.set.spawn(planner::run(planning, cancel.clone()));
             }

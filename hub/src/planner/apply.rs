@@ -1,6 +1,7 @@
 //! Builds the planner's transactions: every write is conditional on the revision its decision was based on.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 
 use fluvial_model::desired::{Work, assignment_key};
 use fluvial_model::report::report_key;
@@ -163,9 +164,10 @@ pub(super) async fn committed(context: &PlannerContext, txn: Txn) -> Result<Opti
             debug!(key, "the plan conflicted with a concurrent write");
             Ok(None)
         }
-        // If it committed, the watch delivers it; otherwise the next tick plans it again.
+        // If it committed, the watch delivers it; otherwise no event queues its object again.
         Err(ObjectError::Store { source: StoreError::UnknownOutcome { reason }, key }) => {
             debug!(key, reason, "the outcome of the plan's write is unknown");
+            context.needs_resync.store(true, Ordering::Relaxed);
             Ok(None)
         }
         Err(error) => Err(error),

@@ -1,6 +1,7 @@
 //! What all controllers of the planner share.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use fluvial_raft::{Consistency, StoreError};
 
@@ -14,6 +15,8 @@ pub struct PlannerContext {
     pub objects: Objects,
     pub clock: SharedClock,
     pub liveness: Arc<Liveness>,
+    /// Set when a write may have been lost. The next tick queues every object.
+    pub needs_resync: Arc<AtomicBool>,
 }
 
 impl PlannerContext {

@@ -40,7 +40,10 @@ pub(super) async fn reconcile(
         placement.status = Some(status);
         let mut change = Change::default();
         change.put(context, &placement, Some(at.revision))?;
-        change.commit(context).await?;
+        if !change.commit(context).await? {
+            // The conflicting write may have changed only labels, which queues nothing.
+            informer.work_queue.placement(key.clone());
+        }
     }
     Ok(())
 }

@@ -64,6 +64,9 @@ impl WorkQueue {
     pub(super) fn all_datasets(&mut self, names: BTreeSet<DatasetName>) {
         self.later.waiting.extend(names);
     }
+    pub(in crate::planner) fn placement(&mut self, name: NamespacedName) {
+        self.placements.insert(name);
+    }
     pub(in crate::planner) fn storage(&mut self, name: &str) {
         if !self.storages.contains(name) {
             self.storages.insert(name.to_owned());

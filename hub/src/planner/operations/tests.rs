@@ -43,8 +43,12 @@ impl Handler for DataProbe {
 async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     let hub = Hub::start().await;
     let objects = hub.state.objects.clone();
-    let context =
-        PlannerContext { objects: objects.clone(), clock: hub.state.clock.clone(), liveness: Default::default() };
+    let context = PlannerContext {
+        objects: objects.clone(),
+        clock: hub.state.clock.clone(),
+        liveness: Default::default(),
+        needs_resync: Default::default(),
+    };
     let write = async |op| objects.txn(Txn { ops: vec![op], ..Txn::default() }).await.unwrap();
     let put = async |probe: DataProbe| write(Op::Put { key: probe.key(), value: probe.to_bytes().unwrap() }).await;
     let get = async |name: &str| {
