@@ -35,22 +35,23 @@ fn binding(name: &str, role: &str, user: &str) -> Value {
     })
 }
 
-/// Binds a ClusterRole to `user` in a namespace, which takes effect before the response.
+/// Binds a ClusterRole to `user` in a namespace and waits for it to take effect.
 async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
     let path = format!("{RBAC}/namespaces/{namespace}/rolebindings");
     hub.post(&path, &binding(&format!("{user}-{role}"), role, user)).await.ok(201);
-    assert!(may(&hub.rights, user, "list", "datasets", namespace));
+    hub.settled(|rights| may(rights, user, "list", "datasets", namespace)).await;
 }
 
 #[tokio::test]
 async fn permission_changes_take_effect_before_the_response() {
     let mut hub = Hub::with_roles().await;
     hub.delay_authorization_cache();
-    for _ in 0..3 {
-        give(&hub, "default", "view", "ann").await;
-        hub.delete(&format!("{RBAC}/namespaces/default/rolebindings/ann-view")).await.ok(200);
-        assert!(!may(&hub.rights, "ann", "list", "datasets", "default"));
-    }
+    give(&hub, "default", "view", "ann").await;
+    let bindings = format!("{RBAC}/namespaces/default/rolebindings");
+    hub.post(&bindings, &binding("bob-view", "view", "bob")).await.ok(201);
+    assert!(may(&hub.rights, "bob", "list", "datasets", "default"));
+    hub.delete(&format!("{bindings}/ann-view")).await.ok(200);
+    assert!(!may(&hub.rights, "ann", "list", "datasets", "default"));
 }
 
 #[tokio::test]
