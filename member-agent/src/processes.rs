@@ -36,6 +36,8 @@ use crate::{control_group, mounts};
 const FOLDER: &str = "processes";
 /// Supervisor stop timeout: the job's grace period plus a margin.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a job waits for its mounts after the agent has started. An external engine may have to start first.
+const MOUNT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Poll interval while waiting for a supervisor.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -79,11 +81,12 @@ impl Processes {
         self.of(operation).join(LOG)
     }
 
-    /// Reconciles a job and returns its status. Blocks briefly.
+    /// Reconciles a job that has been followed for `elapsed`, and returns its status. Blocks briefly, or while the process
+    /// of one of its mounts restarts.
     ///
     /// # Errors
-    /// If the job cannot run on a bare host, or on disk errors.
-    pub fn reconcile(&self, work: &ProcessWork) -> Result<ProcessReport, Problem> {
+    /// If the job cannot run on a bare host, its datasets are not mounted in time, or on disk errors.
+    pub fn reconcile(&self, work: &ProcessWork, elapsed: Duration) -> Result<ProcessReport, Problem> {
         let failed = |error: io::Error| {
             let message = format!("monitor process {}: {}", work.name, chain(&error));
             Problem { reason: "Internal".to_owned(), message, retrying: true }
@@ -107,10 +110,14 @@ impl Processes {
             return Ok(end);
         }
         let phase = if runs > 0 { ProcessPhase::Running } else { ProcessPhase::Waiting };
+        // The hub waits for the mounts only before it assigns the job, not after this machine has restarted.
+        let will_run = !alive && !work.cancel && runs <= work.retries;
+        let lacks_mount = will_run && !mount_points(work).all(is_mounted);
         if !alive && !self.ending.load(Ordering::Relaxed) {
-            // The hub waits for the mounts only before it assigns the job, not after this machine has restarted.
-            let will_run = !work.cancel && runs <= work.retries;
-            if will_run && !mount_points(work).all(is_mounted) {
+            if lacks_mount && elapsed > MOUNT_TIMEOUT {
+                let message = "its datasets could not be mounted again, so it was not restarted".to_owned();
+                return Err(Problem { reason: "NotMounted".to_owned(), message, retrying: false });
+            } else if lacks_mount {
                 let message = "waiting for its datasets to be mounted".to_owned();
                 return Ok(ProcessReport { phase, message, ..ProcessReport::default() });
             }

@@ -17,7 +17,11 @@ use serde_json::{Value, json};
 use super::operation;
 use crate::args::{duration, pair};
 use crate::kinds::in_path;
+use crate::wait::WaitReason;
 use crate::{client, objects, output};
+
+/// How long `op logs --follow` waits for a process to begin.
+const QUEUE_TIMEOUT: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -154,10 +158,20 @@ pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: b
     if info.kind != DataProcess::INFO.kind {
         bail!("\"{name}\" is a {}: only a DataProcess has a log", info.kind);
     }
-    let path = operation::path(info, namespace, name)?;
-    // A recurring process never begins, and the hub's refusal says what to do instead.
-    if follow && objects::require::<DataProcess>(client, namespace, name).await?.repetition().is_none() {
-        return super::logs::follow_from_start(client, &path).await;
+    if follow {
+        until_begun(client, namespace, name).await?;
     }
-    super::logs::print(client, &path, follow).await
+    super::logs::print(client, &operation::path(info, namespace, name)?, follow).await
+}
+
+/// Waits while a process is queued, and says why. For one that will never begin, the hub refuses the log with a reason.
+async fn until_begun(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    let mut reason = WaitReason::new();
+    let has_begun = |process: Option<DataProcess>| {
+        let single = process.filter(|process| process.repetition().is_none());
+        let status = single.map(|process| process.status.unwrap_or_default().operation);
+        let queued = status.filter(|status| status.executor.is_empty() && !status.phase.is_final());
+        Ok(queued.map(|status| reason.update(&status.message)).is_none().then_some(()))
+    };
+    objects::until(client, namespace, name, QUEUE_TIMEOUT, "the process", has_begun).await
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fluvial_model::desired::ProcessWork;
 use fluvial_model::report::{Problem, ProcessPhase, ProcessReport, Report};
+use tokio::time::Instant;
 
 use super::context::WorkContext;
 use crate::reconciler::report::WorkError;
@@ -17,10 +18,10 @@ impl WorkContext {
     /// Runs a job and reports its status until it finishes.
     pub(super) async fn process(&self, id: &str, generation: u64, work: &ProcessWork) -> Result<Report, WorkError> {
         let pause = if self.env.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
-        let mut reported = self.last_process(id);
+        let (mut reported, since) = (self.last_process(id), Instant::now());
         loop {
             let has_started = reported.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
-            let now = self.reconcile_process(work, has_started).await?;
+            let now = self.reconcile_process(work, has_started, since.elapsed()).await?;
             if !matches!(now.phase, ProcessPhase::Waiting | ProcessPhase::Running) {
                 return Ok(Report::Process(now));
             }
@@ -40,12 +41,17 @@ impl WorkContext {
         }
     }
 
-    async fn reconcile_process(&self, work: &ProcessWork, has_started: bool) -> Result<ProcessReport, WorkError> {
+    async fn reconcile_process(
+        &self,
+        work: &ProcessWork,
+        has_started: bool,
+        elapsed: Duration,
+    ) -> Result<ProcessReport, WorkError> {
         if let Some(kubernetes) = &self.env.kubernetes {
             return kubernetes.reconcile_process(work, has_started).await.map_err(WorkError::Problem);
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
-        let looked = fluvial_seams::spawn_blocking(move || processes.reconcile(&work))
+        let looked = fluvial_seams::spawn_blocking(move || processes.reconcile(&work, elapsed))
             .await
             .map_err(|_| WorkError::Cancelled)?;
         looked.map_err(WorkError::Problem)
