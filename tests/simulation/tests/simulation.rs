@@ -118,17 +118,17 @@ const FOUND_BY: [(Bug, u64); Bug::ALL.len()] = [
     (Bug::ReplyBeforeSync, 2),
     (Bug::VoteNotSynced, 1),
     (Bug::AppliedApart, 4),
-    (Bug::ReadWithoutQuorum, 11),
+    (Bug::ReadWithoutQuorum, 14),
     (Bug::ReadWithoutWaiting, 2),
     (Bug::WatchDropsOnLag, 2),
     (Bug::WatchCutsBatch, 2),
     (Bug::RetryUnknown, 2),
     (Bug::SnapshotNotSynced, 1),
-    (Bug::TruncateInMemory, 8),
+    (Bug::TruncateInMemory, 28),
     (Bug::CompareSkipped, 2),
     (Bug::InstallUnannounced, 2),
-    (Bug::AcknowledgeBeforeLedger, 2),
-    (Bug::ReportTakenForStored, 18),
+    (Bug::AcknowledgeBeforeLedger, 9),
+    (Bug::ReportTakenForStored, 8),
     (Bug::FeedSkipsAbsence, 1),
 ];
 
@@ -146,9 +146,9 @@ fn known_bugs_are_found() {
             true
         },
     );
-    // Code changes alter what a seed does, so fall back to searching the first few seeds.
+    // Code changes alter what a seed does, so fall back to a search. The rarest bug shows in one seed of about twenty.
     missed.retain(|bug| {
-        let mut seeds = 1..=20;
+        let mut seeds = 1..=50;
         let mut found = None;
         runner.run_all(
             || seeds.next().map(|seed| with(*bug, seed)),
