@@ -130,12 +130,12 @@ impl Api {
         assert_eq!(phase, "Complete", "{operation}: {message}");
     }
 
-    /// The URI of the home of a dataset in a Storage.
+    /// The URI of the newest home of a dataset in a Storage. An earlier one is listed until it has been removed.
     #[track_caller]
     pub fn home(&self, dataset: &str, storage: &str) -> String {
         let found = self.get("dataset", dataset).expect("the dataset should exist");
         let homes = found["status"]["homes"].as_array().cloned().unwrap_or_default();
-        let home = homes.iter().find(|home| home["storage"] == storage);
+        let home = homes.iter().rfind(|home| home["storage"] == storage);
         home.and_then(|home| home["uri"].as_str())
             .unwrap_or_else(|| panic!("the dataset has no home in that storage: {homes:?}"))
             .to_owned()
