@@ -168,10 +168,13 @@ pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: b
 async fn until_begun(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let mut reason = WaitReason::new();
     let has_begun = |process: Option<DataProcess>| {
-        let single = process.filter(|process| process.repetition().is_none());
-        let status = single.map(|process| process.status.unwrap_or_default().operation);
-        let queued = status.filter(|status| status.executor.is_empty() && !status.phase.is_final());
-        Ok(queued.map(|status| reason.update(&status.message)).is_none().then_some(()))
+        let Some(process) = process.filter(|process| process.repetition().is_none()) else { return Ok(Some(())) };
+        let status = process.status.unwrap_or_default().operation;
+        if !status.executor.is_empty() || status.phase.is_final() {
+            return Ok(Some(()));
+        }
+        reason.update(&status.message);
+        Ok(None)
     };
     objects::until(client, namespace, name, QUEUE_TIMEOUT, "the process", has_begun).await
 }
