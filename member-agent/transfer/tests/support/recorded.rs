@@ -291,7 +291,9 @@ fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {
 fn write(mut stream: &TcpStream, request: &Request, answer: Answer) -> Option<()> {
     let head: String = answer.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     let length = answer.body.len();
-    let head = format!("HTTP/1.1 {}\r\n{head}content-length: {length}\r\n\r\n", answer.status);
+    // Without this header, the client would send its next request on a connection that is being closed.
+    let close = if request.header("connection") == "close" { "connection: close\r\n" } else { "" };
+    let head = format!("HTTP/1.1 {}\r\n{head}{close}content-length: {length}\r\n\r\n", answer.status);
     stream.write_all(head.as_bytes()).ok()?;
     if request.method != "HEAD" {
         stream.write_all(&answer.body).ok()?;
