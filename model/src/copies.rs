@@ -105,7 +105,7 @@ pub fn remove(dataset: &mut Dataset, filter: Filter<'_>) -> Result<Vec<Home>, Re
     let mounts = &dataset.spec.mounts;
     let is_removed = |uri: &str| chosen.iter().any(|home| contains(&home.uri, uri));
     let has_source = !mounts.is_empty() && !mounts.iter().any(|mount| is_removed(&mount.mount_point));
-    let has_copy = others.iter().any(|home| home.state == HomeState::Ready && Some(&home.root) == status.root.as_ref());
+    let has_copy = others.iter().any(|home| status.is_current(home));
     if filter != Filter::default() && !has_source && !has_copy {
         return Err(Refusal::OnlyCopy(first.uri.clone()));
     }

@@ -140,10 +140,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     if let Some(why) = rescan::awaited_scan(&known, inputs.clusters).filter(|_| !inputs.operation.spec.dry_run) {
         return wait(status, why);
     }
-    let there = known
-        .homes
-        .iter()
-        .find(|home| home.is_in(target) && home.state == HomeState::Ready && Some(&home.root) == known.root.as_ref());
+    let there = known.homes.iter().find(|home| home.is_in(target) && known.is_current(home));
     if let Some(home) = there
         && !inputs.operation.spec.dry_run
     {

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::desired::{Endpoint, Relay};
 pub use crate::endpoint::mount_endpoints;
 use crate::endpoint::secrets;
-use crate::kinds::{Cluster, ClusterState, Dataset, HomeState, Storage};
+use crate::kinds::{Cluster, ClusterState, Dataset, Storage};
 use crate::uri::Uri;
 use crate::{dialect, registration};
 
@@ -64,7 +64,7 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
     let mut found: Vec<Source> = status
         .homes
         .iter()
-        .filter(|home| home.state == HomeState::Ready && status.root.as_deref() == Some(&home.root))
+        .filter(|home| status.is_current(home))
         .filter_map(|home| {
             let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage))?;
             let uri = Uri::parse(&home.uri).ok()?;

@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 
 pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, every};
 use crate::kinds::dataset::scanned;
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, HomeState};
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus};
 use crate::meta::ConditionStatus;
 
 /// Changing this annotation to any new value triggers a scan.
@@ -86,8 +86,7 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
 /// have changed since. If the sources cannot be scanned, the homes are the newest data that there is.
 #[must_use]
 pub fn awaited_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
-    let has_home =
-        status.homes.iter().any(|home| home.state == HomeState::Ready && status.root.as_ref() == Some(&home.root));
+    let has_home = status.homes.iter().any(|home| status.is_current(home));
     let is_readable =
         status.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True);
     let is_engine_down = status.engines.iter().any(|engine| engine.source && !engine.ready);

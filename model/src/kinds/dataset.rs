@@ -289,6 +289,12 @@ pub struct DatasetStatus {
 }
 
 impl DatasetStatus {
+    /// Whether a home is Ready and holds the current version.
+    #[must_use]
+    pub fn is_current(&self, home: &Home) -> bool {
+        home.state == HomeState::Ready && self.root.as_ref() == Some(&home.root)
+    }
+
     /// The external engine in a cluster, if any.
     #[must_use]
     pub fn engine_in(&self, cluster: &str) -> Option<&EngineStatus> {
