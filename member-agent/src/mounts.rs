@@ -179,7 +179,7 @@ impl Mounts {
         self.shared.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves mount processes until cancelled, and leaves them running. A process is told to unmount unless
+    /// Serves mount processes until cancelled, and leaves them running. Sends `Unmount` to a process unless
     /// `is_assigned` returns true for its mount's id.
     pub async fn run(
         self,

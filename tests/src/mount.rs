@@ -6,9 +6,10 @@ use std::process::Command;
 
 pub use nix::sys::signal::Signal;
 
-use crate::federation::Api;
+use crate::federation::{Api, DEADLINE};
 use crate::minio::Minio;
 use crate::steps::{file_uri, s3_options};
+use crate::wait::wait_for;
 
 /// A test's mount, unmounted on drop.
 #[derive(Debug)]
@@ -61,6 +62,15 @@ impl Drop for Mounted {
             let _ = Command::new("umount").args(["-f", "-l"]).arg(&self.directory).status();
         }
     }
+}
+
+/// Waits until no process serves a mount for the agents below a folder.
+#[track_caller]
+pub fn wait_for_mount_processes_to_exit(folder: &Path) {
+    wait_for(DEADLINE, "the mount processes to exit", || {
+        let left = mount_processes(folder);
+        if left.is_empty() { Ok(()) } else { Err(left) }
+    });
 }
 
 /// Processes that serve mounts for agents below a folder.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::mount::{Mounted, mount_processes};
+use fluvial_tests::mount::{Mounted, wait_for_mount_processes_to_exit};
 use fluvial_tests::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -193,10 +193,7 @@ fn killed_agent_resumes_partial_downloads() {
     assert!(fetched <= rest, "{fetched} bytes were fetched after the kill, but only {rest} were missing");
     assert!(fs::read(mount.directory.join("large")).unwrap() == contents);
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
-    wait_for(DEADLINE, "the mount process to exit", || {
-        let left = mount_processes(federation.folder());
-        if left.is_empty() { Ok(()) } else { Err(left) }
-    });
+    wait_for_mount_processes_to_exit(federation.folder());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::mount::{Mounted, Signal, kill, mount_processes, peak, signal};
+use fluvial_tests::mount::{Mounted, Signal, kill, mount_processes, peak, signal, wait_for_mount_processes_to_exit};
 use fluvial_tests::random::Random;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -124,10 +124,7 @@ fn mount_matches_its_source_and_unmount_cleans_up() {
     (&open).read_to_string(&mut text).unwrap();
     assert_eq!(text, "x", "an open file should stay readable");
     drop(open);
-    wait_for(DEADLINE, "the mount process to exit", || {
-        let left = mount_processes(up.folder());
-        if left.is_empty() { Ok(()) } else { Err(left) }
-    });
+    wait_for_mount_processes_to_exit(up.folder());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use fluvial_tests::disk::Disk;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::mount::{HomeKind, Mounted, mount_processes, writable_dataset};
+use fluvial_tests::mount::{HomeKind, Mounted, wait_for_mount_processes_to_exit, writable_dataset};
 use fluvial_tests::promise::promised;
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
@@ -210,8 +210,5 @@ fn a_process_with_retries_left_sees_its_dataset_after_a_restart() {
     let log = up.api.fluvial(&["op", "logs", "again"]).unwrap();
     assert!(log.ends_with(&shell_output(&source, SUMS)), "{log}");
     up.api.kubectl(&["delete", "datasetmounts", "--all"]).unwrap();
-    wait_for(DEADLINE, "the mount processes to exit", || match mount_processes(up.folder()) {
-        none if none.is_empty() => Ok(()),
-        some => Err(format!("{some:?}")),
-    });
+    wait_for_mount_processes_to_exit(up.folder());
 }

@@ -18,7 +18,7 @@ use fluvial_proto::csi::{
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::mount::{HomeKind, kill, mount_processes, writable_dataset};
+use fluvial_tests::mount::{HomeKind, kill, mount_processes, wait_for_mount_processes_to_exit, writable_dataset};
 use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -227,10 +227,7 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     let NodeStageVolumeRequest { volume_id, staging_target_path, .. } = request;
     node.node_unstage_volume(NodeUnstageVolumeRequest { volume_id, staging_target_path }).await.unwrap();
     assert!(!federation.folder().join("writable").exists());
-    wait_for(DEADLINE, "the mount processes to exit", || match mount_processes(federation.folder()) {
-        none if none.is_empty() => Ok(()),
-        some => Err(format!("{some:?}")),
-    });
+    wait_for_mount_processes_to_exit(federation.folder());
 }
 
 #[tokio::test(flavor = "multi_thread")]
