@@ -197,6 +197,9 @@ fn vineyard_shares_objects_between_processes_and_nodes() {
     let there = fleet.mount("objects", "n1");
     vineyard(&there, GET).unwrap();
     fleet.until_rows("select capacity_bytes from cache_nodes where node = 'n1'", &json!([[256 << 20]]));
+    // An instance that publishes an etcd member ID makes the others crash at random when it joins.
+    let instances = vineyard(&here, "print(client.meta)").unwrap();
+    assert!(instances.contains("hostid") && !instances.contains("member_id"), "{instances}");
 
     fleet.federation.kill_member("a");
     fleet.federation.run_member("a");

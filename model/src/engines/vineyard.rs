@@ -40,6 +40,9 @@ const RPC: u16 = 2;
 const MIN_SIZE: u64 = 1 << 20;
 /// The maximum number of names that are counted.
 const MAX_NAMES: u32 = 100_000;
+/// Makes glibc zero what it allocates. `vineyardd` 0.24 leaves its etcd member ID uninitialized when it uses an existing
+/// etcd. Unless that is zero, every instance replaces its etcd client when one joins, and crashes if it is in use.
+const ZEROED_HEAP: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.perturb=255:glibc.malloc.tcache_count=0");
 
 fn etcd(work: &EngineWork, node: &Node<'_>) -> Component {
     let client = format!("http://{}", node.address(ETCD_CLIENT));
@@ -79,7 +82,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
         format!("--rpc={}", node.has_peers),
         format!("--rpc_socket_port={}", node.port.saturating_add(RPC)),
     ];
-    let mut script = Script::inside(node).env([("MY_HOST_NAME", node.host), ("MY_NODE_NAME", node.name)]);
+    let mut script = Script::inside(node).env([("MY_HOST_NAME", node.host), ("MY_NODE_NAME", node.name), ZEROED_HEAP]);
     if role == Role::Worker && levels().any(|(_, medium)| medium != "MEM") {
         let spill = format!("{cache}/spill");
         script = script.line(&command(["rm", "-rf", &spill])).line(&command(["mkdir", &spill]));
