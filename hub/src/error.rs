@@ -59,7 +59,7 @@ pub enum RunError {
     #[error("connecting to the hub")]
     Dial(#[source] crate::peers::DialError),
     #[error("the hub refused: {}", .0.message())]
-    Refused(#[source] Box<tonic::Status>),
+    Refused(Box<tonic::Status>),
     #[error("the hub did not answer within {0:?}")]
     Timeout(Duration),
     #[error("invalid response from the hub: {0}")]

@@ -102,12 +102,14 @@ async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) ->
         removal_deadline: None,
     };
     let own = serde_json::to_vec(&own).map_err(BootstrapError::Encode)?;
-    ensure_defaults(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
-    ensure_roles(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
+    // Written first, because other hubs can join as soon as the API serves.
     // One transaction: if the counter exists, the first hub was already registered and may have left since.
     let mut first = Txn::create(NEXT_HUB_KEY, (FIRST_HUB + 1).to_string().into_bytes());
     first.ops.extend(Txn::create(hub_key(record.node_id), own).ops);
     objects.store.txn(first).await.map_err(BootstrapError::Store)?;
+    ensure_roles(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
+    // After the roles, because clients take the default namespace as the sign that the fleet is usable.
+    ensure_defaults(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
     // Written last: the epoch marks the bootstrap as complete.
     objects.store.txn(Txn::create(EPOCH_KEY, b"1".to_vec())).await.map_err(BootstrapError::Store)?;
     Ok(())
