@@ -1,6 +1,7 @@
 //! One repository, opened: its snapshots, retention and check. Calls block.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use fluvial_transfer::{Location, TransferError};
@@ -27,6 +28,8 @@ use crate::tree::Indexed;
 const MAX_SNAPSHOTS: usize = 200;
 /// Maximum problems that a check reports.
 const MAX_PROBLEMS: usize = 20;
+/// How often a check is repeated after it lost the race in [`retry_if_index_in_use`].
+const CHECK_RETRIES: usize = 4;
 /// Initial data pack size, the same as restic's.
 const PACK: u64 = 16 << 20;
 /// Maximum pack size, since each pack being written is held in memory.
@@ -279,7 +282,7 @@ impl Repository {
         let _shared = self.lock(false)?;
         let mut options = CheckOptions::default();
         options.read_data = read_data;
-        let results = match self.inner.check(options) {
+        let results = match retry_if_index_in_use(|| self.inner.check(options)) {
             Ok(results) => results,
             Err(error) => {
                 // A file is too corrupt to parse. Storage errors take precedence via `settle`.
@@ -304,6 +307,20 @@ impl Repository {
         }
         Ok(Checked { problems })
     }
+}
+
+/// Before it reads data, `rustic_core` 0.13 gives its tree loaders 100 ms to exit, and panics if a busy machine takes
+/// longer. A check changes nothing, so it can be repeated.
+fn retry_if_index_in_use<T>(mut check: impl FnMut() -> T) -> T {
+    for _ in 0..CHECK_RETRIES {
+        match catch_unwind(AssertUnwindSafe(&mut check)) {
+            Ok(result) => return result,
+            Err(panic) if panic.downcast_ref::<String>().is_some_and(|text| text.starts_with("index still in use")) => {
+            }
+            Err(panic) => resume_unwind(panic),
+        }
+    }
+    check()
 }
 
 fn backends(
@@ -379,4 +396,26 @@ fn keep_options(retention: &Retention) -> Option<KeepOptions> {
     keep.keep_yearly = number(retention.yearly);
     keep.keep_within = retention.within.and_then(|within| library_time::Span::new().try_seconds(within.as_secs()).ok());
     Some(keep)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs a check that panics `panics` times, and returns whether it succeeded and how often it ran.
+    fn run(message: &str, panics: usize) -> (bool, usize) {
+        let mut runs = 0;
+        let check = || {
+            runs += 1;
+            assert!(runs > panics, "{message}");
+        };
+        (catch_unwind(AssertUnwindSafe(|| retry_if_index_in_use(check))).is_ok(), runs)
+    }
+
+    #[test]
+    fn check_is_repeated_only_while_its_index_is_in_use() {
+        assert_eq!(run("index still in use: Index(..)", 2), (true, 3));
+        assert_eq!(run("index still in use: Index(..)", usize::MAX), (false, CHECK_RETRIES + 1));
+        assert_eq!(run("another bug", 1), (false, 1));
+    }
 }
