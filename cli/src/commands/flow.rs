@@ -98,14 +98,6 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             if !wait {
                 return output::print(&format!("retrying the failed steps of flow \"{name}\""));
             }
-            let attempt = flow.spec.attempt + 1;
-            let limit = timeout.unwrap_or(operation::DAY);
-            // Until the hub has reconciled the new attempt, the status still shows the previous result.
-            let started = objects::until::<DataFlow, ()>(&client, namespace, &name, limit, "the flow", |flow| {
-                let status = flow.and_then(|flow| flow.status);
-                Ok(status.is_some_and(|status| status.attempt >= attempt).then_some(()))
-            });
-            started.await?;
             operation::wait(&client, (&DataFlow::INFO, namespace, &name), timeout, output::Form::Table).await
         }
     }

@@ -22,7 +22,7 @@ use crate::{objects, output};
 /// The poll interval while waiting for an operation.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default timeout when waiting for an operation.
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The default timeout for a dry run, which may have to wait for an agent or a scan.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -262,7 +262,7 @@ pub(crate) async fn follow(
     let ended = loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
-                let status = object.get("status").cloned().unwrap_or_default();
+                let status = current_status(&object);
                 let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
                 if now.phase == OperationPhase::Pending
                     && !now.message.is_empty()
@@ -296,6 +296,12 @@ pub(crate) async fn follow(
     ended
 }
 
+/// An operation's status, or null while it still describes a flow's previous attempt.
+fn current_status(object: &Value) -> Value {
+    let attempt = |part: &str| object[part]["attempt"].as_u64().unwrap_or(0);
+    if attempt("status") < attempt("spec") { Value::Null } else { object["status"].clone() }
+}
+
 /// The API path of an operation.
 ///
 /// # Errors
@@ -323,6 +329,14 @@ fn common_status(status: &Value) -> Result<CommonStatus> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn status_of_a_previous_attempt_is_ignored() {
+        let flow = |spec, status| serde_json::json!({ "spec": { "attempt": spec }, "status": { "attempt": status } });
+        assert_eq!(current_status(&flow(2, 1)), Value::Null);
+        assert_eq!(current_status(&flow(2, 2))["attempt"], 2);
+        assert_eq!(current_status(&serde_json::json!({ "status": { "phase": "Failed" } }))["phase"], "Failed");
+    }
 
     #[test]
     fn only_complete_is_a_success() {
