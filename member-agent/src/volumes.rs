@@ -124,7 +124,7 @@ pub struct Volumes {
 
 impl fmt::Debug for Volumes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.staged().keys()).finish()
+        f.debug_set().entries(self.shared.staged().keys()).finish()
     }
 }
 
@@ -195,10 +195,6 @@ impl Volumes {
         Ok(volumes)
     }
 
-    fn staged(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Staged>> {
-        self.shared.staged.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Mounts the dataset `NAMESPACE/NAME` at a directory and waits until it is readable.
     ///
     /// # Errors
@@ -239,8 +235,11 @@ impl Volumes {
         let shown = format!("{namespace}/{name}");
         let mut state = {
             let _guard = self.shared.staging_lock.lock().await;
-            let known =
-                self.staged().get(&directory).map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
+            let known = self
+                .shared
+                .staged()
+                .get(&directory)
+                .map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
             match known {
                 Some((other, state)) if other == shown => state,
                 Some((dataset, _)) => {
@@ -263,7 +262,7 @@ impl Volumes {
         match mounted.map(|mounted| mounted.is_ok()) {
             Ok(true) => {
                 let of = |staged: &Staged| staged.volume.dataset.clone();
-                return self.staged().get(&directory).map(of).ok_or(Error::Ending);
+                return self.shared.staged().get(&directory).map(of).ok_or(Error::Ending);
             }
             Ok(false) => return Err(Error::Ending),
             Err(_) => {}
@@ -280,9 +279,11 @@ impl Volumes {
     pub async fn unstage(&self, directory: &Path) -> Result<(), Error> {
         let directory = mounts::resolve(directory).await?;
         let _guard = self.shared.staging_lock.lock().await;
-        let Some(volume) = self.staged().get(&directory).map(|staged| staged.volume.clone()) else { return Ok(()) };
+        let Some(volume) = self.shared.staged().get(&directory).map(|staged| staged.volume.clone()) else {
+            return Ok(());
+        };
         let of_it: Vec<Volume> = {
-            let staged = self.staged();
+            let staged = self.shared.staged();
             let others = staged.values().map(|staged| &staged.volume);
             others.filter(|other| other.dataset == volume.dataset && other.mount != volume.mount).cloned().collect()
         };
@@ -307,7 +308,7 @@ impl Volumes {
         self.shared.mounts.remove_mount(&volume.mount, &volume.directory, &volume.source()).await?;
         Engines::unbind_socket(&volume.dataset.uid, &volume.directory)
             .map_err(|source| mounts::Error::Directory { directory: volume.directory.display().to_string(), source })?;
-        self.staged().remove(&volume.directory);
+        self.shared.staged().remove(&volume.directory);
         self.shared.gone.send_replace(());
         Ok(())
     }
@@ -321,7 +322,7 @@ impl Volumes {
     /// The status of the volume behind a mount, or `None` if it does not belong to the dataset.
     #[must_use]
     pub fn volume_status(&self, dataset: (&str, &str), mount: &MountLine) -> Option<VolumeStatus> {
-        let staged = self.staged();
+        let staged = self.shared.staged();
         let ours = staged.values().find(|Staged { volume, .. }| match volume.backing {
             Backing::Socket => mount.root.ends_with(&format!("/{}/mount", volume.dataset.uid)),
             _ => volume.source() == mount.source,
@@ -333,7 +334,7 @@ impl Volumes {
     /// Whether a staged volume uses the mount with this id.
     #[must_use]
     pub fn has_mount(&self, id: &str) -> bool {
-        self.staged().values().any(|staged| staged.volume.mount == id)
+        self.shared.has_mount(id)
     }
 
     /// Whether the dataset is assigned to this cluster.
@@ -345,7 +346,7 @@ impl Volumes {
     /// Waits until no volume uses the dataset with this uid.
     pub async fn until_unused(&self, uid: &str) {
         let mut gone = self.shared.gone.subscribe();
-        while self.staged().values().any(|staged| staged.volume.dataset.uid == uid) {
+        while self.shared.staged().values().any(|staged| staged.volume.dataset.uid == uid) {
             // Cannot fail: `self` owns the sender.
             let _ = gone.changed().await;
         }
@@ -353,7 +354,7 @@ impl Volumes {
 
     /// Persists the staged volumes plus `new`.
     async fn persist_staged(&self, new: Option<&Volume>) -> Result<(), Error> {
-        let all: Vec<Volume> = self.staged().values().map(|staged| &staged.volume).chain(new).cloned().collect();
+        let all: Vec<Volume> = self.shared.staged().values().map(|staged| &staged.volume).chain(new).cloned().collect();
         let file = self.shared.file.clone();
         let write = move || {
             let text = serde_json::to_string_pretty(&all)
@@ -370,7 +371,7 @@ impl Volumes {
         let follower = VolumeReconciler { shared: self.shared.clone(), volume: volume.clone(), volume_status: sender };
         let ended = cancel.clone();
         let staged = Staged { volume, volume_status: volume_status.clone(), _following: cancel.drop_guard() };
-        self.staged().insert(staged.volume.directory.clone(), staged);
+        self.shared.staged().insert(staged.volume.directory.clone(), staged);
         self.shared.tasks.spawn(async move { ended.run_until_cancelled(follower.run()).await });
         volume_status
     }
@@ -383,6 +384,14 @@ impl Volumes {
 }
 
 impl Shared {
+    fn staged(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Staged>> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_mount(&self, id: &str) -> bool {
+        self.staged().values().any(|staged| staged.volume.mount == id)
+    }
+
     /// The dataset's current or most recent cache work, with its secrets.
     fn cache_work(&self, dataset: &DatasetKey) -> Option<(CacheWork, Secrets)> {
         match self.ledger.assignment(&dataset.cache_id())? {
@@ -492,7 +501,7 @@ impl VolumeReconciler {
     /// task is already cancelled, and the call never returns.
     async fn keep_staged(&self) -> tokio::sync::MutexGuard<'_, ()> {
         let guard = self.shared.staging_lock.lock().await;
-        if !(Volumes { shared: self.shared.clone() }).has_mount(&self.volume.mount) {
+        if !self.shared.has_mount(&self.volume.mount) {
             drop(guard);
             return std::future::pending().await;
         }
