@@ -1,9 +1,9 @@
 //! The errors of setting up, joining and starting a hub.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use fluvial_certs::tls;
+use fluvial_proto::join::JoinFailure;
 use fluvial_raft::{Failure, OpenError};
 use thiserror::Error;
 
@@ -58,10 +58,10 @@ pub enum RunError {
     Token(#[source] fluvial_certs::token::Error),
     #[error("connecting to the hub")]
     Dial(#[source] crate::peers::DialError),
-    #[error("the hub refused: {}", .0.message())]
-    Refused(Box<tonic::Status>),
-    #[error("the hub did not answer within {0:?}")]
-    Timeout(Duration),
+    #[error("the hub refused")]
+    Refused(#[source] JoinFailure),
+    #[error("the hub does not answer; the same command may be repeated with the same token")]
+    NoAnswer(#[source] JoinFailure),
     #[error("invalid response from the hub: {0}")]
     Reply(String),
     #[error("issuing a certificate")]

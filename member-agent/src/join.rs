@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use fluvial_certs::JoinToken;
 use fluvial_certs::tls::{ALPN_H2, pinned_client_config};
+use fluvial_proto::join::RETRY_DELAYS;
 use fluvial_proto::v1::JoinRequest;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -19,7 +20,7 @@ use secrecy::{ExposeSecret, SecretString};
 pub use self::pod::{Joins, PodConfig, join_again, join_as_pod};
 
 pub use self::exchange::{Error, Joined};
-use self::exchange::{JoiningAgent, ask, persist_response};
+use self::exchange::{JoiningAgent, persist_response};
 use crate::connect;
 
 /// Parameters of a join.
@@ -57,7 +58,7 @@ pub fn join(config: JoinConfig) -> BoxFuture<'static, Result<Joined, Error>> {
             node: newcomer.node.clone().unwrap_or_default(),
             ..JoinRequest::default()
         };
-        let mut answer = ask(channel, request).await?;
+        let mut answer = fluvial_proto::join::request(channel, request, &RETRY_DELAYS).await?;
         if answer.hubs.is_empty() {
             answer.hubs.push(address);
         }

@@ -22,6 +22,7 @@ pub mod registration {
 
 pub mod codec;
 pub mod convert;
+pub mod join;
 
 /// The path of every gRPC method, `/fluvial.v1.SERVICE/METHOD`, taken from the descriptors.
 pub const METHODS: &[&str] = include!(concat!(env!("OUT_DIR"), "/methods.rs"));

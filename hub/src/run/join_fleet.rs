@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use fluvial_certs::{Authority, Bundle, Identity, JoinToken, KeyPair, bundle, tls};
+use fluvial_proto::join::RETRY_DELAYS;
 use fluvial_proto::v1;
-use fluvial_proto::v1::join_service_client::JoinServiceClient;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
@@ -22,9 +21,6 @@ use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::peers::{dial, split_address};
 use crate::vault::KEY_BYTES;
-
-/// Timeout of the join call: longer than an election.
-const ANSWER: Duration = Duration::from_secs(30);
 
 /// Options for joining a hub to a fleet.
 #[derive(Debug)]
@@ -97,11 +93,9 @@ async fn ask(
 ) -> Result<v1::JoinResponse, RunError> {
     // Dial first to get a clear error for an untrusted hub; the channel would hide it.
     dial(&address, config.clone()).await.map_err(RunError::Dial)?;
-    let answer = tokio::time::timeout(ANSWER, async {
-        let mut client = JoinServiceClient::new(channel(address, config)?);
-        client.join(request).await.map_err(|status| RunError::Refused(Box::new(status)))
-    });
-    answer.await.map_err(|_| RunError::Timeout(ANSWER))?.map(tonic::Response::into_inner)
+    let answer = fluvial_proto::join::request(channel(address, config)?, request, &RETRY_DELAYS).await;
+    answer
+        .map_err(|failure| if failure.is_refusal() { RunError::Refused(failure) } else { RunError::NoAnswer(failure) })
 }
 
 fn channel(address: String, config: Arc<ClientConfig>) -> Result<Channel, RunError> {

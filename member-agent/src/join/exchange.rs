@@ -1,19 +1,13 @@
-//! ① The steps of every join: sending the request, and storing the identity.
+//! ① The steps of every join: preparing the key, and storing the identity.
 
 use std::path::Path;
-use std::time::Duration;
 
 use fluvial_certs::SpkiPin;
-use fluvial_proto::v1::join_service_client::JoinServiceClient;
-use fluvial_proto::v1::{JoinRequest, JoinResponse};
-use tonic::Code;
-use tonic::transport::Channel;
+use fluvial_proto::join::JoinFailure;
+use fluvial_proto::v1::JoinResponse;
 
 use crate::connect;
 use crate::identity::{self, AgentFile, DataDir};
-
-/// How long the hub may take to answer: one replicated write and one signature.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why joining failed.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +33,15 @@ pub enum Error {
     #[error("join: the hub refuses: {message}")]
     Refused { message: String },
     #[error("join: the hub does not answer; the same command may be repeated with the same token")]
-    NoAnswer(#[source] Box<tonic::Status>),
+    NoAnswer(#[source] JoinFailure),
     #[error("join: the hub's response cannot be used: {why}")]
     Answer { why: String },
+}
+
+impl From<JoinFailure> for Error {
+    fn from(failure: JoinFailure) -> Self {
+        if failure.is_refusal() { Self::Refused { message: failure.to_string() } } else { Self::NoAnswer(failure) }
+    }
 }
 
 /// The result of a join.
@@ -103,20 +103,6 @@ impl JoiningAgent {
     }
 }
 
-/// Sends the join request.
-pub(super) async fn ask(channel: Channel, request: JoinRequest) -> Result<JoinResponse, Error> {
-    let mut client = JoinServiceClient::new(channel);
-    match tokio::time::timeout(REPLY_TIMEOUT, Box::pin(client.join(request))).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) if unknown_outcome(status.code()) => Err(Error::NoAnswer(Box::new(status))),
-        Ok(Err(status)) => Err(Error::Refused { message: status.message().to_owned() }),
-        Err(_) => {
-            let status = tonic::Status::deadline_exceeded(format!("no answer within {REPLY_TIMEOUT:?}"));
-            Err(Error::NoAnswer(Box::new(status)))
-        }
-    }
-}
-
 /// Validates and persists the join response. Its roots must include a CA with the key `pin`. `member` is the cluster
 /// agent's address, if known.
 pub(super) fn persist_response(
@@ -145,9 +131,4 @@ pub(super) fn persist_response(
     dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
     dir.set_agent(&agent).map_err(Error::Identity)?;
     Ok(Joined { cluster: agent.cluster, trust_domain: agent.trust_domain, hubs: agent.hubs })
-}
-
-/// Whether the request may have succeeded despite this status code.
-fn unknown_outcome(code: Code) -> bool {
-    matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Aborted)
 }

@@ -11,7 +11,7 @@ use fluvial_proto::v1::{JoinRequest, JoinResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::exchange::{Error, Joined, JoiningAgent, ask, persist_response};
+use super::exchange::{Error, Joined, JoiningAgent, persist_response};
 use crate::connect;
 
 /// Retry delay: the cluster agent may start later than its nodes.
@@ -120,6 +120,7 @@ async fn request_join(
         gives_claims: matches!(joins, Joins::Claims),
         ..JoinRequest::default()
     };
-    let answer = ask(channel, request).await?;
+    // The callers decide whether to retry.
+    let answer = fluvial_proto::join::request(channel, request, &[]).await?;
     Ok((newcomer, member, answer))
 }

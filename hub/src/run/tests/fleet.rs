@@ -102,7 +102,7 @@ async fn hub_join_rejects_cluster_tokens_and_foreign_fleets() {
     };
     let directory = tempfile::tempdir().unwrap();
     let refused = join(options(&one, one.token("alpha").await, &directory)).await.unwrap_err();
-    assert!(matches!(&refused, RunError::Refused(status) if status.code() == Code::PermissionDenied), "{refused:?}");
+    assert!(matches!(&refused, RunError::Refused(failure) if failure.code() == Code::PermissionDenied), "{refused:?}");
     let refused = join(options(&foreign, one.token("alpha").await, &directory)).await.unwrap_err();
     assert!(
         matches!(refused, RunError::Dial(_)),
