@@ -38,7 +38,7 @@ fn a_dataset_on_hdfs_goes_to_s3_and_to_a_path_and_is_mounted() {
     // Straight from HDFS, before there is any home.
     let mounted = Mounted::new(api, "tree", up.folder().join("mounted"));
     assert_eq!(tree::difference(&source, &up.folder().join("mounted")), "");
-    drop(mounted);
+    mounted.end(api);
 
     api.fluvial(&["migrate", "tree", "--to", "s3", "--verify", "read-back", "--wait", "--timeout", "120s"]).unwrap();
     // A home is preferred over the sources, so this copy reads from S3.
