@@ -208,9 +208,16 @@ impl Nodes {
     ///
     /// # Errors
     /// If the ledger write fails.
-    pub fn publish(&self, ledger: &Ledger, id: &str, generation: u64, own: Report) -> Result<(), ledger::Error> {
-        if !matches!(own, Report::Cache(_) | Report::Load(_)) {
-            return ledger.report(id, generation, &own);
+    pub fn publish(&self, ledger: &Ledger, id: &str, generation: u64, mut own: Report) -> Result<(), ledger::Error> {
+        match &mut own {
+            Report::Cache(report) => {
+                let assignment = ledger.assignment(id).filter(|assignment| assignment.generation == generation);
+                if let Some(Work::Cache(work)) = assignment.map(|assignment| assignment.work) {
+                    report.paths_digest = work.paths_digest();
+                }
+            }
+            Report::Load(_) => {}
+            _ => return ledger.report(id, generation, &own),
         }
         let _guard = self.lock_merges();
         self.table().own.insert(id.to_owned(), (generation, own));

@@ -318,7 +318,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     if placed || external.is_some() { Limits::default() } else { limits };
                 let writes::WriteTargets { endpoints: write_targets, read_only_paths } =
                     writes::volume_write_targets(inputs, &next.status, engine.map(|(work, _)| work));
-                let work = Work::Cache(CacheWork {
+                let work = CacheWork {
                     dataset: key(&dataset),
                     root: source_root.unwrap_or(root),
                     sources,
@@ -334,10 +334,18 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     external,
                     write_targets,
                     read_only_paths,
-                });
+                };
+                let (paths, digest) = (work.paths.clone(), work.paths_digest());
+                let work = Work::Cache(work);
                 if let Some(Report::Cache(reported)) = report(inputs, cluster, &work) {
                     status = cache_status(reported, inputs.now);
+                    // The agent has not seen the new paths yet.
+                    if reported.describes_other_paths(&digest) {
+                        let phase = if placed { CachePhase::Filling } else { CachePhase::OnDemand };
+                        phase.as_str().clone_into(&mut status.phase);
+                    }
                 }
+                status.paths = paths;
                 next.assignments.insert((cluster.to_owned(), WorkById(work)));
             }
         }
@@ -352,6 +360,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
     CacheLocationStatus {
         engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
         phase: reported.phase.as_str().to_owned(),
+        paths: Vec::new(),
         cached_bytes: reported.cached_bytes,
         total_bytes: reported.total_bytes,
         cached_files: reported.cached_files,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::endpoint::{DatasetKey, Endpoint, WorkerNodes, caches_of};
 use crate::engines::EngineWork;
 use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
+use crate::manifest::Digest;
 
 /// The key prefix of all assignments.
 pub const ASSIGNMENTS: &str = "/assignments/";
@@ -92,6 +93,14 @@ pub struct CacheWork {
     /// Paths that stay read-only in writable volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
+}
+
+impl CacheWork {
+    /// Identifies [`Self::paths`] in reports, which are frequent and must stay small.
+    #[must_use]
+    pub fn paths_digest(&self) -> String {
+        Digest::of(self.paths.join("\0").as_bytes()).to_string()
+    }
 }
 
 /// An external engine that caches a dataset in place of the native cache.

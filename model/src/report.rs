@@ -165,6 +165,9 @@ pub struct CacheReport {
     pub engine: String,
     pub phase: CachePhase,
     pub root: String,
+    /// The digest of the assigned paths that the phase and totals describe; empty from agents that predate it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub paths_digest: String,
     pub cached_bytes: u64,
     pub total_bytes: u64,
     pub cached_files: u64,
@@ -174,6 +177,14 @@ pub struct CacheReport {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
     pub problem: Option<Problem>,
+}
+
+impl CacheReport {
+    /// Whether the report is known to describe other paths than those with this digest.
+    #[must_use]
+    pub fn describes_other_paths(&self, digest: &str) -> bool {
+        !self.paths_digest.is_empty() && !digest.is_empty() && self.paths_digest != digest
+    }
 }
 
 /// Merges the cache reports of the agent's machine (`own`) and the other nodes into one for the cluster.
@@ -189,8 +200,8 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
         }
         merged.nodes.extend(other.nodes.iter().cloned());
-        // A node that holds another version contributes only its space usage, and any failure to fetch this one.
-        if other.root != merged.root {
+        // A node that holds another version or other paths contributes only its space usage, and any failure.
+        if other.root != merged.root || other.describes_other_paths(&merged.paths_digest) {
             if other.phase == CachePhase::Failed {
                 merged.phase = other.phase;
             }
@@ -460,6 +471,18 @@ mod tests {
         let merged = merge(ready.clone(), [&stuck].into_iter());
         assert_eq!((merged.phase, merged.cached_bytes, merged.problem), (CachePhase::Failed, 100, problem));
         assert_eq!(merge(ready.clone(), std::iter::empty()), ready);
+    }
+
+    #[test]
+    fn cluster_is_not_ready_while_a_node_reports_earlier_paths() {
+        let ready = |digest: &str| CacheReport {
+            paths_digest: digest.into(),
+            ..cache_report("a", CachePhase::Ready, "r", 100)
+        };
+        let phase = |own: &str, node: &str| merge(ready(own), [ready(node)].iter()).phase;
+        assert_eq!(phase("new", "old"), CachePhase::Filling);
+        assert_eq!(phase("new", "new"), CachePhase::Ready);
+        assert_eq!(phase("new", ""), CachePhase::Ready, "a node that is not upgraded yet sends no digest");
     }
 
     #[test]

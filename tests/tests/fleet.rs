@@ -13,6 +13,7 @@ use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::hub_message::Message as FromHub;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::members::{CertificateIssuer, Member, MemberStats, Opened};
+use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -27,6 +28,31 @@ fn placement(spec: &Value) -> String {
 
 fn state_since(api: &Api, cluster: &str) -> Value {
     api.get("cluster", cluster).unwrap()["status"]["stateSince"].clone()
+}
+
+#[test]
+fn wider_placement_waits_for_its_own_paths() {
+    promised("clusters/placed-paths");
+    let mut federation = Federation::start(1, &["a"]);
+    let api = federation.api.clone();
+    let source = federation.folder().join("source");
+    for folder in ["train", "test"] {
+        fs::create_dir_all(source.join(folder)).unwrap();
+        fs::write(source.join(folder).join("data"), folder).unwrap();
+    }
+    api.path_dataset("set", &source);
+    let place = |name: &str, more: &[&str]| {
+        api.fluvial(&[&["placement", "create", name, "--dataset", "set", "--cluster", "a", "--wait"], more].concat())
+    };
+    let part = place("part", &["--path", "/train/", "--timeout", "60s"]).unwrap();
+    assert!(part.contains("set in a: Ready, 5 B, 1 file"), "{part}");
+
+    federation.kill_member("a");
+    let unfinished = place("whole", &["--timeout", "2s"]).unwrap_err();
+    assert!(unfinished.contains("is not complete"), "{unfinished}");
+    federation.run_member("a");
+    let whole = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
+    assert_eq!(whole["status"]["cachedFiles"], 2, "{whole}");
 }
 
 #[test]

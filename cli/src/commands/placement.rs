@@ -224,7 +224,10 @@ async fn cache_progress(
         wanted.extend(status.clusters.iter().map(|cluster| ((dataset.clone(), cluster.clone()), None)));
     }
     for location in all {
-        if let Some(slot) = wanted.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone())) {
+        // Locations are updated shortly after the placement's status.
+        if location.status.as_ref().is_some_and(|status| status.covers(&placement.spec.paths))
+            && let Some(slot) = wanted.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone()))
+        {
             *slot = Some(location);
         }
     }

@@ -459,6 +459,30 @@ fn cache_report_sets_the_location_status_and_totals() {
 }
 
 #[test]
+fn location_is_not_ready_until_the_agent_reports_on_the_new_paths() {
+    let mut world = World::new("s3://bucket/x", &["a"]);
+    world.scanned();
+    world.place_in(&["a"]);
+    world.placements[0].0.spec.paths = vec!["/train/".into()];
+    let Some((_, WorkById(Work::Cache(work)))) = world.plan().assignments.pop_first() else { unreachable!() };
+    let ready = |paths_digest| CacheReport { phase: CachePhase::Ready, paths_digest, ..Default::default() };
+    world.add_report("a", "cache", Report::Cache(ready(work.paths_digest())));
+    let status = |world: &World| world.plan().cache_locations.remove(0).status.unwrap();
+    let part = status(&world);
+    assert_eq!((part.phase.as_str(), &part.paths[..]), ("Ready", &["train".to_owned()][..]));
+    assert!(part.covers(&["/train/".into()]));
+    assert!(!part.covers(&[]) && !part.covers(&["/".into()]) && !part.covers(&["train".into(), "test".into()]));
+
+    world.place_in(&["a"]);
+    let whole = status(&world);
+    assert_eq!(whole.phase, "Filling");
+    assert!(whole.covers(&[]) && whole.covers(&["test".into()]));
+
+    world.add_report("a", "cache", Report::Cache(ready(String::new())));
+    assert_eq!(status(&world).phase, "Ready", "an agent that is not upgraded yet sends no digest");
+}
+
+#[test]
 fn a_retired_home_is_forgotten_only_after_it_was_removed() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();

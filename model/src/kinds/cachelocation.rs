@@ -1,5 +1,7 @@
 //! ⑧ CacheLocation: where a dataset is cached, as its cluster reports it. Named `DATASET.CLUSTER`.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -51,8 +53,11 @@ pub struct NodeUsage {
 #[serde(rename_all = "camelCase", default)]
 pub struct CacheLocationStatus {
     pub engine: String,
-    /// `Pending`, `Filling`, `Ready`, `Partial` (out of space) or `Failed`.
+    /// `Pending`, `Filling`, `OnDemand`, `Ready`, `Partial` (out of space) or `Failed`.
     pub phase: String,
+    /// The paths that the phase describes, from all Placements in this cluster; the whole dataset if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
     pub cached_bytes: u64,
     pub total_bytes: u64,
     pub cached_files: u64,
@@ -67,6 +72,15 @@ pub struct CacheLocationStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub reported_time: Option<Timestamp>,
+}
+
+impl CacheLocationStatus {
+    /// Whether the status takes a Placement with these paths into account.
+    #[must_use]
+    pub fn covers(&self, paths: &[String]) -> bool {
+        let covered: BTreeSet<&str> = self.paths.iter().map(String::as_str).collect();
+        covered.is_empty() || (!paths.is_empty() && paths.iter().all(|path| covered.contains(path.trim_matches('/'))))
+    }
 }
 
 impl Resource for CacheLocation {

@@ -89,6 +89,17 @@ def test_placements(client, dataset):
     assert placement.wait().clusters == ["a"]
 
 
+def test_wider_placement_waits_for_its_own_paths(client, tmp_path):
+    for folder in ["train", "test"]:
+        (tmp_path / folder).mkdir()
+        (tmp_path / folder / "data").write_text(folder)
+    dataset = client.create_dataset("split", tmp_path)
+    dataset.place("a", paths="/train/").wait()
+    assert (dataset.caches()["a"]["paths"], dataset.caches()["a"]["cachedFiles"]) == (["train"], 1)
+    dataset.place("a").wait()
+    assert dataset.caches()["a"]["cachedFiles"] == 2
+
+
 def test_apply_creates_and_updates(client):
     text = "---\nkind: Dataset\nmetadata: {name: a, labels: {day: 2026-01-0%d}}\nspec: {}\n---\n"
     [first], [second] = client.apply(text % 1), client.apply(text % 2)

@@ -137,9 +137,12 @@ class Placement(Resource):
         if choice.get("selector") is not None:
             datasets = Resource._list(self._hub, kinds.DATASET, self.namespace)
             names = [dataset.name for dataset in datasets if selects(choice, dataset.name, dataset.labels)]
+        paths = {path.strip("/") for path in self.spec.get("paths") or ["/"]}
         for name in names:
             for cluster in self.clusters:
                 cache = Resource._get(self._hub, kinds.CACHE, self.namespace, f"{name}.{cluster}")
+                if (covered := cache.status.get("paths")) and not paths.issubset(covered):
+                    return f"{name} in {cluster} has not begun to cache these paths"
                 if (phase := cache.status.get("phase", "Pending")) != "Ready":
                     problem = f"{name} in {cluster} is {phase} {cache._waiting_for()}".strip()
                     if phase == "Partial":
