@@ -9,6 +9,7 @@
 
 mod blocking;
 mod calls;
+mod pending;
 #[cfg(debug_assertions)]
 pub mod simulation;
 mod stream;
@@ -16,6 +17,7 @@ mod tasks;
 
 pub use blocking::blocking;
 pub use calls::with_rpc_faults;
+pub use pending::PendingCalls;
 pub use stream::{Listener, Stream, connect};
 pub use tasks::{BlockingTask, spawn, spawn_blocking};
 

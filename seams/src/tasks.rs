@@ -22,14 +22,20 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
 /// simulation.
 #[track_caller]
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BlockingTask<T> {
-    let work: Box<dyn FnOnce() -> Output + Send> = Box::new(move || Box::new(work()));
+    let pending = crate::pending::guard();
+    let work: Box<dyn FnOnce() -> Output + Send> = Box::new(move || {
+        let _pending = pending;
+        Box::new(work())
+    });
     BlockingTask { handle: tokio::task::spawn_blocking(work), output: PhantomData }
 }
 
 /// Runs `work` in a task of the simulation, after the time that a disk would take.
 #[cfg(debug_assertions)]
 pub(crate) fn spawn_simulated<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BlockingTask<T> {
+    let pending = crate::pending::guard();
     let handle = spawn(async move {
+        let _pending = pending;
         crate::simulation::disk_time().await;
         Box::new(work()) as Output
     });

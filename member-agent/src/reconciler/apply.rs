@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_seams::PendingCalls;
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -15,6 +16,8 @@ use super::work::{Outcome, WorkContext};
 /// How long shutdown waits before aborting tasks. They stop at the next await; only blocking I/O on a slow disk takes
 /// longer.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a stopped task waits for its blocking calls. A hung disk or mount must not hold up the next task for ever.
+const PENDING_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Task {
     running: Running,
@@ -96,16 +99,28 @@ impl Runner {
         let running = Running { id: id.clone(), generation, task_kind, stopping: false };
         let (token, of, rotation) = (cancel.clone(), id.clone(), self.rotation.clone());
         let task = self.tasks.spawn(async move {
-            match task_kind {
-                TaskKind::Working => {
-                    token.run_until_cancelled(Box::pin(rotation.record(&of))).await;
-                    works.work(&of, generation, token).await
+            let work = async {
+                match task_kind {
+                    TaskKind::Working => {
+                        token.run_until_cancelled(Box::pin(rotation.record(&of))).await;
+                        works.work(&of, generation, token).await
+                    }
+                    TaskKind::Cleaning => match token.run_until_cancelled(works.until_evictable(&of)).await {
+                        Some(true) => works.clean(&of, generation, token).await,
+                        _ => Outcome::Stopped,
+                    },
                 }
-                TaskKind::Cleaning => match token.run_until_cancelled(works.until_evictable(&of)).await {
-                    Some(true) => works.clean(&of, generation, token).await,
-                    _ => Outcome::Stopped,
-                },
+            };
+            let calls = PendingCalls::default();
+            let outcome = calls.track(Box::pin(work)).await;
+            // An abandoned call could otherwise undo what the next task does, such as pausing a job.
+            if !calls.wait(PENDING_TIMEOUT).await {
+                tracing::warn!(
+                    id = of,
+                    "stopped work is still blocked after {PENDING_TIMEOUT:?}; continuing without it"
+                );
             }
+            outcome
         });
         self.assignments.insert(task.id(), id.clone());
         self.running.insert(id, Task { running, cancel, repeat: false });
