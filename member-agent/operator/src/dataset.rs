@@ -4,7 +4,10 @@
 
 use std::time::Duration;
 
+use fluvial_model::dataset_controller::writes::{self, WriteAccess};
 use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts, human_bytes};
+use fluvial_model::desired::ExternalCache;
+use fluvial_model::engines::{self, Access};
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::report::Problem;
@@ -254,10 +257,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
                     )
                 }
                 (None, Some(problem)) => (DatasetPhase::Bound, reported("CacheDegraded", describe(problem))),
-                (None, None) => (
-                    DatasetPhase::Bound,
-                    reported(SERVED, format!("pods can read it through the claim \"{}\"", meta.name)),
-                ),
+                (None, None) => (DatasetPhase::Bound, reported(SERVED, served_message(dataset, dataset_state))),
             }
         }),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
@@ -315,6 +315,25 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status
 }
 
+/// Names the claim, and explains a volume that is read-only although the access modes allow writing.
+fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
+    let served = format!("pods can read it through the claim \"{}\"", dataset.metadata.name);
+    let cache = state.and_then(|state| state.cache.as_ref());
+    let is_socket = |external: &ExternalCache| {
+        engines::definition(&external.engine).is_some_and(|engine| engine.access == Access::Socket)
+    };
+    let is_read_only =
+        cache.is_some_and(|cache| cache.write_targets.is_empty() && !cache.external.as_ref().is_some_and(is_socket));
+    if is_read_only && writes::access(&dataset.spec.access_modes) != WriteAccess::None {
+        format!(
+            "{served}, but not write: that needs the access mode ReadWriteMany, and either s3:// sources or an engine \
+             that can write"
+        )
+    } else {
+        served
+    }
+}
+
 /// The condition that says whether pods can read, with a reason and a message.
 pub(crate) fn readiness(
     status: ConditionStatus,
@@ -331,7 +350,7 @@ fn describe(problem: &Problem) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use fluvial_model::desired::{CacheWork, DatasetKey};
+    use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint};
     use fluvial_model::kinds::{DatasetSpec, Mount};
     use fluvial_model::report::CacheReport;
 
@@ -414,6 +433,22 @@ pub(crate) mod tests {
         ] {
             assert_eq!(found, (expected.0, expected.1.to_owned()));
         }
+    }
+
+    #[test]
+    fn read_only_volume_is_explained_only_if_writing_was_requested() {
+        let (mut dataset, mut state) = (dataset(), ready());
+        let is_explained =
+            |dataset: &Dataset, state: &DatasetState| served_message(dataset, Some(state)).contains("but not write");
+        assert!(!is_explained(&dataset, &state));
+        dataset.spec.access_modes = vec!["ReadWriteOnce".into()];
+        assert!(is_explained(&dataset, &state));
+        let vineyard = ExternalCache { engine: "vineyard".into(), ..ExternalCache::default() };
+        state.cache = Some(CacheWork { external: Some(vineyard), ..cache() });
+        assert!(!is_explained(&dataset, &state), "clients write through the socket");
+        dataset.spec.access_modes = vec!["ReadWriteMany".into()];
+        state.cache = Some(CacheWork { write_targets: vec![Endpoint::engine()], ..cache() });
+        assert!(!is_explained(&dataset, &state));
     }
 
     #[test]
