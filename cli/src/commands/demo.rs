@@ -9,6 +9,7 @@
 mod bucket;
 mod compare;
 mod endpoint;
+mod retry;
 mod show;
 
 use std::collections::BTreeMap;
@@ -141,9 +142,8 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
 
     show.step(&format!("the dataset \"{DATASET}\" is created from {}", source.display()))?;
     let mount = Mount { mount_point: file_uri(source)?, path: "/".into(), ..Mount::default() };
-    let request =
-        dataset::CreateParams { name: DATASET.into(), mounts: vec![mount], ..dataset::CreateParams::default() };
-    dataset::create(&client, NAMESPACE, request).await?;
+    let request = || dataset::CreateParams { name: DATASET.into(), mounts: vec![mount.clone()], ..Default::default() };
+    retry::create(|| dataset::create(&client, NAMESPACE, request())).await?;
     let listed = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
     show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short(listed.root.as_deref())))?;
 
@@ -191,13 +191,16 @@ const QUERIES: [&str; 3] = [
 async fn make_storages(client: &Client, source: &Path, endpoint: &Endpoint) -> Result<()> {
     // This Storage assigns the source to one cluster. Both agents run on this machine, so either could read it.
     let disk = StorageSpec { uri: file_uri(source)?, cluster: ONPREM.into(), ..StorageSpec::default() };
-    storage::create(client, DISK, disk, SplitOptions::default()).await?;
+    retry::create(|| storage::create(client, DISK, disk.clone(), SplitOptions::default())).await?;
     let cloud = StorageSpec { uri: format!("s3://{BUCKET}/homes"), cluster: CLOUD.into(), ..StorageSpec::default() };
     let (access_key, secret_key) = endpoint.keys();
     let text = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     let open = BTreeMap::from([("endpoint", &*endpoint.url()), ("region", "us-east-1")].map(text));
     let hidden = BTreeMap::from([("access_key_id", access_key), ("secret_access_key", secret_key)].map(text));
-    storage::create(client, STORE, cloud, options::sort(open, hidden)?).await.map(|_| ())
+    retry::create(async || {
+        storage::create(client, STORE, cloud.clone(), options::sort(open.clone(), hidden.clone())?).await
+    })
+    .await
 }
 
 fn file_uri(folder: &Path) -> Result<String> {
@@ -212,7 +215,7 @@ async fn place_cache(client: &Client) -> Result<String> {
         clusters: ClusterChoice { names: vec![ONPREM.into()], ..ClusterChoice::default() },
         ..PlacementSpec::default()
     };
-    placement::create(client, NAMESPACE, PLACEMENT, spec).await?;
+    retry::create(|| placement::create(client, NAMESPACE, PLACEMENT, spec.clone())).await?;
     let (_, locations) = placement::filled(client, NAMESPACE, PLACEMENT, DATA_LIMIT).await?;
     let held = |location: &CacheLocation| {
         let status = location.status.clone().unwrap_or_default();
@@ -233,7 +236,7 @@ async fn move_to_cloud(client: &Client) -> Result<String> {
         name: name.clone(),
         ..migrate::CreateParams::default()
     };
-    migrate::create(client, NAMESPACE, &request).await?;
+    retry::create(|| migrate::create(client, NAMESPACE, &request)).await?;
     let status = migrate::follow(client, NAMESPACE, &name, DATA_LIMIT, &mut Progress::stderr()).await?;
     migrate::complete(&name, &status)?;
     let route = status.plan.map(|plan| format!("{} by {}", plan.route, plan.executor)).unwrap_or_default();
