@@ -29,13 +29,25 @@ fn snapshot(federation: &Federation, hub: usize) -> u64 {
     files(federation, hub, "snapshot-").iter().filter_map(of).max().unwrap_or(0)
 }
 
-/// Waits until a hub has received part of a snapshot. The incoming file disappears on completion, so seeing it means
-/// that the transfer is incomplete.
+/// The index of the oldest entry in a hub's log. Reads a copy, since the hub holds a lock; a torn copy may fail.
+fn first_log_index(federation: &Federation, hub: usize) -> rusqlite::Result<i64> {
+    let copy = tempfile::tempdir().unwrap();
+    for file in files(federation, hub, "log.db") {
+        std::fs::copy(&file, copy.path().join(name(&file))).unwrap();
+    }
+    let log = rusqlite::Connection::open(copy.path().join("log.db"))?;
+    log.query_row("SELECT min(idx) FROM entries", [], |row| row.get(0))
+}
+
+/// Starts a hub and waits until it has received part of a snapshot. The incoming file disappears on completion, so
+/// seeing a new one means that a transfer is incomplete.
 #[track_caller]
-fn receives(federation: &Federation, hub: usize) -> u64 {
+fn start_receiving(federation: &mut Federation, hub: usize) -> u64 {
+    let leftovers = files(federation, hub, "incoming-");
+    federation.run_hub(hub);
     wait_for_transient(DEADLINE, "part of a snapshot to arrive", || {
-        let parts = files(federation, hub, "incoming-").into_iter().filter_map(|path| path.metadata().ok());
-        parts.map(|part| part.len()).find(|bytes| *bytes > 0).ok_or(())
+        let parts = files(federation, hub, "incoming-").into_iter().filter(|path| !leftovers.contains(path));
+        parts.filter_map(|path| Some(path.metadata().ok()?.len())).find(|bytes| *bytes > 0).ok_or(())
     })
 }
 
@@ -57,8 +69,16 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
             }
             snapshot(federation, leader).max(snapshot(federation, other))
         };
-        let sent = made(federation, since + 1, clients) + 310;
+        let beyond_its_log = made(federation, since + 1, clients);
+        let sent = beyond_its_log + 310;
         made(federation, sent, clients);
+        // The leader purges only after its next attempt to reach the hub has failed. Until then it would send the log.
+        for hub in [leader, other] {
+            wait_for(DEADLINE, "the log to be purged", || match first_log_index(federation, hub) {
+                Ok(first) if first.unsigned_abs() > beyond_its_log => Ok(()),
+                first => Err(first),
+            });
+        }
         // Meanwhile the hub may snapshot its own, older log.
         let has_none = |federation: &Federation| {
             let has = snapshot(federation, away);
@@ -70,17 +90,16 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         // At this rate, the transfer takes seconds.
         let network = federation.network.as_ref().unwrap();
         [leader, other].into_iter().for_each(|hub| network.slow(hub, 2048));
-        federation.run_hub(away);
-        let bytes = receives(federation, away);
+        let bytes = start_receiving(federation, away);
         federation.kill_hub(away);
         has_none(federation);
         assert!(
             !files(federation, away, "incoming-").is_empty(),
             "the hub was killed too late, after the transfer had finished"
         );
-        federation.run_hub(away);
-        receives(federation, away);
+        // Ask first: during the transfer, the sender's link is saturated.
         let sender = federation.leader_seen_by(other).unwrap_or(leader);
+        start_receiving(federation, away);
         federation.kill_hub(sender);
         has_none(federation);
         federation.network.as_ref().unwrap().heal();
