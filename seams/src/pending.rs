@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 tokio::task_local! {
-    /// Has one receiver for each blocking call that is still running.
-    static CALLS: watch::Sender<()>;
+    static CALLS: TaskTracker;
 }
 
 /// The blocking calls that a future has started.
 #[derive(Debug, Default)]
-pub struct PendingCalls(watch::Sender<()>);
+pub struct PendingCalls(TaskTracker);
 
 impl PendingCalls {
     /// Tracks the blocking calls of `future`, but not those of the tasks that it spawns.
@@ -21,13 +21,14 @@ impl PendingCalls {
 
     /// Waits until all have ended. Returns false if some are still running after `timeout`.
     pub async fn wait(&self, timeout: Duration) -> bool {
-        tokio::time::timeout(timeout, self.0.closed()).await.is_ok()
+        self.0.close();
+        tokio::time::timeout(timeout, self.0.wait()).await.is_ok()
     }
 }
 
 /// Counts a call as pending until the guard is dropped, if the current future is tracked.
-pub(crate) fn guard() -> Option<watch::Receiver<()>> {
-    CALLS.try_with(watch::Sender::subscribe).ok()
+pub(crate) fn guard() -> Option<TaskTrackerToken> {
+    CALLS.try_with(TaskTracker::token).ok()
 }
 
 #[cfg(test)]
