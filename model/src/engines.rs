@@ -27,7 +27,7 @@ mod work;
 pub use self::definition::{Access, Definition, Sources, Usage};
 pub use self::plan::{Component, MASTER_READY, Node, PORTS, Plan, Probe};
 use self::runtime::PROPRIETARY;
-pub use self::runtime::{CONDITION, ENGINES, NATIVE, Runtime, definition};
+pub use self::runtime::{CONDITION, ENGINES, NATIVE, Runtime, definition, holds_objects};
 pub use self::runtime_status::runtime_status;
 pub use self::settings::Settings;
 pub use self::status::{ComponentReport, EngineReport, NodeReport};

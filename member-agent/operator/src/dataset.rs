@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use fluvial_model::dataset_controller::writes::{self, WriteAccess};
 use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts, human_bytes};
-use fluvial_model::desired::ExternalCache;
-use fluvial_model::engines::{self, Access};
+use fluvial_model::engines;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::report::Problem;
@@ -319,11 +318,9 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
 fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
     let served = format!("pods can read it through the claim \"{}\"", dataset.metadata.name);
     let cache = state.and_then(|state| state.cache.as_ref());
-    let is_socket = |external: &ExternalCache| {
-        engines::definition(&external.engine).is_some_and(|engine| engine.access == Access::Socket)
-    };
-    let is_read_only =
-        cache.is_some_and(|cache| cache.write_targets.is_empty() && !cache.external.as_ref().is_some_and(is_socket));
+    let external = cache.and_then(|cache| cache.external.as_ref());
+    let holds_objects = external.is_some_and(|external| engines::holds_objects(&external.engine));
+    let is_read_only = !holds_objects && cache.is_some_and(|cache| cache.write_targets.is_empty());
     if is_read_only && writes::access(&dataset.spec.access_modes) != WriteAccess::None {
         format!(
             "{served}, but not write: that needs the access mode ReadWriteMany, and either s3:// sources or an engine \
@@ -350,7 +347,7 @@ fn describe(problem: &Problem) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint};
+    use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, ExternalCache};
     use fluvial_model::kinds::{DatasetSpec, Mount};
     use fluvial_model::report::CacheReport;
 

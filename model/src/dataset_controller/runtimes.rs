@@ -178,11 +178,7 @@ pub(super) fn assigned<'a>(next: &'a Plan, cluster: &str) -> Option<(&'a EngineW
 
 /// Whether the dataset consists of objects in an engine's memory, not of files.
 pub(super) fn holds_objects(status: &DatasetStatus) -> bool {
-    status
-        .engines
-        .iter()
-        .filter_map(|engine| engines::definition(&engine.name))
-        .any(|engine| engine.access == Access::Socket)
+    status.engines.iter().any(|engine| engines::holds_objects(&engine.name))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::definition::Definition;
+use super::definition::{Access, Definition};
 use super::runtime_status::runtime_status;
 use super::settings::Settings;
 use super::{alluxio, juicefs, template, vineyard};
@@ -26,6 +26,12 @@ pub(super) const PROPRIETARY: [(&str, &str); 3] =
 #[must_use]
 pub fn definition(engine: &str) -> Option<&'static Definition> {
     ENGINES.into_iter().find(|definition| engine.split('/').next() == Some(definition.name))
+}
+
+/// Whether the engine of this name serves objects through a socket, not files.
+#[must_use]
+pub fn holds_objects(engine: &str) -> bool {
+    definition(engine).is_some_and(|definition| definition.access == Access::Socket)
 }
 
 /// A runtime object, reduced to what engines read.

@@ -35,7 +35,7 @@ impl WorkContext {
         let uid = &work.dataset.uid;
         let totals = self.engine.status(uid).await?.unwrap_or_default();
         let node = self.engine.usage().await?.into_iter().next().unwrap_or_default();
-        let has_objects = engines::definition(&external.engine).is_some_and(|engine| engine.access == Access::Socket);
+        let has_objects = engines::holds_objects(&external.engine);
         let is_worker = external.workers.contains(&self.env.node);
         let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
             (true, _) => (CachePhase::OnDemand, None),
