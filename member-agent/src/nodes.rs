@@ -211,8 +211,9 @@ impl Nodes {
     pub fn publish(&self, ledger: &Ledger, id: &str, generation: u64, mut own: Report) -> Result<(), ledger::Error> {
         match &mut own {
             Report::Cache(report) => {
-                let assignment = ledger.assignment(id).filter(|assignment| assignment.generation == generation);
-                if let Some(Work::Cache(work)) = assignment.map(|assignment| assignment.work) {
+                if let Some(entry) = ledger.entry(id).filter(|entry| entry.assignment.generation == generation)
+                    && let Work::Cache(work) = &entry.assignment.work
+                {
                     report.paths_digest = work.paths_digest();
                 }
             }
