@@ -21,6 +21,7 @@ pub mod hash;
 pub mod path;
 pub mod preorder;
 pub mod read;
+mod selection;
 
 pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};
 pub use build::{BuildError, Built, TreeBuilder};
@@ -30,6 +31,7 @@ pub use path::{PathError, RelativePath};
 pub use read::{Listed, ReadError, Walk, list, lookup, totals, walk};
 
 pub use self::entry::{DIRECTORY_MODE, Entry, File, Totals};
+pub use self::selection::Selection;
 
 #[cfg(test)]
 mod tests;

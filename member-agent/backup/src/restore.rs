@@ -3,10 +3,11 @@
 //! The snapshot is the source of an ordinary copy: progress survives interruption, every file is verified at the
 //! target, and the target appears atomically. If the snapshot has digests, the copy must match them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fluvial_model::manifest::{Digest, RelativePath, Root, TreeBuilder};
+use fluvial_model::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, CopyReport, Location, SourceMount, TransferError};
@@ -23,7 +24,7 @@ use crate::lock::Lock;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
 use crate::save::SavedDigests;
 use crate::snapshot_backend::{SnapshotBackend, Top};
-use crate::tree::{Selection, Walk, entry_of, mode_from_restic};
+use crate::tree::{Walk, entry_of, is_restored, mode_from_restic};
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
@@ -108,13 +109,12 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     let top = top(&repository, &indexed, &snapshot, owner.as_ref())?;
     let mut summary = summarize(&snapshot);
     summary.root = entry.as_ref().map(|entry| entry.root.clone());
-    let selection = Selection(job.paths.clone());
     let backend = format!("snapshot {} in {at}", snapshot.id);
     let digests = match &owner {
         Some(owner) if entry.is_some() => Some(SavedDigests::open(&indexed, &snapshot, owner, at)?),
         _ => None,
     };
-    let root = repository.stop.settle(manifest(&indexed, top.tree, digests, &selection, blocks, &backend))?;
+    let root = repository.stop.settle(manifest(&indexed, top.tree, digests, &job.paths, blocks, &backend))?;
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
     {
@@ -122,7 +122,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         return Err(BackupError::Damaged { backend: at.to_owned(), what });
     }
     let top_mode = top.mode;
-    let backend = SnapshotBackend::new(backend, indexed, top, selection, repository.stop.clone());
+    let backend = SnapshotBackend::new(backend, indexed, top, Selection::new(&job.paths), repository.stop.clone());
     Ok(Opened { backend, snapshot: summary, entry, root, top_mode, lock })
 }
 
@@ -172,12 +172,12 @@ fn manifest(
     indexed: &Arc<crate::tree::Indexed>,
     top: TreeId,
     mut digests: Option<SavedDigests>,
-    selection: &Selection,
+    paths: &[RelativePath],
     blocks: &BlockStore,
     backend: &str,
 ) -> Result<Option<Root>, BackupError> {
     let digested = digests.is_some();
-    let mut missing = selection.0.clone();
+    let (selection, mut missing) = (Selection::new(paths), BTreeSet::from_iter(paths));
     let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
     // Digests are stored in path order for all files, so walk the whole tree.
     let all = if digested { Selection::default() } else { selection.clone() };
@@ -187,10 +187,10 @@ fn manifest(
             (Some(digests), NodeType::File) => digests.next()?,
             _ => None,
         };
-        if !selection.includes(&path, &node) {
+        if !is_restored(&selection, &path, &node) {
             continue;
         }
-        missing.retain(|wanted| *wanted != path);
+        missing.remove(&path);
         let entry = entry_of(&node, &path, backend, digest)?;
         let pushed = builder.push(&path, entry);
         pushed.map_err(|error| TransferError::Build { why: error.to_string() })?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
-use fluvial_model::manifest::{Entry as ManifestEntry, Root, Totals, walk};
+use fluvial_model::manifest::{Entry as ManifestEntry, Root, Selection, Totals, walk};
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::listing::{Listing, OpenMount};
 use fluvial_transfer::{BlockStore, TransferError};
@@ -21,7 +21,7 @@ use crate::entry::{Dataset, operation_tag};
 use crate::meter::Meter;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
 use crate::source::{Catalog, Entries, KnownFiles, ParentFile, Shared, Source};
-use crate::tree::{Indexed, Selection, Walk, size_and_time};
+use crate::tree::{Indexed, Walk, size_and_time};
 
 /// What to back up, and where.
 #[derive(Debug, Clone)]

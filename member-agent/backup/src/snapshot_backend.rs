@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_model::manifest::{File, RelativePath, Selection};
 use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::{Access, TransferError};
 use rustic_core::TreeId;
@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::BackupError;
 use crate::stop::Stop;
-use crate::tree::{Indexed, Selection, Walk, entry_of};
+use crate::tree::{Indexed, Walk, entry_of};
 
 /// Decoded directory cache capacity: enough for the streams' current directories and their ancestors.
 const DIRECTORIES: usize = 64;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_model::manifest::{Digest, Entry, File, RelativePath, Selection};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::check_link;
 use rustic_core::repofile::{Metadata, Node, NodeType};
@@ -76,25 +76,9 @@ pub(crate) fn entry_of(
     }
 }
 
-/// The selected paths of a tree; empty selects everything.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Selection(pub(crate) Vec<RelativePath>);
-
-impl Selection {
-    /// Whether a path is selected, or is below one that is.
-    pub(crate) fn has(&self, path: &RelativePath) -> bool {
-        self.0.is_empty() || self.0.iter().any(|chosen| path.strip_prefix(chosen).is_some())
-    }
-
-    /// Whether a node is restored: it is chosen, or is a directory above a chosen path, whose mode protects that path.
-    pub(crate) fn includes(&self, path: &RelativePath, node: &Node) -> bool {
-        if node.is_dir() { self.may_select_below(path) } else { self.has(path) }
-    }
-
-    /// Whether something below a path may be chosen.
-    fn may_select_below(&self, path: &RelativePath) -> bool {
-        self.has(path) || self.0.iter().any(|chosen| chosen.strip_prefix(path).is_some())
-    }
+/// Whether a node is restored: it is chosen, or is a directory above a chosen path, whose mode protects that path.
+pub(crate) fn is_restored(selection: &Selection, path: &RelativePath, node: &Node) -> bool {
+    if node.is_dir() { selection.intersects(path) } else { selection.contains(path) }
 }
 
 /// Every chosen node below a tree, directories before their contents. One directory of each level is in memory.
@@ -139,19 +123,19 @@ impl Walk {
             };
             let path = match joined {
                 Ok(path) => path,
-                Err(why) if self.selection.has(directory) => {
+                Err(why) if self.selection.contains(directory) => {
                     let name = format!("{directory}/{}", name.to_string_lossy().escape_debug());
                     return Err(TransferError::BadEntry { backend: self.backend.clone(), name, why }.into());
                 }
                 Err(_) => continue,
             };
-            if !self.selection.may_select_below(&path) {
+            if !self.selection.intersects(&path) {
                 continue;
             }
             if let Some(tree) = node.subtree {
                 self.enter(path.clone(), tree)?;
             }
-            if self.selection.includes(&path, &node) {
+            if is_restored(&self.selection, &path, &node) {
                 return Ok(Some((path, node)));
             }
         }
@@ -184,15 +168,5 @@ mod tests {
         for time in [0, -1, 1_700_000_000_123_456_789] {
             assert_eq!(time_from_restic(time_to_restic(time)), time);
         }
-    }
-
-    #[test]
-    fn selection_covers_descendants_and_traverses_ancestors() {
-        let path = |text: &str| RelativePath::parse(text).unwrap();
-        let selection = Selection(vec![path("a/b")]);
-        assert!(selection.may_select_below(&path("a")) && !selection.has(&path("a")));
-        assert!(selection.has(&path("a/b")) && selection.has(&path("a/b/c")));
-        assert!(!selection.may_select_below(&path("a/bc")) && !selection.may_select_below(&path("b")));
-        assert!(Selection::default().has(&path("b")));
     }
 }

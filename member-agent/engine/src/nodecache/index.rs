@@ -11,7 +11,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use fluvial_model::manifest::{BlockHash, Digest, Entry, File, RelativePath, walk};
+use fluvial_model::manifest::{BlockHash, Digest, Entry, File, RelativePath, Selection, walk};
 use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 
@@ -362,16 +362,16 @@ impl Index {
             transaction.commit().map_err(failed(OP))?;
             return Ok(Vec::new());
         }
+        self.memo.take();
         move_uses_to_previous(&transaction, uid).map_err(failed(OP))?;
-        let mut links = 0u64;
+        let (selection, mut links) = (Selection::new(&request.paths), 0u64);
         for step in walk(request.root, get) {
             let (path, entry) = step.map_err(|error| EngineError::Manifest {
                 dataset: request.dataset.name.clone(),
                 root: request.root,
                 source: Box::new(error),
             })?;
-            let chosen =
-                request.paths.is_empty() || request.paths.iter().any(|wanted| path.strip_prefix(wanted).is_some());
+            let chosen = selection.contains(&path);
             match entry {
                 Entry::File(file) => {
                     let wanted = chosen && !request.on_demand;
