@@ -44,7 +44,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
         let uid = uid.clone();
         move |inner| {
             inner.partial.remove(&uid);
-            Ok((inner.index.totals(&uid)?.is_some(), inner.index.needs_listing(&uid)?))
+            Ok((inner.index.version(&uid)?.is_some(), inner.index.needs_listing(&uid)?))
         }
     })
     .await?;

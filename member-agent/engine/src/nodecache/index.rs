@@ -8,6 +8,8 @@
 //! Invariant: a row is durably deleted before its file. Otherwise a power failure could restore a row marked as synced
 //! for a file that was fetched again and not synced.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -48,9 +50,23 @@ CREATE TEMP TABLE listed(
   PRIMARY KEY(uid, path)) WITHOUT ROWID;
 ";
 
+const EVICTABLE: &str = "SELECT id, tier, bytes FROM objects o WHERE tier = ?1
+  AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id AND u.wanted) ORDER BY opened LIMIT ?2";
+
 /// The database.
 pub(super) struct Index {
     connection: Connection,
+    memo: RefCell<Memo>,
+}
+
+/// Results of the queries that scan a whole dataset or tier, until an object or a version is added or removed. With a
+/// million files each takes seconds, under the lock that every open needs.
+#[derive(Default)]
+struct Memo {
+    /// By dataset uid.
+    totals: HashMap<String, DatasetTotals>,
+    /// By tier: the most that eviction can free.
+    max_evictable: HashMap<String, u64>,
 }
 
 /// A complete file of the cache.
@@ -163,7 +179,7 @@ impl Index {
             connection.execute_batch(SCHEMA)?;
             Ok(connection)
         };
-        Ok(Self { connection: open().map_err(failed("open"))? })
+        Ok(Self { connection: open().map_err(failed("open"))?, memo: RefCell::default() })
     }
 
     pub(super) fn objects(&self) -> Result<Vec<Object>, EngineError> {
@@ -190,7 +206,11 @@ impl Index {
             }
             transaction.commit()
         };
-        if objects.is_empty() { Ok(()) } else { self.synced_transaction(forget).map_err(failed("forget objects")) }
+        if objects.is_empty() {
+            return Ok(());
+        }
+        self.memo.take();
+        self.synced_transaction(forget).map_err(failed("forget objects"))
     }
 
     /// Runs a transaction that is synced to disk.
@@ -216,6 +236,7 @@ impl Index {
 
     /// Records an object. Returns false, recording nothing, if it is unreferenced or already present.
     pub(super) fn add(&self, object: &Object, digest: &Digest, now: i64) -> Result<bool, EngineError> {
+        self.memo.take();
         let added = self.connection.execute(
             "INSERT OR IGNORE INTO objects(id, tier, bytes, digest, opened, synced)
              SELECT ?1, ?2, ?3, ?4, ?5, 0 WHERE EXISTS(SELECT 1 FROM uses WHERE object = ?1)",
@@ -302,14 +323,30 @@ impl Index {
         checkpointed.map(drop).map_err(failed("note opening"))
     }
 
+    /// The most that eviction can free in a tier, if that is known.
+    pub(super) fn max_evictable(&self, tier: &str) -> Option<u64> {
+        self.memo.borrow().max_evictable.get(tier).copied()
+    }
+
+    pub(super) fn set_max_evictable(&self, tier: String, bytes: u64) {
+        self.memo.borrow_mut().max_evictable.insert(tier, bytes);
+    }
+
+    /// Call this when files become evictable without a change to the index.
+    pub(super) fn clear_max_evictable(&self) {
+        self.memo.borrow_mut().max_evictable.clear();
+    }
+
+    /// How often [`Index::evictable`] has scanned a tier.
+    #[cfg(test)]
+    pub(super) fn eviction_scans(&self) -> i32 {
+        self.connection.prepare_cached(EVICTABLE).unwrap().get_status(rusqlite::StatementStatus::Run)
+    }
+
     /// A tier's on-demand objects, least recently opened first.
     pub(super) fn evictable(&self, tier: &str, limit: u32) -> Result<Vec<Object>, EngineError> {
         let read = || {
-            let mut statement = self.connection.prepare_cached(
-                "SELECT id, tier, bytes FROM objects o WHERE tier = ?1
-                 AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id AND u.wanted)
-                 ORDER BY opened LIMIT ?2",
-            )?;
+            let mut statement = self.connection.prepare_cached(EVICTABLE)?;
             statement.query_map(params![tier, limit], object_of)?.collect::<Result<Vec<_>, _>>()
         };
         read().map_err(failed("find free space"))
@@ -404,6 +441,7 @@ impl Index {
             transaction.commit()?;
             Ok(dropped)
         };
+        self.memo.take();
         self.synced_transaction(evict).map_err(failed("evict"))
     }
 
@@ -458,6 +496,9 @@ impl Index {
 
     /// Sums over a dataset; `None` if it is not known.
     pub(super) fn totals(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
+        if let Some(totals) = self.memo.borrow().totals.get(uid) {
+            return Ok(Some(totals.clone()));
+        }
         let read = || {
             let known: Option<(String, u64, bool)> = self
                 .connection
@@ -489,7 +530,9 @@ impl Index {
                 by_tier,
             }))
         };
-        read().map_err(failed("compute dataset totals"))
+        let totals = read().map_err(failed("compute dataset totals"))?;
+        self.memo.borrow_mut().totals.extend(totals.clone().map(|totals| (uid.to_owned(), totals)));
+        Ok(totals)
     }
 }
 

@@ -36,7 +36,9 @@ struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.shared.store.lock().loads.retain(|(number, ..)| *number != self.number);
+        let mut inner = self.shared.store.lock();
+        inner.loads.retain(|(number, ..)| *number != self.number);
+        inner.index.clear_max_evictable();
     }
 }
 

@@ -61,6 +61,21 @@ async fn the_node_cache_passes_the_contract_suite() {
 }
 
 #[tokio::test]
+async fn full_tier_is_not_searched_again_for_each_file_that_does_not_fit() {
+    let bed = Bed::new(open);
+    let names: Vec<String> = (0..200).map(|number| format!("{number:03}")).collect();
+    names.iter().for_each(|name| bed.write(name, &[1; 10], 1));
+    let request = bed.request("set", bed.version(&names.iter().map(String::as_str).collect::<Vec<_>>(), false));
+    let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 50)]);
+    engine.prepare(&request).await.unwrap();
+    assert!(matches!(engine.load(&request).await.unwrap(), Loaded::Partial(_)));
+    // Each of the five files that fit may cause one search, by a reservation or by the background sweep.
+    let scans = engine.shared.store.lock().index.eviction_scans();
+    assert!((1..=6).contains(&scans), "{scans} searches");
+    assert_eq!(engine.status("uid-set").await.unwrap().unwrap().cached_files, 5);
+}
+
+#[tokio::test]
 async fn a_file_goes_to_the_first_tier_with_space() {
     let bed = Bed::new(open);
     bed.write("a", &[1; 60], 1);

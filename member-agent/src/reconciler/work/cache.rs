@@ -21,6 +21,9 @@ use crate::{blocks, locate};
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 /// Poll interval per monitored cache: 5,000 caches cost 250 polls per second in total.
 const FOLLOW_ONE: Duration = Duration::from_millis(4);
+/// The pause after computing a status, as a multiple of the time that it took.
+const STATUS_PAUSE_FACTOR: u32 = 9;
+const MAX_STATUS_PAUSE: Duration = Duration::from_secs(30);
 /// Grace period before a non-worker node evicts a dataset. A restarted cluster agent needs time to learn who the
 /// workers are.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
@@ -80,8 +83,9 @@ impl WorkContext {
             tokio::select! {
                 loaded = &mut load => break loaded?,
                 _ = tick.tick() => {
-                    let held = self.engine.status(uid).await?.unwrap_or_default();
+                    let (held, pause) = self.status_and_pause(uid).await?;
                     self.publish(id, generation, Report::Cache(held)).await?;
+                    tick.reset_after(pause.max(tick.period()));
                 }
             }
         };
@@ -95,6 +99,14 @@ impl WorkContext {
             return Box::pin(self.follow(id, generation, work, held)).await;
         }
         Ok(Report::Cache(CacheReport { problem, ..held }))
+    }
+
+    /// A cache's status, and the least pause before the next. Counting a million files takes seconds and holds up
+    /// downloads and opens, so it gets a small share of the time.
+    async fn status_and_pause(&self, uid: &str) -> Result<(CacheReport, Duration), WorkError> {
+        let started = Instant::now();
+        let held = self.engine.status(uid).await?.unwrap_or_default();
+        Ok((held, (started.elapsed() * STATUS_PAUSE_FACTOR).min(MAX_STATUS_PAUSE)))
     }
 
     /// Waits until no pod reads an unassigned cache. Returns false if it is assigned again first, as when its runtime is replaced.
@@ -130,10 +142,10 @@ impl WorkContext {
     ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
         let followed = self.followed.clone();
-        let mut given_up = None;
+        let (mut given_up, mut pause) = (None, Duration::ZERO);
         loop {
             let all = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
-            tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * all)).await;
+            tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * all).max(pause)).await;
             let media = known.nodes.iter().flat_map(|node| &node.media);
             let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Choosing workers scans all nodes, so skip it when nothing is cached.
@@ -144,7 +156,8 @@ impl WorkContext {
             if let Some(max) = max.filter(|max| held > *max) {
                 self.engine.trim(uid, max).await?;
             }
-            let held = self.engine.status(uid).await?.unwrap_or_default();
+            let held;
+            (held, pause) = self.status_and_pause(uid).await?;
             if held != known {
                 self.publish(id, generation, Report::Cache(held.clone())).await?;
                 known = held;

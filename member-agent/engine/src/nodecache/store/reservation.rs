@@ -107,7 +107,7 @@ impl Store {
     /// Evicts until `bytes` fit. Returns false, evicting nothing, if that is impossible.
     fn make_space(&self, inner: &mut Inner, tier: usize, bytes: u64) -> Result<bool, EngineError> {
         let lacking = self.bytes_to_free(inner, tier, bytes);
-        if bytes > self.tiers[tier].quota_bytes {
+        if bytes > self.tiers[tier].quota_bytes || !self.may_free(inner, tier, lacking) {
             return Ok(false);
         }
         let (chosen, sum) = self.choose(inner, tier, lacking, usize::MAX)?;
@@ -119,18 +119,31 @@ impl Store {
         Ok(true)
     }
 
+    /// False if a search of the tier has already shown that eviction cannot free that much. A dataset that is larger than
+    /// the cache would otherwise cause a search for each file that does not fit.
+    fn may_free(&self, inner: &Inner, tier: usize, bytes: u64) -> bool {
+        inner.index.max_evictable(&key(&self.tiers[tier])).is_none_or(|max| bytes <= max)
+    }
+
     /// Chooses objects to evict to free `aim` bytes, and returns them with their total size.
     fn choose(&self, inner: &Inner, tier: usize, aim: u64, max: usize) -> Result<(Vec<Object>, u64), EngineError> {
-        let (mut chosen, mut sum) = (Vec::new(), 0_u64);
-        for object in inner.index.evictable(&key(&self.tiers[tier]), EVICTION_CANDIDATES)? {
+        let (tier, mut chosen, mut sum, mut open_bytes) = (key(&self.tiers[tier]), Vec::new(), 0_u64, 0_u64);
+        for object in inner.index.evictable(&tier, EVICTION_CANDIDATES)? {
             if sum >= aim || chosen.len() >= max {
-                break;
+                return Ok((chosen, sum));
             }
-            if !inner.open.contains_key(&object.id) && !is_loaded(inner, &object.id)? {
+            if is_loaded(inner, &object.id)? {
+                continue;
+            }
+            if inner.open.contains_key(&object.id) {
+                open_bytes += object.bytes;
+            } else {
                 sum += object.bytes;
                 chosen.push(object);
             }
         }
+        // Open files count, since they may be closed at any moment.
+        inner.index.set_max_evictable(tier, sum + open_bytes);
         Ok((chosen, sum))
     }
 
@@ -180,6 +193,9 @@ impl Store {
             let mut sweeping = self.used_bytes(&self.lock(), tier) > made.high_bytes();
             while sweeping {
                 let mut inner = self.lock();
+                if !self.may_free(&inner, tier, 1) {
+                    break;
+                }
                 let aim = self.used_bytes(&inner, tier).saturating_sub(made.low_bytes());
                 let (chosen, _) = self.choose(&inner, tier, aim, SWEEP_BATCH)?;
                 sweeping = aim > 0 && !chosen.is_empty();
