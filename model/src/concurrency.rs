@@ -39,39 +39,33 @@ pub struct QueuedOperation<'a> {
     pub pools: Vec<SlotPool<'a>>,
 }
 
-/// Why `own` cannot start yet; `None` if it can. `running` has one item per occupied slot, `others` are the other
-/// queued operations, and `max` gives each resource's limit.
+/// Why each operation of the queue cannot start yet, by uid; those that can are left out. `running` has one item per
+/// occupied slot, and `max` gives each resource's limit.
 #[must_use]
-pub fn queue_reason<'a>(
-    own: QueuedOperation<'a>,
+pub fn queue_reasons<'a>(
     running: impl IntoIterator<Item = SlotPool<'a>>,
-    others: Vec<QueuedOperation<'a>>,
+    mut queue: Vec<QueuedOperation<'a>>,
     max: impl Fn(SlotPool<'a>) -> Option<u32>,
-) -> Option<String> {
-    let uid = own.uid;
+) -> BTreeMap<String, String> {
     let mut taken: BTreeMap<SlotPool<'a>, u32> = BTreeMap::new();
     for pool in running {
         *taken.entry(pool).or_default() += 1;
     }
-    let mut queue = others;
-    queue.push(own);
     queue.sort_by_key(|waiting| (Reverse(waiting.priority), waiting.created, waiting.uid));
+    let mut reasons = BTreeMap::new();
     for waiting in queue {
-        let is_full = |pool: &&SlotPool<'a>| max(**pool).is_some_and(|max| taken.get(*pool).is_some_and(|n| *n >= max));
-        let full = waiting.pools.iter().find(is_full).copied();
-        if waiting.uid == uid {
-            return full.map(|pool| {
-                let max = max(pool).unwrap_or_default();
-                format!("waiting for a slot: {pool} allows {max} at once, and others are running or queued first")
-            });
-        }
-        if full.is_none() {
+        let is_full = |(pool, max): &(SlotPool<'a>, u32)| taken.get(pool).is_some_and(|n| n >= max);
+        if let Some((pool, max)) = waiting.pools.iter().filter_map(|pool| Some((*pool, max(*pool)?))).find(is_full) {
+            let reason =
+                format!("waiting for a slot: {pool} allows {max} at once, and others are running or queued first");
+            reasons.insert(waiting.uid.to_owned(), reason);
+        } else {
             for pool in waiting.pools {
                 *taken.entry(pool).or_default() += 1;
             }
         }
     }
-    None
+    reasons
 }
 
 #[cfg(test)]
@@ -91,15 +85,11 @@ mod tests {
     fn higher_priority_goes_first_and_blocked_operations_are_overtaken() {
         let max = |pool| (pool == SlotPool::Cluster("a") || pool == SlotPool::Cluster("b")).then_some(1);
         let (low, high) = (waiting("1", 0, &["a"]), waiting("2", 5, &["a"]));
-        let why = queue_reason(low.clone(), [], vec![high.clone()], max).unwrap();
-        assert!(why.contains("cluster a allows 1 at once"), "{why}");
-        assert_eq!(queue_reason(high, [], vec![low.clone()], max), None);
+        let reasons = queue_reasons([], vec![low.clone(), high], max);
+        assert!(reasons.len() == 1 && reasons["1"].contains("cluster a allows 1 at once"), "{reasons:?}");
         let stuck = waiting("3", 9, &["a", "b"]);
-        assert_eq!(
-            queue_reason(low, [SlotPool::Cluster("b")], vec![stuck], max),
-            None,
-            "it waits for b, and holds no slot at a"
-        );
+        let reasons = queue_reasons([SlotPool::Cluster("b")], vec![low, stuck], max);
+        assert_eq!(Vec::from_iter(reasons.keys()), ["3"], "it waits for b, and holds no slot at a");
     }
 
     proptest! {
@@ -114,11 +104,8 @@ mod tests {
                 drawn.iter().zip(&uids).map(|((priority, pools), uid)| waiting(uid, *priority, pools)).collect();
             let mut running: Vec<SlotPool<'_>> = Vec::new();
             loop {
-                let may_begin = |own: &QueuedOperation<'_>| {
-                    let others = left.iter().filter(|other| other.uid != own.uid).cloned().collect();
-                    queue_reason(own.clone(), running.iter().copied(), others, |_| Some(max)).is_none()
-                };
-                let Some(next) = left.iter().position(may_begin) else { break };
+                let reasons = queue_reasons(running.iter().copied(), left.clone(), |_| Some(max));
+                let Some(next) = left.iter().position(|own| !reasons.contains_key(own.uid)) else { break };
                 running.extend(left.remove(next).pools);
             }
             let taken = |pool: &SlotPool<'_>| u32::try_from(running.iter().filter(|it| *it == pool).count()).unwrap();

@@ -183,15 +183,9 @@ impl InformerCache {
 
     /// The unfinished migrations of a dataset, the oldest first.
     pub(super) fn migrations_of(&self, dataset: &DatasetName) -> Vec<&DataMigrate> {
-        let mut found: Vec<&DataMigrate> = self
-            .operations
-            .with_prefix::<DataMigrate>(dataset.namespace(), "")
-            .map(|at| at.value)
-            .filter(|m| {
-                m.dataset().is_some_and(|(_, name)| name == dataset.name()) && !AnyOperation::phase(*m).is_final()
-            })
-            .filter(|m| m.repetition().is_none())
-            .collect();
+        let unfinished = self.operations.unfinished_on::<DataMigrate>(dataset);
+        let mut found: Vec<&DataMigrate> =
+            unfinished.filter(|m| m.metadata.namespace == dataset.namespace() && m.repetition().is_none()).collect();
         found.sort_by_key(|m| (m.metadata.creation_timestamp, m.metadata.uid.clone()));
         found
     }

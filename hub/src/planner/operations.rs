@@ -88,6 +88,7 @@ pub(super) async fn reconcile(
         }
     }
     let queued = informer.work_queue.take_operations();
+    informer.operations.queue_reasons = None;
     for registration in kinds {
         for (kind, name) in &queued {
             if *kind == registration.info.kind {

@@ -1,7 +1,7 @@
 //! The operations in the informer cache: all kinds in one table, so that generic code need not name any kind.
 
 use std::any::Any;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 
 use fluvial_model::dependency::Predecessor;
@@ -124,6 +124,10 @@ pub(in crate::planner) struct Operations {
     decoders: Vec<Decoder>,
     by_key: BTreeMap<OperationKey, CachedOperation>,
     by_uid: HashMap<String, OperationKey>,
+    /// The unfinished operations that each dataset's status follows.
+    by_dataset: BTreeMap<DatasetName, BTreeSet<OperationKey>>,
+    /// Why each queued operation waits, by uid. It is computed at most once in a round of the planner.
+    pub queue_reasons: Option<BTreeMap<String, String>>,
     /// The slots of operations that were just started, by uid: the cache shows them as Pending until the watch catches
     /// up.
     pub starting: HashMap<String, Slots>,
@@ -144,15 +148,33 @@ impl Operations {
 
     pub(super) fn insert(&mut self, key: OperationKey, operation: CachedOperation) {
         let uid = operation.object.meta().uid.clone();
-        if let Some(replaced) = self.by_key.insert(key.clone(), operation) {
-            self.by_uid.remove(&replaced.object.meta().uid);
+        self.take(&key);
+        if let Some(Dependent::Dataset(dataset)) = &operation.dependent
+            && !operation.object.phase().is_final()
+        {
+            self.by_dataset.entry(dataset.clone()).or_default().insert(key.clone());
         }
+        self.by_key.insert(key.clone(), operation);
         self.by_uid.insert(uid, key);
     }
 
+    /// Takes an operation out of the table and its indexes.
+    fn take(&mut self, key: &OperationKey) -> Option<CachedOperation> {
+        let taken = self.by_key.remove(key)?;
+        self.by_uid.remove(&taken.object.meta().uid);
+        if let Some(Dependent::Dataset(dataset)) = &taken.dependent
+            && let Some(keys) = self.by_dataset.get_mut(dataset)
+        {
+            keys.remove(key);
+            if keys.is_empty() {
+                self.by_dataset.remove(dataset);
+            }
+        }
+        Some(taken)
+    }
+
     pub(super) fn remove(&mut self, key: &OperationKey) -> Option<CachedOperation> {
-        let removed = self.by_key.remove(key)?;
-        self.by_uid.remove(&removed.object.meta().uid);
+        let removed = self.take(key)?;
         self.starting.remove(&removed.object.meta().uid);
         Some(removed)
     }
@@ -176,6 +198,12 @@ impl Operations {
     pub fn of_kind<O: Operation>(&self) -> impl Iterator<Item = &O> {
         let from = self.by_key.range((O::INFO.kind, NamespacedName::default())..);
         from.map_while(|(_, cached)| Some(cached.typed()?.value))
+    }
+
+    /// The unfinished operations of a kind that a dataset's status follows.
+    pub fn unfinished_on<O: Operation>(&self, dataset: &DatasetName) -> impl Iterator<Item = &O> + use<'_, O> {
+        let keys = self.by_dataset.get(dataset).into_iter().flatten();
+        keys.filter_map(|key| Some(self.by_key.get(key)?.typed()?.value))
     }
 
     /// The operations of a kind and namespace whose names start with `prefix`.
