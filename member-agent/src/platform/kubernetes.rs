@@ -164,6 +164,8 @@ pub struct Kubernetes {
     engine_pods: Option<Arc<EnginePods>>,
     data_dir: PathBuf,
     remembered: Arc<Mutex<SecretCache>>,
+    /// Held while Datasets are listed for an authorization. After a start, all tasks ask at once.
+    authorizing: Arc<tokio::sync::Mutex<()>>,
     /// The status of the datasets that Fluid serves, by their name on the hub.
     adopted: Arc<Mutex<HashMap<NamespacedName, Adopted>>>,
     /// Cancelled when the cluster starts leaving the fleet.
@@ -215,6 +217,7 @@ impl Kubernetes {
             engine_pods,
             data_dir,
             remembered,
+            authorizing: Arc::default(),
             adopted,
             leaving,
             clear,
@@ -373,7 +376,12 @@ impl Kubernetes {
     /// Checks that an object of the namespace opens this location with the Secret `name`.
     async fn authorize(&self, namespace: &str, is_for: User, endpoint: &Endpoint, name: &str) -> Result<(), Problem> {
         let asked = (namespace.to_owned(), is_for, endpoint.clone());
-        if self.remembered().allowed.get(&asked).is_some_and(|at| at.elapsed() < ALLOWED) {
+        let is_allowed = || self.remembered().allowed.get(&asked).is_some_and(|at| at.elapsed() < ALLOWED);
+        if is_allowed() {
+            return Ok(());
+        }
+        let _guard = self.authorizing.lock().await;
+        if is_allowed() {
             return Ok(());
         }
         let mut datasets: Vec<Dataset> = self.all(namespace).await?;
