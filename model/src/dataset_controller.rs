@@ -345,7 +345,10 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                         phase.as_str().clone_into(&mut status.phase);
                     }
                 }
-                status.paths = paths;
+                // A long list would be written again with each progress report.
+                if status.phase != CachePhase::Filling.as_str() {
+                    status.paths = paths;
+                }
                 next.assignments.insert((cluster.to_owned(), WorkById(work)));
             }
         }

@@ -466,8 +466,12 @@ fn location_is_not_ready_until_the_agent_reports_on_the_new_paths() {
     world.placements[0].0.spec.paths = vec!["/train/".into()];
     let Some((_, WorkById(Work::Cache(work)))) = world.plan().assignments.pop_first() else { unreachable!() };
     let ready = |paths_digest| CacheReport { phase: CachePhase::Ready, paths_digest, ..Default::default() };
-    world.add_report("a", "cache", Report::Cache(ready(work.paths_digest())));
     let status = |world: &World| world.plan().cache_locations.remove(0).status.unwrap();
+    let filling = CacheReport { phase: CachePhase::Filling, ..ready(work.paths_digest()) };
+    world.add_report("a", "cache", Report::Cache(filling));
+    assert!(status(&world).paths.is_empty(), "progress writes do not repeat the paths");
+
+    world.add_report("a", "cache", Report::Cache(ready(work.paths_digest())));
     let part = status(&world);
     assert_eq!((part.phase.as_str(), &part.paths[..]), ("Ready", &["train".to_owned()][..]));
     assert!(part.covers(&["/train/".into()]));

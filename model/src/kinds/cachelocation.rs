@@ -55,7 +55,8 @@ pub struct CacheLocationStatus {
     pub engine: String,
     /// `Pending`, `Filling`, `OnDemand`, `Ready`, `Partial` (out of space) or `Failed`.
     pub phase: String,
-    /// The paths that the phase describes, from all Placements in this cluster; the whole dataset if empty.
+    /// The paths that the phase describes, from all Placements in this cluster; the whole dataset if empty. Not set
+    /// while the cache is `Filling`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
     pub cached_bytes: u64,
