@@ -13,7 +13,7 @@ use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// The maximum size of a Secret, as in Kubernetes.
+/// The maximum size of a Secret's decoded values, as in Kubernetes.
 pub const MAX_SECRET_BYTES: usize = 1024 * 1024;
 
 object!(
@@ -120,7 +120,8 @@ impl Resource for Secret {
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let data = Path::root("data");
-        let bytes: usize = self.data.iter().chain(&self.string_data).map(|(k, v)| k.len() + v.len()).sum();
+        let decoded = self.data.values().map(|base64| base64.trim_end_matches('=').len() * 3 / 4);
+        let bytes: usize = decoded.chain(self.string_data.values().map(String::len)).sum();
         if bytes > MAX_SECRET_BYTES {
             errors.push(&data, format!("too long: {bytes} bytes, at most {MAX_SECRET_BYTES}"));
         }
