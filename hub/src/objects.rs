@@ -8,6 +8,7 @@ use std::sync::Arc;
 use fluvial_model::kinds::Secret;
 use fluvial_model::resource::{DecodeError, Resource};
 use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_raft::store::check_key;
 use fluvial_raft::{Consistency, ListRequest, Store, StoreError, Watch};
 use thiserror::Error;
 
@@ -42,6 +43,17 @@ pub enum ObjectError {
     },
 }
 
+impl ObjectError {
+    /// Whether the cause is the object itself, so that the same call would fail again while others succeed.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::Store { source, .. } => matches!(source, StoreError::TooLarge { .. } | StoreError::Malformed { .. }),
+            Self::Decode { .. } | Self::Vault { .. } | Self::Encode { .. } => true,
+        }
+    }
+}
+
 /// Page size for store reads: 1,000 objects of a few KB each.
 pub const PAGE: usize = 1000;
 
@@ -71,6 +83,10 @@ impl Objects {
         consistency: Consistency,
     ) -> Result<Option<Stored<R>>, ObjectError> {
         let key = R::INFO.key(namespace, name);
+        // Names come from references in other objects, and nothing can be stored under an invalid key.
+        if check_key(&key).is_err() {
+            return Ok(None);
+        }
         let found = self.store.get(&key, consistency).await.map_err(|source| ObjectError::Store { key, source })?;
         found.map(|kv| self.decode(&kv)).transpose()
     }

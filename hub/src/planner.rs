@@ -6,12 +6,14 @@
 //! plan.
 //!
 //! Invariants: all decisions are made by the model; leadership can be lost at any point because all state is in the
-//! store; a stale leader can write only what its preconditions allow.
+//! store; a stale leader can write only what its preconditions allow; one object cannot stop the others ([`failures`]).
 
 mod apply;
 mod cluster;
 mod context;
 mod dataset;
+mod event;
+mod failures;
 mod gather;
 mod informer;
 mod operations;
@@ -31,7 +33,8 @@ use tracing::{info, warn};
 
 use crate::objects::ObjectError;
 pub use context::PlannerContext;
-use informer::InformerCache;
+use failures::Failures;
+use informer::{InformerCache, QueueItem};
 
 /// Interval for liveness checks, deadlines and retries.
 const TICK: Duration = Duration::from_secs(1);
@@ -96,11 +99,12 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     informer.enqueue_all();
     let leading = Instant::now();
+    let mut failures = Failures::default();
     let mut backlog = informer.work_queue.backlog_len();
     info!(datasets = backlog, "informer cache synced with the store");
     loop {
         let started = Instant::now();
-        reconcile(context, &mut informer).await?;
+        reconcile(context, &mut informer, &mut failures).await?;
         if backlog > 0 && informer.work_queue.backlog_len() == 0 {
             info!(datasets = std::mem::take(&mut backlog), took = ?leading.elapsed(), "all datasets were reconciled");
         }
@@ -114,11 +118,12 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
                 // When rounds take over a second, a tick is always due. Apply events here too, or every plan would be
                 // stale and conflict forever.
                 catch_up(context, &mut informer, &mut watch, debounce_end).await?;
-                cluster::update_liveness(context, &informer, leading.elapsed()).await?;
+                cluster::update_liveness(context, &informer, &mut failures, leading.elapsed()).await?;
                 if context.needs_resync.swap(false, Ordering::Relaxed) {
                     informer.enqueue_all();
                 }
                 informer.enqueue_unfinished();
+                failures.enqueue_due(&mut informer.work_queue);
                 informer.enqueue_due(context.clock.now());
                 operations::expire(context, &informer).await?;
                 // Count the interval from the end of this tick, so that slow ticks cannot starve events.
@@ -162,13 +167,19 @@ async fn catch_up(
 }
 
 /// Processes the work queue in dependency order.
-async fn reconcile(context: &PlannerContext, informer: &mut InformerCache) -> Result<(), ObjectError> {
+async fn reconcile(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    failures: &mut Failures,
+) -> Result<(), ObjectError> {
     for key in informer.work_queue.take_placements() {
-        placement::reconcile(context, informer, &key).await?;
+        let outcome = placement::reconcile(context, informer, &key).await;
+        failures.isolate(context, QueueItem::Placement(key), outcome).await?;
     }
-    operations::reconcile(context, informer, operations::KINDS).await?;
+    operations::reconcile(context, informer, failures, operations::KINDS).await?;
     for name in informer.work_queue.take_repositories() {
-        repository::reconcile(context, informer, &name).await?;
+        let outcome = repository::reconcile(context, informer, &name).await;
+        failures.isolate(context, QueueItem::Repository(name), outcome).await?;
     }
     let (started, mut requeue) = (Instant::now(), Vec::new());
     while started.elapsed() < TIME_SLICE {
@@ -176,16 +187,18 @@ async fn reconcile(context: &PlannerContext, informer: &mut InformerCache) -> Re
         if names.is_empty() {
             break;
         }
-        requeue.extend(dataset::reconcile(context, informer, names).await?);
+        requeue.extend(dataset::reconcile(context, informer, failures, names).await?);
     }
     for name in requeue {
         informer.work_queue.dataset(name);
     }
     for name in informer.work_queue.take_storages() {
-        storage::reconcile(context, informer, &name).await?;
+        let outcome = storage::reconcile(context, informer, &name).await;
+        failures.isolate(context, QueueItem::Storage(name), outcome).await?;
     }
     for name in informer.work_queue.take_clusters() {
-        cluster::reconcile(context, informer, &name).await?;
+        let outcome = cluster::reconcile(context, informer, &name).await;
+        failures.isolate(context, QueueItem::Cluster(name), outcome).await?;
     }
     Ok(())
 }

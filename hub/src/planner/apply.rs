@@ -15,6 +15,10 @@ use super::informer::{self, InformerCache, Revisioned};
 use crate::audit::{AuditAction, Origin};
 use crate::objects::ObjectError;
 
+/// Assignments that one step of an operation removes, each with its report, so that the step fits into a transaction of
+/// any store. Their removal queues the owner again for the rest.
+const UNASSIGN_BATCH: usize = 50;
+
 /// A transaction builder.
 #[derive(Default)]
 pub(super) struct Change {
@@ -104,7 +108,7 @@ impl Change {
             self.assign(cluster, work, informer.assignments.get(&key))?;
             kept.insert(key);
         }
-        for (cluster, id) in informer.work_keys(owner).filter(|key| !kept.contains(*key)) {
+        for (cluster, id) in informer.work_keys(owner).filter(|key| !kept.contains(*key)).take(UNASSIGN_BATCH) {
             self.unassign(informer, cluster, id);
         }
         Ok(())

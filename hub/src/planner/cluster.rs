@@ -4,7 +4,7 @@
 //! Once nothing is cached there or the deadline passes, one transaction deletes the object and revokes its
 //! certificates.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use fluvial_certs::Identity;
@@ -21,7 +21,8 @@ use tracing::{info, warn};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::informer::{InformerCache, NamespacedName, Revisioned};
+use super::failures::Failures;
+use super::informer::{InformerCache, NamespacedName, QueueItem, Revisioned};
 use crate::audit::AuditAction;
 use crate::objects::ObjectError;
 use crate::registrations::Registrar;
@@ -47,6 +48,7 @@ const UNASSIGN_BATCH: usize = 100;
 pub(super) async fn update_liveness(
     context: &PlannerContext,
     informer: &InformerCache,
+    failures: &mut Failures,
     leading: Duration,
 ) -> Result<(), ObjectError> {
     let now = context.clock.now();
@@ -71,14 +73,31 @@ pub(super) async fn update_liveness(
     refreshed.sort_by_key(|update| update.cluster.status.as_ref().and_then(|s| s.last_seen));
     refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
     changed.append(&mut refreshed);
-    for batch in changed.chunks(STATUS_BATCH) {
-        let mut batch: Vec<&LivenessUpdate<'_>> = batch.iter().collect();
-        for _ in 0..STATUS_ATTEMPTS {
-            // A cluster that its agent updated concurrently is left to the next tick, so that it does not delay the
-            // others.
-            let Some(conflict) = write(context, &batch, now).await? else { break };
-            batch.retain(|update| update.cluster.key() != conflict);
+    let mut batches: VecDeque<_> = changed.chunks(STATUS_BATCH).collect();
+    while let Some(batch) = batches.pop_front() {
+        match (write_batch(context, batch, now).await, batch) {
+            (outcome, [only]) => {
+                failures.isolate(context, QueueItem::Cluster(only.cluster.metadata.name.clone()), outcome).await?;
+            }
+            // Clusters with thousands of nodes do not fit into one transaction together.
+            (Err(error), _) if error.is_permanent() => batches.extend(batch.chunks(batch.len().div_ceil(2))),
+            (outcome, _) => outcome?,
         }
+    }
+    Ok(())
+}
+
+/// Writes the updates. A cluster that its agent updated concurrently is left to the next tick, so that it does not delay
+/// the others.
+async fn write_batch(
+    context: &PlannerContext,
+    batch: &[LivenessUpdate<'_>],
+    now: Timestamp,
+) -> Result<(), ObjectError> {
+    let mut batch: Vec<&LivenessUpdate<'_>> = batch.iter().collect();
+    for _ in 0..STATUS_ATTEMPTS {
+        let Some(conflict) = write(context, &batch, now).await? else { break };
+        batch.retain(|update| update.cluster.key() != conflict);
     }
     Ok(())
 }

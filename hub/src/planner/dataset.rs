@@ -8,12 +8,13 @@ use fluvial_model::placement::{Decision, chooses};
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::KeyValue;
-use futures::stream::{StreamExt as _, TryStreamExt as _};
+use futures::stream::StreamExt as _;
 
 use super::apply::Change;
 use super::context::PlannerContext;
+use super::failures::Failures;
 use super::gather;
-use super::informer::{DatasetName, InformerCache, NamespacedName, Revisioned};
+use super::informer::{DatasetName, InformerCache, NamespacedName, QueueItem, Revisioned};
 use crate::clock::fresh_uid;
 use crate::objects::{ObjectError, Stored};
 
@@ -27,39 +28,48 @@ const CONCURRENCY: usize = 8;
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &InformerCache,
+    failures: &mut Failures,
     mut names: Vec<DatasetName>,
 ) -> Result<Vec<DatasetName>, ObjectError> {
     names.sort_unstable();
     let keys: Vec<String> = names.iter().map(DatasetName::key).collect();
     let mut stored = gather::read(&context.objects, &Dataset::INFO.prefix(), &keys).await?;
-    let looks: Vec<_> = names
-        .into_iter()
-        .zip(&keys)
-        .map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key)))
-        .collect();
-    let unreported: Vec<Option<DatasetName>> =
-        futures::stream::iter(looks).buffer_unordered(CONCURRENCY).try_collect().await?;
-    Ok(unreported.into_iter().flatten().collect())
+    let plans: Vec<_> =
+        names.iter().zip(&keys).map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key))).collect();
+    let (mut outcomes, mut requeue, mut failed) =
+        (futures::stream::iter(plans).buffer_unordered(CONCURRENCY), Vec::new(), Vec::new());
+    while let Some((name, outcome)) = outcomes.next().await {
+        match outcome {
+            Ok(true) => {}
+            Ok(false) => requeue.push(name.clone()),
+            Err(error) if error.is_permanent() => failed.push((name.clone(), error)),
+            Err(error) => return Err(error),
+        }
+    }
+    for (name, error) in failed {
+        failures.isolate(context, QueueItem::Dataset(name), Err(error)).await?;
+    }
+    Ok(requeue)
 }
 
-/// Reconciles one dataset. Returns its name if it must be requeued.
-async fn reconcile_one(
+/// Reconciles one dataset. Returns its name, and false if it must be requeued.
+async fn reconcile_one<'a>(
     context: &PlannerContext,
     informer: &InformerCache,
-    name: DatasetName,
+    name: &'a DatasetName,
     stored: Option<KeyValue>,
-) -> Result<Option<DatasetName>, ObjectError> {
+) -> (&'a DatasetName, Result<bool, ObjectError>) {
     // The other inputs come from the informer cache and must not be older. The pending event queues the dataset again.
     if stored.as_ref().is_some_and(|kv| kv.mod_revision > informer.revision) {
-        return Ok(None);
+        return (name, Ok(true));
     }
-    let is_reported = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
-        Some(Ok(dataset)) => plan(context, informer, &name, dataset).await?,
+    let outcome = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
+        Some(Ok(dataset)) => plan(context, informer, name, dataset).await,
         // Skip it: the informer cache has already logged the decode error.
-        Some(Err(_)) => true,
-        None => forget(context, informer, &name).await?,
+        Some(Err(_)) => Ok(true),
+        None => forget(context, informer, name).await,
     };
-    Ok((!is_reported).then_some(name))
+    (name, outcome)
 }
 
 /// Cleans up after a deleted dataset.
@@ -115,8 +125,14 @@ async fn plan(
         }
     }
     put_runtimes(&mut change, informer, name, &next.status);
-    change.commit_for(context, name.key(), Some(revision)).await?;
-    write_statuses(context, informer, name, next.cache_locations).await
+    match change.commit_for(context, name.key(), Some(revision)).await {
+        Ok(_) => write_statuses(context, informer, name, next.cache_locations).await,
+        // The other clusters have their assignments.
+        Err(error) if error.is_permanent() => {
+            write_statuses(context, informer, name, next.cache_locations).await.and(Err(error))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Writes the dataset's CacheLocations. Returns false if more remain.

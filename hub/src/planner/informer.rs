@@ -37,7 +37,7 @@ pub(super) use self::names::DatasetName;
 pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
 use self::runtimes::Runtimes;
 pub(super) use self::work::DatasetWorkIndex;
-use self::work_queue::WorkQueue;
+pub(super) use self::work_queue::{QueueItem, WorkQueue};
 use crate::objects::{ObjectError, Objects, Stored};
 
 /// Page size of the initial list.

@@ -1,11 +1,10 @@
 //! ③⑧ The kinds of operations. A kind is one file that implements [`Handler`], and one line in [`KINDS`].
 //!
-//! [`controller`] reconciles all of them alike, with [`schedule`], [`pause`], [`queue`] and [`event`].
+//! [`controller`] reconciles all of them alike, with [`schedule`], [`pause`] and [`queue`].
 
 mod backup;
 mod controller;
 mod dependencies;
-mod event;
 mod expire;
 mod flow;
 mod handler;
@@ -28,7 +27,8 @@ pub(super) use self::expire::expire;
 use self::handler::Handler;
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::informer::{CachedOperation, Decoder, InformerCache, NamespacedName};
+use super::failures::Failures;
+use super::informer::{CachedOperation, Decoder, InformerCache, NamespacedName, QueueItem};
 use crate::objects::{ObjectError, Objects, Stored};
 
 /// Every kind of operation, in the order in which they are reconciled.
@@ -78,6 +78,7 @@ pub(super) fn decoders(kinds: &[Registration]) -> Vec<Decoder> {
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
+    failures: &mut Failures,
     kinds: &[Registration],
 ) -> Result<(), ObjectError> {
     for uid in informer.work_queue.take_orphans() {
@@ -92,7 +93,8 @@ pub(super) async fn reconcile(
     for registration in kinds {
         for (kind, name) in &queued {
             if *kind == registration.info.kind {
-                (registration.reconcile)(context, informer, name).await?;
+                let outcome = (registration.reconcile)(context, informer, name).await;
+                failures.isolate(context, QueueItem::Operation((kind, name.clone())), outcome).await?;
             }
         }
     }

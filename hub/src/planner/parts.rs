@@ -9,7 +9,7 @@
 use std::collections::{HashMap, HashSet};
 
 use fluvial_model::store::{Compare, Op, Revision, Txn};
-use futures::stream::{StreamExt as _, TryStreamExt as _};
+use futures::stream::StreamExt as _;
 
 use super::apply::{Change, committed};
 use super::context::PlannerContext;
@@ -104,9 +104,17 @@ impl Change {
             part.compares.extend(base.iter().cloned());
             committed(context, part)
         });
-        let done: Vec<Option<Revision>> =
-            futures::stream::iter(commits).buffer_unordered(CONCURRENCY).try_collect().await?;
-        Ok(done.iter().all(Option::is_some))
+        let mut commits = futures::stream::iter(commits).buffer_unordered(CONCURRENCY);
+        let (mut is_complete, mut refused) = (true, None);
+        while let Some(outcome) = commits.next().await {
+            match outcome {
+                Ok(revision) => is_complete &= revision.is_some(),
+                // The assignments of other clusters do not depend on the one that is too large.
+                Err(error) if error.is_permanent() => refused = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        refused.map_or(Ok(is_complete), Err)
     }
 }
 

@@ -6,6 +6,9 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use fluvial_model::kinds::{BackupRepository, Cluster, Dataset, Placement, Storage};
+use fluvial_model::resource::Resource as _;
+
 use super::entry::NamespacedName;
 use super::names::DatasetName;
 use super::operations::OperationKey;
@@ -36,6 +39,31 @@ impl RoundRobinQueue {
     }
 }
 
+/// One object to reconcile.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::planner) enum QueueItem {
+    Placement(NamespacedName),
+    Operation(OperationKey),
+    Repository(String),
+    Dataset(DatasetName),
+    Storage(String),
+    Cluster(String),
+}
+
+impl QueueItem {
+    /// The object's kind, namespace and name.
+    pub(in crate::planner) fn object(&self) -> (&'static str, &str, &str) {
+        match self {
+            Self::Placement((namespace, name)) => (Placement::INFO.kind, namespace, name),
+            Self::Operation((kind, (namespace, name))) => (kind, namespace, name),
+            Self::Repository(name) => (BackupRepository::INFO.kind, "", name),
+            Self::Dataset(dataset) => (Dataset::INFO.kind, dataset.namespace(), dataset.name()),
+            Self::Storage(name) => (Storage::INFO.kind, "", name),
+            Self::Cluster(name) => (Cluster::INFO.kind, "", name),
+        }
+    }
+}
+
 /// The objects to reconcile.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct WorkQueue {
@@ -51,6 +79,16 @@ pub(in crate::planner) struct WorkQueue {
 }
 
 impl WorkQueue {
+    pub(in crate::planner) fn add(&mut self, item: QueueItem) {
+        match item {
+            QueueItem::Placement(name) => self.placements.insert(name),
+            QueueItem::Operation(key) => self.operations.insert(key),
+            QueueItem::Repository(name) => self.repositories.insert(name),
+            QueueItem::Dataset(name) => self.first.waiting.insert(name),
+            QueueItem::Storage(name) => self.storages.insert(name),
+            QueueItem::Cluster(name) => self.clusters.insert(name),
+        };
+    }
     /// Enqueues a dataset at high priority.
     pub(in crate::planner) fn dataset(&mut self, name: DatasetName) {
         self.first.waiting.insert(name);

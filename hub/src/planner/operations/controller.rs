@@ -5,11 +5,13 @@
 
 use fluvial_model::kinds::OperationPhase;
 use fluvial_model::{budget, dependency};
+use fluvial_raft::StoreError;
 
 use super::handler::{Handler, Plan};
-use super::{event, pause, queue, schedule};
+use super::{pause, queue, schedule};
 use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
+use crate::planner::event::{self, Notice};
 use crate::planner::informer::{InformerCache, NamespacedName, Revisioned};
 use crate::quota;
 
@@ -36,7 +38,25 @@ pub(super) async fn reconcile<O: Handler>(
     if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
         plan = admit(context, informer, plan).await?;
     }
-    commit(context, informer, &current, plan).await
+    let is_first_work = !plan.work.is_empty() && informer.work_of(&current.value.meta().uid).next().is_none();
+    let outcome = commit(context, informer, &current, plan).await;
+    if outcome.is_err() {
+        informer.operations.starting.remove(&current.value.meta().uid);
+    }
+    match outcome {
+        // No agent has started on it, so there is nothing to wait for.
+        Err(ObjectError::Store { source: source @ StoreError::TooLarge { .. }, .. })
+            if is_first_work && !current.value.phase().is_final() =>
+        {
+            let mut failed = current.value.clone();
+            let message = format!("it cannot start because {source}; split it into smaller operations");
+            let status = failed.operation_status_mut();
+            status.observed_generation = current.value.meta().generation;
+            status.finish(OperationPhase::Failed, "TooLarge", &message, context.clock.now());
+            commit(context, informer, &current, Plan::new(failed)).await
+        }
+        outcome => outcome,
+    }
 }
 
 /// Lets an operation start if there are slots and a budget for it. Otherwise only its status changes, to say why not.
@@ -84,8 +104,12 @@ async fn commit<O: Handler>(
         change.put(context, &operation, Some(current.revision))?;
     }
     change.set_work(informer, &operation.meta().uid, &work)?;
-    if let Some(status) = operation.operation_status().filter(|status| status.phase != current.value.phase()) {
-        event::record(context, &mut change, &operation.meta().namespace, operation.as_owner(), status)?;
+    if let Some(status) = operation.operation_status()
+        && ![current.value.phase(), OperationPhase::Pending].contains(&status.phase)
+    {
+        let is_warning = status.phase == OperationPhase::Failed;
+        let notice = Notice { reason: status.phase.as_str(), message: &status.message, is_warning };
+        event::record(context, &mut change, &operation.meta().namespace, operation.as_owner(), notice)?;
     }
     change.commit(context).await?;
     Ok(())

@@ -1,7 +1,7 @@
 //! A kind of operation that only this file knows gets queueing, pausing, events, schedules and clean-up from the
 //! controller.
 
-use fluvial_model::desired::{DatasetKey, LoadWork, Work};
+use fluvial_model::desired::{DatasetKey, LoadWork, Work, assignment_key};
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{
@@ -12,6 +12,7 @@ use fluvial_model::meta::ObjectMeta;
 use fluvial_model::resource::{DecodeError, KindInfo, Resource};
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
+use fluvial_raft::store::MAX_TXN_OPS;
 use serde_json::{Value, json};
 
 use super::handler::{Handler, Plan};
@@ -31,11 +32,7 @@ impl Handler for DataProbe {
         if self.phase() == OperationPhase::Pending {
             next.operation_status_mut().begin("a", "probing".to_owned(), context.clock.now());
         }
-        let dataset = DatasetKey { namespace: "default".into(), name: "d".into(), uid: "u".into() };
-        let operation = self.meta().uid.clone();
-        let work =
-            LoadWork { dataset, operation, root: "r".into(), paths: Vec::new(), page_cache: false, adopted: false };
-        Ok(Plan::new(next).assign([("a".to_owned(), work)], Work::Load))
+        Ok(Plan::new(next).assign([("a".to_owned(), load_work(&self.meta().uid))], Work::Load))
     }
 }
 
@@ -43,12 +40,7 @@ impl Handler for DataProbe {
 async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     let hub = Hub::start().await;
     let objects = hub.state.objects.clone();
-    let context = PlannerContext {
-        objects: objects.clone(),
-        clock: hub.state.clock.clone(),
-        liveness: Default::default(),
-        needs_resync: Default::default(),
-    };
+    let context = context_of(&hub);
     let write = async |op| objects.txn(Txn { ops: vec![op], ..Txn::default() }).await.unwrap();
     let put = async |probe: DataProbe| write(Op::Put { key: probe.key(), value: probe.to_bytes().unwrap() }).await;
     let get = async |name: &str| {
@@ -80,13 +72,46 @@ async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     assert!(get("hourly").await.operation_status().unwrap().runs.as_ref().unwrap().next_schedule_time.is_some());
 }
 
+#[tokio::test]
+async fn work_in_more_clusters_than_a_transaction_holds_is_unassigned() {
+    let hub = Hub::start().await;
+    let context = context_of(&hub);
+    for cluster in (0..=MAX_TXN_OPS).map(|number| format!("c{number}")) {
+        let work = Work::Load(load_work("deleted"));
+        let txn = Txn::create(assignment_key(&cluster, &work.id()), serde_json::to_vec(&work).unwrap());
+        context.objects.txn(txn).await.unwrap();
+    }
+    let (mut informer, mut watch) = InformerCache::follow(&context.objects, decoders(KINDS)).await.unwrap();
+    informer.enqueue_all();
+    while informer.work_of("deleted").next().is_some() {
+        assert!(informer.work_queue.waits(), "the rest is not queued");
+        reconcile(&context, &mut informer, &mut Default::default(), KINDS).await.unwrap();
+        watch.next().await.unwrap().iter().for_each(|event| informer.apply(&context.objects, event));
+    }
+}
+
+fn context_of(hub: &Hub) -> PlannerContext {
+    PlannerContext {
+        objects: hub.state.objects.clone(),
+        clock: hub.state.clock.clone(),
+        liveness: Default::default(),
+        needs_resync: Default::default(),
+    }
+}
+
+fn load_work(operation: &str) -> LoadWork {
+    let dataset = DatasetKey { namespace: "default".into(), name: "d".into(), uid: "u".into() };
+    let operation = operation.to_owned();
+    LoadWork { dataset, operation, root: "r".into(), paths: Vec::new(), page_cache: false, adopted: false }
+}
+
 /// Runs two rounds, so that the second sees the writes of the first, and returns the resulting cache.
 async fn run_controller(context: &PlannerContext) -> InformerCache {
     let read = async || InformerCache::follow(&context.objects, decoders(KINDS)).await.unwrap().0;
     for _ in 0..2 {
         let mut informer = read().await;
         informer.enqueue_all();
-        reconcile(context, &mut informer, KINDS).await.unwrap();
+        reconcile(context, &mut informer, &mut Default::default(), KINDS).await.unwrap();
     }
     read().await
 }

@@ -1,51 +1,57 @@
-//! ⑧ The Events that `describe` shows for an operation: one for each phase that it has reached.
+//! ⑧ The Events that `describe` shows: the phases that an operation has reached, and failures to reconcile.
 
+use fluvial_model::kinds::Event;
 use fluvial_model::kinds::core::{EventSource, ObjectReference};
-use fluvial_model::kinds::{Event, OperationPhase, OperationStatus};
 use fluvial_model::meta::{ObjectMeta, OwnerReference};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::Op;
 
+use super::apply::Change;
+use super::context::PlannerContext;
+use crate::api::DEFAULT_NAMESPACE;
 use crate::clock::fresh_uid;
 use crate::objects::ObjectError;
-use crate::planner::apply::Change;
-use crate::planner::context::PlannerContext;
 
-/// Adds the Event for the phase that `operation` enters. The operation owns it, so a schedule leaves no Events of old
-/// runs behind.
+/// What an Event says.
+#[derive(Clone, Copy)]
+pub(super) struct Notice<'a> {
+    pub(super) reason: &'a str,
+    pub(super) message: &'a str,
+    pub(super) is_warning: bool,
+}
+
+/// Adds an Event, which replaces the object's earlier one with this reason. The object owns it, so a schedule leaves no
+/// Events of old runs behind.
 pub(super) fn record(
     context: &PlannerContext,
     change: &mut Change,
     namespace: &str,
-    operation: OwnerReference,
-    status: &OperationStatus,
+    object: OwnerReference,
+    Notice { reason, message, is_warning }: Notice<'_>,
 ) -> Result<(), ObjectError> {
-    if status.phase == OperationPhase::Pending {
-        return Ok(());
-    }
     let now = context.clock.now();
     let event = Event {
         api_version: Event::INFO.api_version(),
         kind: Event::INFO.kind.to_owned(),
         metadata: ObjectMeta {
-            name: format!("{}.{:.8}.{}", operation.name, operation.uid, status.phase.as_str().to_ascii_lowercase()),
-            namespace: namespace.to_owned(),
+            name: format!("{}.{:.8}.{}", object.name, object.uid, reason.to_ascii_lowercase()),
+            namespace: if namespace.is_empty() { DEFAULT_NAMESPACE } else { namespace }.to_owned(),
             uid: fresh_uid(),
             creation_timestamp: Some(now),
-            owner_references: vec![operation.clone()],
+            owner_references: vec![object.clone()],
             ..ObjectMeta::default()
         },
         involved_object: ObjectReference {
-            api_version: operation.api_version,
-            kind: operation.kind,
+            api_version: object.api_version,
+            kind: object.kind,
             namespace: namespace.to_owned(),
-            name: operation.name,
-            uid: operation.uid,
+            name: object.name,
+            uid: object.uid,
             ..ObjectReference::default()
         },
-        reason: status.phase.as_str().to_owned(),
-        message: status.message.clone(),
-        event_type: if status.phase == OperationPhase::Failed { "Warning" } else { "Normal" }.to_owned(),
+        reason: reason.to_owned(),
+        message: message.to_owned(),
+        event_type: if is_warning { "Warning" } else { "Normal" }.to_owned(),
         count: 1,
         first_timestamp: Some(now),
         last_timestamp: Some(now),
