@@ -229,7 +229,7 @@ impl Hub {
                 .add_service(
                     AgentServiceServer::new(sessions.clone())
                         .max_decoding_message_size(MAX_MESSAGE)
-                        .max_encoding_message_size(MAX_MESSAGE),
+                        .max_encoding_message_size(fluvial_proto::MAX_AGENT_MESSAGE),
                 )
                 .add_service(
                     HubServiceServer::new(HubCalls::new(context.clone()))

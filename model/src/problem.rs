@@ -1,6 +1,9 @@
 //! ⑦ A failure that an agent reports and an operation shows in its status.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+
+/// A message may quote a user's input of any length, but a report must fit into one message to the hub.
+const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// Why a piece of work cannot be done, as far as the agent can tell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -8,6 +11,7 @@ pub struct Problem {
     /// One word that programs can branch on: `NotFound`, `AccessDenied`, `ReadOnly`, `NoSpace`, `Unreachable`,
     /// `SourceChanged`, `Corrupt`, `Unsupported`, `Invalid`, `Internal`, `WrongPassword`, `Locked`.
     pub reason: String,
+    #[serde(serialize_with = "truncated")]
     pub message: String,
     /// Whether the agent retries automatically.
     pub retrying: bool,
@@ -16,4 +20,28 @@ pub struct Problem {
 impl Problem {
     /// The reason when a source no longer has the version that was asked for.
     pub const SOURCE_CHANGED: &str = "SourceChanged";
+}
+
+fn truncated<S: Serializer>(message: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    if message.len() <= MAX_MESSAGE_BYTES {
+        return serializer.serialize_str(message);
+    }
+    let end = message.floor_char_boundary(MAX_MESSAGE_BYTES - '…'.len_utf8());
+    serializer.serialize_str(&format!("{}…", &message[..end]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_message_is_truncated_between_characters() {
+        let sent = |message: String| {
+            let problem = Problem { reason: "Invalid".into(), message, retrying: false };
+            serde_json::from_value::<Problem>(serde_json::to_value(problem).unwrap()).unwrap().message
+        };
+        let longest = "x".repeat(MAX_MESSAGE_BYTES);
+        assert_eq!(sent(longest.clone()), longest);
+        assert_eq!(sent("é".repeat(1 << 20)), "é".repeat(MAX_MESSAGE_BYTES / 2 - 2) + "…");
+    }
 }

@@ -24,5 +24,17 @@ pub mod codec;
 pub mod convert;
 pub mod join;
 
+/// The largest message that agents accept: tonic's default.
+pub const MAX_AGENT_MESSAGE: usize = 4 << 20;
+
+impl v1::Assign {
+    /// Whether an agent can receive it. A larger one would end the session, and be sent again in the next.
+    #[must_use]
+    pub fn fits_in_a_message(&self) -> bool {
+        // The enclosing message adds a tag and a length.
+        prost::Message::encoded_len(self) + 16 <= MAX_AGENT_MESSAGE
+    }
+}
+
 /// The path of every gRPC method, `/fluvial.v1.SERVICE/METHOD`, taken from the descriptors.
 pub const METHODS: &[&str] = include!(concat!(env!("OUT_DIR"), "/methods.rs"));

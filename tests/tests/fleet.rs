@@ -2,6 +2,7 @@
 //! not read their stream.
 
 mod copies;
+mod large_objects;
 mod metrics;
 
 use std::fs;

@@ -190,6 +190,9 @@ impl Session {
         loop {
             tokio::select! {
                 received = inbound.message() => {
+                    if let Err(status) = &received && status.code() == tonic::Code::OutOfRange {
+                        tracing::warn!(cluster = self.cluster, "an agent is disconnected: {}", status.message());
+                    }
                     let Ok(Some(received)) = received else { return Ok(End::Left) };
                     last_received = Instant::now();
                     self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);

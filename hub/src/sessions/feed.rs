@@ -35,6 +35,8 @@ pub(super) struct Queue {
     pending: BTreeMap<String, Revision>,
     /// Id → keys of the Secrets that it names.
     secrets: HashMap<String, BTreeSet<String>>,
+    /// Assignments that are too large to send. The agent keeps its earlier version of each.
+    withheld: BTreeSet<String>,
     /// The revision of the last `Synced` sent.
     synced: Option<Revision>,
     sync_pending: bool,
@@ -95,6 +97,7 @@ impl Queue {
             cluster: cluster.to_owned(),
             pending: BTreeMap::new(),
             secrets: HashMap::new(),
+            withheld: BTreeSet::new(),
             synced: None,
             sync_pending: true,
         }
@@ -157,21 +160,27 @@ impl Queue {
         let Some((id, revision)) = self.pending.pop_first() else {
             self.sync_pending = false;
             self.synced = Some(at);
-            return Ok(Some(Message::Synced(v1::Synced { revision: at.0, kept: Vec::new() })));
+            return Ok(Some(Message::Synced(v1::Synced {
+                revision: at.0,
+                kept: self.withheld.iter().cloned().collect(),
+            })));
         };
         self.sync_pending = true;
+        self.withheld.remove(&id);
         let Some((kv, resolved)) = read(&self.objects, &assignment_key(&self.cluster, &id)).await? else {
             self.secrets.remove(&id);
             return Ok(Some(Message::Withdraw(v1::Withdraw { id, generation: revision.0 })));
         };
         let Some(resolved) = resolved else { return Ok(None) };
         self.remember(&id, resolved.secrets);
-        Ok(Some(Message::Assign(v1::Assign {
-            id,
-            generation: resolved.generation.0,
-            work: kv.value.into(),
-            secrets: resolved.values,
-        })))
+        let assign =
+            v1::Assign { id, generation: resolved.generation.0, work: kv.value.into(), secrets: resolved.values };
+        if !assign.fits_in_a_message() {
+            tracing::warn!(key = kv.key, "an assignment is not sent: with its Secrets it has more than 4 MiB");
+            self.withheld.insert(assign.id);
+            return Ok(None);
+        }
+        Ok(Some(Message::Assign(assign)))
     }
 }
 

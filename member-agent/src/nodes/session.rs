@@ -397,9 +397,18 @@ impl Session {
                 continue;
             }
             let work = serde_json::to_vec(&work).map_err(|error| Status::internal(error.to_string()))?;
-            self.sent.insert(id.clone(), sending);
-            let secrets = secrets.0.into_iter().collect();
-            self.publish(Outbound::Assign(v1::Assign { id, generation, work: work.into(), secrets })).await?;
+            let assign =
+                v1::Assign { id: id.clone(), generation, work: work.into(), secrets: secrets.0.into_iter().collect() };
+            if !assign.fits_in_a_message() {
+                tracing::warn!(
+                    id,
+                    node = self.node,
+                    "an assignment is not sent: with its Secrets it has more than 4 MiB"
+                );
+                continue;
+            }
+            self.sent.insert(id, sending);
+            self.publish(Outbound::Assign(assign)).await?;
         }
         Ok(())
     }

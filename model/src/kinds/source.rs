@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dialect;
 use crate::field::{FieldErrors, Path};
+use crate::names::MAX_SUBDOMAIN;
 use crate::uri::{Uri, UriError};
 
 /// Option names whose values are secrets, whatever the store; [`dialect`] has those of other engines.
@@ -129,6 +130,15 @@ pub fn validate_encrypt_options(encrypt_options: &[EncryptOption], path: &Path, 
         for (field, value) in [("name", &reference.name), ("key", &reference.key)] {
             if value.is_empty() {
                 errors.required(&at.key("valueFrom").key("secretKeyRef").key(field), "the Secret and its key");
+            }
+        }
+        for (field, value) in [("name", &reference.name), ("namespace", &reference.namespace), ("key", &reference.key)]
+        {
+            // It is not quoted, since it may be the secret itself.
+            if value.len() > MAX_SUBDOMAIN {
+                let message =
+                    format!("must have at most {MAX_SUBDOMAIN} bytes: it refers to a Secret, which holds the value");
+                errors.push(&at.key("valueFrom").key("secretKeyRef").key(field), message);
             }
         }
         if option.name.is_empty() {
