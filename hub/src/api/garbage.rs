@@ -3,7 +3,7 @@
 //! The leader runs it periodically. Concurrent runs are safe because every deletion is conditional on what was read.
 //!
 //! Invariant: a dependent is deleted only after a linearizable read shows each of its owners to be gone. Owners of
-//! unknown kinds count as alive.
+//! unknown kinds count as alive. An object that cannot be deleted does not hold up the others.
 
 use std::collections::BTreeSet;
 
@@ -97,36 +97,63 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         visit(objects, kind, |found| uids.extend(asked.contains(&found.meta.uid).then_some(found.meta.uid))).await?;
     }
     for owner in &orphaning {
-        let is_owner = |reference: &OwnerReference| reference.uid == owner.meta.uid;
-        for dependent in dependents.iter().filter(|found| found.meta.owner_references.iter().any(is_owner)) {
-            edit(objects, dependent.kind, &dependent.meta, |object| drop_owner(object, &owner.meta.uid)).await?;
-        }
-        edit(objects, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await?;
+        let outcome = orphan(objects, owner, &dependents).await;
+        skip_failure(outcome, &owner.kind.info.key(&owner.meta.namespace, &owner.meta.name))?;
     }
     for dependent in &dependents {
         let meta = &dependent.meta;
         if meta.owner_references.iter().any(|owner| uids.contains(&owner.uid)) {
             continue;
         }
-        let mut alive = false;
-        for owner in &meta.owner_references {
-            alive |= is_alive(objects, &meta.namespace, owner).await?;
-        }
-        if alive {
-            continue;
-        }
-        let preconditions = Preconditions { uid: Some(meta.uid.clone()), resource_version: None };
-        let how = Deletion { preconditions, ..Deletion::default() };
-        match delete_object(objects, now, dependent.kind, &meta.namespace, &meta.name, &how).await {
-            Ok(_) => collected.dependents += 1,
-            Err(ApiError::NotFound(_) | ApiError::Conflict { .. }) => {}
-            Err(error) => return Err(error),
-        }
+        let outcome = delete_if_ownerless(objects, now, dependent).await;
+        collected.dependents +=
+            usize::from(skip_failure(outcome, &dependent.kind.info.key(&meta.namespace, &meta.name))?);
     }
     for namespace in terminating {
-        collected.namespaces += usize::from(empty_namespace(objects, now, &namespace, usize::MAX).await?);
+        let outcome = empty_namespace(objects, now, &namespace, usize::MAX).await;
+        collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
     }
     Ok(collected)
+}
+
+/// Logs an error that concerns only the object at `key`, which the next pass tries again.
+fn skip_failure<T: Default>(outcome: Result<T, ApiError>, key: &str) -> Result<T, ApiError> {
+    match outcome {
+        Ok(_) | Err(ApiError::Unavailable { .. } | ApiError::Timeout { .. }) => outcome,
+        Err(error) => {
+            tracing::warn!(key, %error, "cannot garbage-collect an object");
+            Ok(T::default())
+        }
+    }
+}
+
+/// Removes an owner from its dependents, and then lets it go.
+async fn orphan(objects: &Objects, owner: &Found, dependents: &[Found]) -> Result<(), ApiError> {
+    let is_owner = |reference: &OwnerReference| reference.uid == owner.meta.uid;
+    for dependent in dependents.iter().filter(|found| found.meta.owner_references.iter().any(is_owner)) {
+        edit(objects, dependent.kind, &dependent.meta, |object| drop_owner(object, &owner.meta.uid)).await?;
+    }
+    edit(objects, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await
+}
+
+/// Deletes a dependent if all its owners are gone. Returns whether it did.
+async fn delete_if_ownerless(
+    objects: &Objects,
+    now: Timestamp,
+    Found { kind, meta }: &Found,
+) -> Result<bool, ApiError> {
+    for owner in &meta.owner_references {
+        if is_alive(objects, &meta.namespace, owner).await? {
+            return Ok(false);
+        }
+    }
+    let preconditions = Preconditions { uid: Some(meta.uid.clone()), resource_version: None };
+    let how = Deletion { preconditions, ..Deletion::default() };
+    match delete_object(objects, now, kind, &meta.namespace, &meta.name, &how).await {
+        Ok(_) => Ok(true),
+        Err(ApiError::NotFound(_) | ApiError::Conflict { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Visits the metadata of every object of a kind, one page at a time.
@@ -222,7 +249,7 @@ pub(super) async fn empty_namespace(
             match delete_object(objects, now, kind, name, object, &Deletion::default()).await {
                 Ok(super::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => left -= 1,
                 Ok(super::delete::DeleteOutcome::Marked(_)) => {}
-                Err(error) => return Err(error),
+                Err(error) => skip_failure(Err(error), &kv.key)?,
             }
         }
     }

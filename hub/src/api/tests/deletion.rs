@@ -89,6 +89,19 @@ async fn dependents_are_collected_after_their_owners_are_deleted() {
 }
 
 #[tokio::test]
+async fn object_that_cannot_be_collected_does_not_hold_up_the_others() {
+    let hub = Hub::start().await;
+    let gone = json!([{ "apiVersion": "v1", "kind": "Namespace", "name": "gone", "uid": "u-1" }]);
+    hub.merge(&format!("{NAMESPACES}/default"), &json!({ "metadata": { "ownerReferences": gone } })).await.ok(200);
+    hub.post(NAMESPACES, &json!({ "metadata": { "name": "team", "ownerReferences": gone } })).await.ok(201);
+    let collect = || collect_garbage(&hub.state.objects, &SystemClock);
+    assert_eq!(collect().await.unwrap(), Collected { dependents: 1, namespaces: 0 });
+    assert_eq!(collect().await.unwrap(), Collected { dependents: 0, namespaces: 1 });
+    assert_eq!(hub.get(&format!("{NAMESPACES}/team")).await.code, 404);
+    hub.get(&format!("{NAMESPACES}/default")).await.ok(200);
+}
+
+#[tokio::test]
 async fn orphan_policy_keeps_dependents() {
     let hub = Hub::start().await;
     let owner = hub.post(DATASETS, &dataset("owner")).await.ok(201);
