@@ -1,6 +1,6 @@
 //! ① Request bodies: strict decoding of JSON or YAML into an object of the kind.
 //!
-//! Invariants: size is limited to [`MAX_BODY`] and depth to the parser's limit; errors never echo a Secret's values.
+//! Invariants: size is limited to [`MAX_BODY`] and depth to [`MAX_OBJECT_DEPTH`]; errors never echo a Secret's values.
 
 use std::ops::Deref;
 use std::sync::{Arc, LazyLock};
@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::options::FieldValidation;
+use super::patch::depth;
 use crate::status::{ApiError, Subject};
 
 /// Maximum body size: etcd's default request limit, familiar to Kubernetes users.
@@ -168,6 +169,9 @@ pub fn parse(bytes: &[u8], notation: BodyFormat, secret: bool) -> Result<Value, 
     Err(ApiError::BadRequest(format!("the body could not be read: {problem}")))
 }
 
+/// Maximum nesting of an object. JSON parsers stop at 127 levels, and lists, watch events and assignments wrap it.
+const MAX_OBJECT_DEPTH: usize = 120;
+
 /// A decoded object and the warnings for the caller.
 #[derive(Debug)]
 pub struct Incoming {
@@ -200,6 +204,10 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
             }
             Some(_) => return Err(bad(format!("{field} must be a string"))),
         }
+    }
+    // `metadata.managedFields` is the hub's own, and mirrors the other fields a few levels deeper.
+    if fields.iter().any(|(name, field)| name != "metadata" && depth(field) > MAX_OBJECT_DEPTH) {
+        return Err(bad(format!("the object is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels")));
     }
     drop_nulls(&mut value);
     let decoded = (kind.decode)(&value).map_err(|error| refused(kind, name, error))?;

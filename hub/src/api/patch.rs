@@ -106,7 +106,7 @@ fn apply_json(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
     Ok(())
 }
 
-fn depth(value: &Value) -> usize {
+pub(super) fn depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
         Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),

@@ -210,13 +210,10 @@ impl Restoring {
             // retired.
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
         }
-        let value = if key.starts_with(&Dataset::INFO.prefix()) {
-            with_rescan_request(&object.value, self.above.epoch)
-                .ok_or_else(|| SnapshotError::damaged(format!("the dataset at {key} cannot be read")))?
-        } else {
-            object.value.to_vec()
-        };
-        Ok(self.seeding.put(key, &value)?)
+        // A dataset that cannot be read was stored that way, and must not keep the others from being restored.
+        let is_dataset = key.starts_with(&Dataset::INFO.prefix());
+        let rescanned = is_dataset.then(|| with_rescan_request(&object.value, self.above.epoch)).flatten();
+        Ok(self.seeding.put(key, rescanned.as_deref().unwrap_or(&object.value))?)
     }
 
     fn finish(

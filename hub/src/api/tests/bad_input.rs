@@ -13,6 +13,25 @@ use super::harness::*;
 use crate::access::Caller;
 
 #[tokio::test]
+async fn nested_object_is_refused_unless_it_can_be_read_back() {
+    let hub = Hub::start().await;
+    let create = async |levels: usize| {
+        let nested = "{a: ".repeat(levels) + "1" + &"}".repeat(levels);
+        let yaml = format!(
+            "{{metadata: {{name: d{levels}}}, spec: {{mounts: [{{mountPoint: 's3://bucket/'}}], tolerations: [{nested}]}}}}"
+        );
+        hub.call("POST", DATASETS, "application/yaml", yaml).await
+    };
+    create(117).await.ok(201);
+    // YAML's parser accepts one level more than JSON's.
+    for levels in [118, 125] {
+        let refused = create(levels).await;
+        assert!(refused.code == 400 && refused.message().contains("maximum of 120 levels"), "{}", refused.text);
+    }
+    assert_eq!(hub.get(DATASETS).await.ok(200)["items"][0]["metadata"]["name"], "d117");
+}
+
+#[tokio::test]
 async fn anonymous_callers_and_agents_are_rejected() {
     let hub = Hub::start().await;
     for path in [DATASETS, "/apis", "/openapi/v3", "/nowhere", "/apis/fluvial.io/v1alpha1/query"] {
