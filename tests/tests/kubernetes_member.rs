@@ -175,6 +175,20 @@ fn dataset_placed_by_the_hub_is_readable_by_pods() {
     member.cluster.apply(own).unwrap();
     api.wait_until("dataset", "taken", "/metadata/labels", |labels| labels["fluvial.io/cluster"] == "k");
 
+    // A dataset that the API server refuses does not hold up those after it.
+    member
+        .cluster
+        .create("{apiVersion: v1, kind: Namespace, metadata: {name: closed, finalizers: [example.org/hold]}}")
+        .unwrap();
+    member.cluster.kubectl(&["delete", "namespace", "closed", "--wait=false"]).unwrap();
+    api.fluvial(&["namespace", "create", "closed"]).unwrap();
+    api.fluvial(&["dataset", "create", "refused", "-n", "closed", "--mount", &format!("local://{folder}")]).unwrap();
+    api.fluvial(&["placement", "create", "near", "-n", "closed", "--dataset", "refused", "--cluster", "k"]).unwrap();
+    wait_for(DEADLINE, "the refusal to be logged", || match member.log() {
+        log if log.contains("because it is being terminated") => Ok(()),
+        log => Err(log),
+    });
+
     api.fluvial(&["placement", "create", "near", "--dataset", "models", "--cluster", "k"]).unwrap();
     let brought = member.cluster.wait_until("dataset", "models", "/status/phase", |phase| phase == "Bound");
     assert_eq!(brought["metadata"]["labels"]["fluvial.io/from-hub"], "true");
@@ -187,7 +201,7 @@ fn dataset_placed_by_the_hub_is_readable_by_pods() {
     let known = names(&api.query("select name from datasets").unwrap());
     assert_eq!(
         known,
-        BTreeSet::from(["models".to_owned(), "taken".to_owned()]),
+        BTreeSet::from(["models", "refused", "taken"].map(str::to_owned)),
         "datasets from the hub must not be registered back with it"
     );
 

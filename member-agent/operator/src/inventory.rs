@@ -139,7 +139,7 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
         if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own)
             && !brought.contains_key(name)
         {
-            create_local_dataset(&context.client, context, name, cache).await?;
+            skip_refusal(create_local_dataset(&context.client, context, name, cache).await, &name.0, &name.1)?;
         }
     }
     for (name, object) in brought {
@@ -147,9 +147,17 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
             dataset_states.get(&name).is_some_and(|dataset_state| dataset_state.cache.as_ref().is_some_and(|c| !c.own));
         if object.labels().contains_key(FROM_HUB) && !placed {
             let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &name.0, &context.kind);
-            delete(&datasets, &name.1, "delete a Dataset that the hub has unassigned").await?;
+            let deleted = delete(&datasets, &name.1, "delete a Dataset that the hub has unassigned").await;
+            skip_refusal(deleted, &name.0, &name.1)?;
         }
     }
+    Ok(())
+}
+
+/// Logs a refusal by a quota, a policy or a terminating namespace, so that it does not hold up the other datasets.
+fn skip_refusal(outcome: Result<(), Error>, namespace: &str, name: &str) -> Result<(), Error> {
+    let Some(refusal) = outcome.as_ref().err().and_then(Error::refusal) else { return outcome };
+    tracing::warn!(namespace, name, "{refusal}");
     Ok(())
 }
 
@@ -195,7 +203,7 @@ async fn clear_volumes(context: &Context) -> Result<(), Error> {
     for volume in context.volumes.state() {
         let Some((namespace, name)) = claimed_by(&volume) else { continue };
         if context.datasets.get(&reference(&context.kind, namespace, name)).is_none() {
-            context.delete_volume(&volume).await?;
+            skip_refusal(context.delete_volume(&volume).await, namespace, name)?;
         }
     }
     Ok(())
