@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 const LONG: Duration = Duration::from_secs(240);
 const IMAGE: &str = "docker.io/local/engines:1";
 const SYSTEM: &str = "--namespace=fluvial-system";
-const ENGINE_OBJECTS: &str = "--selector=app.kubernetes.io/name=fluvial-engine";
+const ENGINE_OBJECTS: &str = "app.kubernetes.io/name=fluvial-engine";
 /// The data is what `seq` prints up to this number.
 const LINES: u32 = 800_000;
 
@@ -84,7 +84,7 @@ fn run_side_by_side(bed: &Bed) {
 /// An upgrade of the agents restarts no engine.
 fn restart_agents(bed: &Bed) {
     let containers = "--output=jsonpath={.items[*].status.containerStatuses[*].containerID}";
-    let before = bed.kubectl(&["get", "pods", SYSTEM, ENGINE_OBJECTS, containers]);
+    let before = bed.kubectl(&["get", "pods", SYSTEM, "--selector", ENGINE_OBJECTS, containers]);
     bed.kubectl(&["delete", "pods", SYSTEM, "--selector=app.kubernetes.io/part-of=fluvial"]);
     for agents in ["deployment/fluvial-member", "daemonset/fluvial-node"] {
         bed.kubectl(&["rollout", "status", SYSTEM, agents, "--timeout=4m"]);
@@ -96,7 +96,7 @@ fn restart_agents(bed: &Bed) {
         case.until_serving();
         case.read("two");
     }
-    let after = bed.kubectl(&["get", "pods", SYSTEM, ENGINE_OBJECTS, containers]);
+    let after = bed.kubectl(&["get", "pods", SYSTEM, "--selector", ENGINE_OBJECTS, containers]);
     assert!(before.split(' ').all(|container| after.contains(container)), "{before}\n{after}");
     let juicefs = Case { bed, name: "juicefs", kind: "JuiceFSRuntime" };
     juicefs.kill("client");
@@ -106,7 +106,7 @@ fn restart_agents(bed: &Bed) {
 fn remove(bed: &Bed) {
     // An engine outlives its runtime while pods use it.
     bed.kubectl(&["delete", "juicefsruntime/juicefs", "dataset/s3fs", "pod/s3fs-one", "pod/s3fs-two"]);
-    bed.until_none("--selector=fluvial.io/dataset=s3fs");
+    bed.until_none("fluvial.io/dataset=s3fs");
     bed.kubectl(&["exec", "juicefs-one", "--", "sh", "-c", "echo late > /data/late"]);
 
     bed.kubectl(&["delete", "pods,datasets", "--selector=app!=redis", "--wait=false"]);
@@ -124,7 +124,7 @@ fn remove(bed: &Bed) {
 fn explains_what_does_not_serve(bed: &Bed) {
     let jindo = Case { bed, name: "jindo", kind: "JindoRuntime" };
     jindo.apply(Some(bed.bucket()), &json!({ "fuse": { "image": "mine" } }));
-    bed.wait("dataset/jindo", "condition=Ready");
+    bed.wait_for_condition("dataset", "jindo", "Ready");
     let status = bed.kubectl(&["get", "dataset/jindo", "--output=jsonpath={.status.conditions}"]);
     assert!(status.contains("not publicly available") && status.contains("without effect: fuse.image"), "{status}");
 
@@ -134,7 +134,7 @@ fn explains_what_does_not_serve(bed: &Bed) {
     let dataset = bed.installation.cluster.wait_long(LONG, "dataset", "broken", "/status/conditions/0", has_cause);
     assert_eq!(dataset["status"]["phase"], "NotBound");
     bed.kubectl(&["delete", "dataset", "jindo", "broken"]);
-    bed.until_none("--selector=fluvial.io/dataset=broken");
+    bed.until_none("fluvial.io/dataset=broken");
 }
 
 /// The store's two keys, as options with these names.
@@ -176,7 +176,7 @@ impl Bed {
             (fuse["image"], fuse["imageTag"]) = (IMAGE.into(), "".into());
             bed.create(&profile);
         }
-        bed.wait("pod/redis", "condition=Ready");
+        bed.wait_for_condition("pod", "redis", "Ready");
         bed
     }
 
@@ -201,14 +201,33 @@ impl Bed {
         })
     }
 
-    /// Watches an object, which is cheaper than polling from many threads.
-    fn wait(&self, object: &str, condition: &str) {
-        self.kubectl(&["wait", object, "--for", condition, &format!("--timeout={LONG:?}")]);
+    /// Waits until a field of an object's status, given as a JSON pointer, has this value.
+    #[track_caller]
+    fn wait_for_status(&self, kind: &str, name: &str, field: &str, value: impl Into<Value>) {
+        let value = value.into();
+        self.installation.cluster.wait_long(LONG, kind, name, &format!("/status/{field}"), |now| *now == value);
+    }
+
+    #[track_caller]
+    fn wait_for_condition(&self, kind: &str, name: &str, condition: &str) {
+        let holds = |it: &Value| it["type"] == condition && it["status"] == "True";
+        let is_met = |conditions: &Value| conditions.as_array().is_some_and(|all| all.iter().any(holds));
+        self.installation.cluster.wait_long(LONG, kind, name, "/status/conditions", is_met);
+    }
+
+    /// The engine objects of one resource that match a label selector.
+    fn list(&self, resource: &str, selector: &str) -> Vec<Value> {
+        let path = format!("/api/v1/namespaces/fluvial-system/{resource}?labelSelector={selector}");
+        let list: Value =
+            serde_json::from_str(&wait_for(LONG, &path, || self.installation.cluster.read(&path))).unwrap();
+        list["items"].as_array().unwrap().clone()
     }
 
     fn until_none(&self, selector: &str) {
         wait_for(LONG, "the engine objects to be deleted", || {
-            let left = self.kubectl(&["get", "pods,services,configmaps", SYSTEM, selector]);
+            let left =
+                ["pods", "services", "configmaps"].into_iter().flat_map(|resource| self.list(resource, selector));
+            let left: Vec<Value> = left.map(|object| object["metadata"]["name"].clone()).collect();
             if left.is_empty() { Ok(()) } else { Err(left) }
         });
     }
@@ -232,11 +251,11 @@ impl Case<'_> {
     }
 
     fn until_status(self, field: &str, value: &str) {
-        self.bed.wait(&format!("dataset/{}", self.name), &format!("jsonpath={{.status.{field}}}={value}"));
+        self.bed.wait_for_status("dataset", self.name, field, value);
     }
 
     fn until_serving(self) {
-        self.bed.wait(&format!("dataset/{}", self.name), "condition=Engine");
+        self.bed.wait_for_condition("dataset", self.name, "Engine");
         self.until_status("phase", "Bound");
     }
 
@@ -245,7 +264,7 @@ impl Case<'_> {
         let mut pod = with_claim(&name, self.name, "trap exit TERM; sleep 10000 & wait");
         pod["spec"]["nodeName"] = node.into();
         self.bed.installation.cluster.apply(&pod.to_string()).unwrap();
-        self.bed.wait(&format!("pod/{name}"), "condition=Ready");
+        self.bed.wait_for_condition("pod", &name, "Ready");
     }
 
     fn exec(self, node: &str, script: &str) -> Result<String, String> {
@@ -260,13 +279,13 @@ impl Case<'_> {
 
     /// A field of the engine's pod with this role on node `one`.
     fn component(self, role: &str, field: &str) -> String {
-        let selector = format!("--selector=fluvial.io/dataset={},fluvial.io/role={role}", self.name);
-        let output = format!("--output=jsonpath={{.items[*].{field}}}");
-        self.bed.kubectl(&["get", "pods", SYSTEM, &selector, "--field-selector=spec.nodeName=one", &output])
+        let pods = self.bed.list("pods", &format!("fluvial.io/dataset={},fluvial.io/role={role}", self.name));
+        let pod = pods.iter().find(|pod| pod["spec"]["nodeName"] == "one");
+        pod.and_then(|pod| pod.pointer(field)?.as_str()).unwrap_or_default().to_owned()
     }
 
     fn kill(self, role: &str) {
-        let container = || self.component(role, "status.containerStatuses[0].containerID");
+        let container = || self.component(role, "/status/containerStatuses/0/containerID");
         let before = container();
         let mut kill = self.bed.installation.node.command("ctr");
         kill.args(["--namespace=k8s.io", "tasks", "kill", "--all", "--signal=KILL"]);
@@ -280,13 +299,12 @@ impl Case<'_> {
     }
 
     fn scale(self) {
-        let runtime = format!("{}/{}", self.kind, self.name);
         self.bed.kubectl(&["label", "node/two", &format!("{}=worker", self.name)]);
         if self.kind == "ThinRuntime" {
             self.patch(&json!({ "worker": { "enabled": true } }));
         }
         self.patch(&json!({ "replicas": 2 }));
-        self.bed.wait(&runtime, "jsonpath={.status.workerNumberReady}=2");
+        self.bed.wait_for_status(&self.kind.to_lowercase(), self.name, "workerNumberReady", 2);
     }
 
     /// Changes the quota and a component's memory limit.
@@ -296,10 +314,10 @@ impl Case<'_> {
         self.patch(&json!({ "tieredstore": tiers, part: { "resources": {
             "requests": { "memory": "16Mi" }, "limits": { "memory": "2Gi" },
         } } }));
-        self.until_status(&format!(r"engines[0].settings.{part}\.resources\.limits\.memory"), "2Gi");
-        self.until_status("cacheStates.cacheCapacity", "512.00MiB");
+        self.until_status(&format!("engines/0/settings/{part}.resources.limits.memory"), "2Gi");
+        self.until_status("cacheStates/cacheCapacity", "512.00MiB");
         self.until_serving();
-        assert_eq!(self.component(role, "spec.containers[0].resources.limits.memory"), "2Gi", "{}", self.name);
+        assert_eq!(self.component(role, "/spec/containers/0/resources/limits/memory"), "2Gi", "{}", self.name);
     }
 
     /// The steps for an engine with files. The component with this role is killed and edited.
@@ -308,8 +326,8 @@ impl Case<'_> {
         self.until_status("fileNum", "1");
         let load = json!({ "dataset": { "name": self.name, "namespace": "default" } });
         self.bed.create(&object("DataLoad", self.name, &load));
-        self.bed.wait(&format!("dataload/{}", self.name), "jsonpath={.status.phase}=Complete");
-        self.until_status("cacheStates.cachedPercentage", "100.0%");
+        self.bed.wait_for_status("dataload", self.name, "phase", "Complete");
+        self.until_status("cacheStates/cachedPercentage", "100.0%");
         for node in ["one", "two"] {
             self.start_pod(node);
             self.read(node);
