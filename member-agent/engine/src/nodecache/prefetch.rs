@@ -122,8 +122,12 @@ pub(super) async fn prefetch(
             brought += file.bytes;
             all.push(run.file(file, tier));
         }
-        if all.is_empty() && queue.is_empty() && after.is_none() {
-            break;
+        if all.is_empty() {
+            if after.is_none() {
+                break;
+            }
+            // No file of this batch was within the quota.
+            continue;
         }
         let (bytes, ended) = tokio::select! {
             biased;

@@ -75,6 +75,22 @@ async fn full_tier_is_not_searched_again_for_each_file_that_does_not_fit() {
     assert_eq!(engine.status("uid-set").await.unwrap().unwrap().cached_files, 5);
 }
 
+#[tokio::test(start_paused = true)]
+async fn load_skips_files_beyond_its_quota_without_waiting() {
+    let bed = Bed::new(open);
+    let names: Vec<String> = (0..1000).map(|number| number.to_string()).collect();
+    names.iter().for_each(|name| bed.write(name, &[1], 1));
+    let root = bed.version(&names.iter().map(String::as_str).collect::<Vec<_>>(), false);
+    let engine = bed.engine(10_000);
+    engine.prepare(&CacheRequest { on_demand: true, ..bed.request("set", root) }).await.unwrap();
+    let request =
+        PrefetchRequest { uid: "uid-set".into(), root, paths: Vec::new(), page_cache: false, most_bytes: Some(0) };
+    // The paused clock advances only while the load waits for a timer.
+    let started = tokio::time::Instant::now();
+    let done = engine.prefetch(&request, &watch::Sender::default()).await.unwrap();
+    assert_eq!((done.files_done, done.without_space.is_some(), started.elapsed()), (0, true, Duration::ZERO));
+}
+
 #[tokio::test]
 async fn a_file_goes_to_the_first_tier_with_space() {
     let bed = Bed::new(open);
