@@ -9,7 +9,7 @@
 //! for a file that was fetched again and not synced.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use super::config::PART_BYTES;
 use crate::engine::{CacheRequest, EngineError};
 
+mod eviction;
 mod orders;
 mod subtree;
 mod unfinished;
@@ -50,9 +51,6 @@ CREATE TEMP TABLE listed(
   PRIMARY KEY(uid, path)) WITHOUT ROWID;
 ";
 
-const EVICTABLE: &str = "SELECT id, tier, bytes FROM objects o WHERE tier = ?1
-  AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id AND u.wanted) ORDER BY opened LIMIT ?2";
-
 /// The database.
 pub(super) struct Index {
     connection: Connection,
@@ -67,6 +65,8 @@ struct Memo {
     totals: HashMap<String, DatasetTotals>,
     /// By tier: the most that eviction can free.
     max_evictable: HashMap<String, u64>,
+    /// The objects that do not count towards it because they are open.
+    open: HashSet<String>,
 }
 
 /// A complete file of the cache.
@@ -321,35 +321,6 @@ impl Index {
             .prepare_cached("UPDATE objects SET opened = ?2 WHERE id = ?1 AND opened < ?2")
             .and_then(|mut statement| statement.execute(params![id, now]));
         checkpointed.map(drop).map_err(failed("note opening"))
-    }
-
-    /// The most that eviction can free in a tier, if that is known.
-    pub(super) fn max_evictable(&self, tier: &str) -> Option<u64> {
-        self.memo.borrow().max_evictable.get(tier).copied()
-    }
-
-    pub(super) fn set_max_evictable(&self, tier: String, bytes: u64) {
-        self.memo.borrow_mut().max_evictable.insert(tier, bytes);
-    }
-
-    /// Call this when files become evictable without a change to the index.
-    pub(super) fn clear_max_evictable(&self) {
-        self.memo.borrow_mut().max_evictable.clear();
-    }
-
-    /// How often [`Index::evictable`] has scanned a tier.
-    #[cfg(test)]
-    pub(super) fn eviction_scans(&self) -> i32 {
-        self.connection.prepare_cached(EVICTABLE).unwrap().get_status(rusqlite::StatementStatus::Run)
-    }
-
-    /// A tier's on-demand objects, least recently opened first.
-    pub(super) fn evictable(&self, tier: &str, limit: u32) -> Result<Vec<Object>, EngineError> {
-        let read = || {
-            let mut statement = self.connection.prepare_cached(EVICTABLE)?;
-            statement.query_map(params![tier, limit], object_of)?.collect::<Result<Vec<_>, _>>()
-        };
-        read().map_err(failed("find free space"))
     }
 
     /// A dataset's on-demand objects that no other dataset uses, least recently opened first.

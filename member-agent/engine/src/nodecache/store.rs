@@ -339,6 +339,7 @@ impl Drop for Lease {
             *count -= 1;
             if *count == 0 {
                 inner.open.remove(&self.id);
+                inner.index.closed(&self.id);
             }
         }
     }

@@ -89,8 +89,9 @@ impl Index {
         let (condition, values) = below(paths, 2);
         let sql = format!("SELECT EXISTS(SELECT 1 FROM uses u WHERE u.object = ?1 AND u.uid = ?2 AND {condition})");
         let first = [Value::Text(object.to_owned()), Value::Text(uid.to_owned())];
+        let values = params_from_iter(first.into_iter().chain(values));
         let found =
-            self.connection.query_row(&sql, params_from_iter(first.into_iter().chain(values)), |row| row.get(0));
+            self.connection.prepare_cached(&sql).and_then(|mut query| query.query_row(values, |row| row.get(0)));
         found.map_err(failed("look up uses"))
     }
 }

@@ -1,5 +1,6 @@
 //! Space in a tier: reservations, eviction on demand and background eviction.
 
+use std::ops::ControlFlow;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,8 +15,6 @@ use crate::nodecache::index::{DatasetTotals, Object, Unfinished};
 use crate::nodecache::provenance::Provenance;
 use crate::nodecache::store;
 
-/// Candidates per eviction pass; about 200 bytes each.
-const EVICTION_CANDIDATES: u32 = 10_000;
 /// Objects that a background sweep evicts before it releases the lock.
 const SWEEP_BATCH: usize = 128;
 
@@ -127,23 +126,22 @@ impl Store {
 
     /// Chooses objects to evict to free `aim` bytes, and returns them with their total size.
     fn choose(&self, inner: &Inner, tier: usize, aim: u64, max: usize) -> Result<(Vec<Object>, u64), EngineError> {
-        let (tier, mut chosen, mut sum, mut open_bytes) = (key(&self.tiers[tier]), Vec::new(), 0_u64, 0_u64);
-        for object in inner.index.evictable(&tier, EVICTION_CANDIDATES)? {
+        let (tier, mut chosen, mut sum, mut open) = (key(&self.tiers[tier]), Vec::new(), 0_u64, Vec::new());
+        let search = inner.index.visit_evictable(&tier, |object| {
             if sum >= aim || chosen.len() >= max {
-                return Ok((chosen, sum));
-            }
-            if is_loaded(inner, &object.id)? {
-                continue;
+                return Ok(ControlFlow::Break(()));
             }
             if inner.open.contains_key(&object.id) {
-                open_bytes += object.bytes;
-            } else {
+                open.push(object.id);
+            } else if !is_loaded(inner, &object.id)? {
                 sum += object.bytes;
                 chosen.push(object);
             }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        if search.is_continue() {
+            inner.index.set_max_evictable(tier, sum, open);
         }
-        // Open files count, since they may be closed at any moment.
-        inner.index.set_max_evictable(tier, sum + open_bytes);
         Ok((chosen, sum))
     }
 

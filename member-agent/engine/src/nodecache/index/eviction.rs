@@ -1,0 +1,57 @@
+//! The search for objects to evict, and what it remembers of a tier that has too few.
+
+use std::ops::ControlFlow;
+
+use super::{Index, Object, failed, object_of};
+use crate::engine::EngineError;
+
+const EVICTABLE: &str = "SELECT id, tier, bytes FROM objects o WHERE tier = ?1
+  AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id AND u.wanted) ORDER BY opened";
+
+impl Index {
+    /// Visits a tier's on-demand objects, least recently opened first, until `visit` breaks.
+    pub(in super::super) fn visit_evictable(
+        &self,
+        tier: &str,
+        mut visit: impl FnMut(Object) -> Result<ControlFlow<()>, EngineError>,
+    ) -> Result<ControlFlow<()>, EngineError> {
+        let failed = failed("find free space");
+        let mut statement = self.connection.prepare_cached(EVICTABLE).map_err(&failed)?;
+        for object in statement.query_map([tier], object_of).map_err(&failed)? {
+            if visit(object.map_err(&failed)?)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// The most that eviction can free in a tier, if that is known.
+    pub(in super::super) fn max_evictable(&self, tier: &str) -> Option<u64> {
+        self.memo.borrow().max_evictable.get(tier).copied()
+    }
+
+    /// Remembers what a search of the whole tier found, and which objects it skipped because they are open.
+    pub(in super::super) fn set_max_evictable(&self, tier: String, bytes: u64, open: Vec<String>) {
+        let mut memo = self.memo.borrow_mut();
+        memo.max_evictable.insert(tier, bytes);
+        memo.open.extend(open);
+    }
+
+    /// Call this when an object's last reader is gone.
+    pub(in super::super) fn closed(&self, object: &str) {
+        if self.memo.borrow_mut().open.remove(object) {
+            self.clear_max_evictable();
+        }
+    }
+
+    /// Call this when objects become evictable without a change to the index.
+    pub(in super::super) fn clear_max_evictable(&self) {
+        self.memo.borrow_mut().max_evictable.clear();
+    }
+
+    /// How often a tier was searched.
+    #[cfg(test)]
+    pub(in super::super) fn eviction_scans(&self) -> i32 {
+        self.connection.prepare_cached(EVICTABLE).unwrap().get_status(rusqlite::StatementStatus::Run)
+    }
+}
