@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_model::report::{CachePhase, Report};
 use fluvial_seams::PendingCalls;
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -142,7 +143,11 @@ impl Runner {
         let due = if running.task_kind == TaskKind::Cleaning {
             // Cleanup may have freed space for caches that did not fit.
             let is_cache = |id: &str| id.starts_with("cache/");
-            self.ended.retain(|id, _| !is_cache(id));
+            let is_ready = |id: &str, generation: u64| {
+                let last = self.works.ledger.last_report(id).filter(|last| last.generation == generation);
+                last.is_some_and(|last| matches!(last.report, Report::Cache(cache) if cache.phase == CachePhase::Ready))
+            };
+            self.ended.retain(|id, (generation, _)| !is_cache(id) || is_ready(id, *generation));
             for task in self.running.values_mut() {
                 task.repeat = task.running.task_kind == TaskKind::Working && is_cache(&task.running.id);
             }

@@ -146,7 +146,9 @@ impl WorkContext {
         loop {
             let all = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
             tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * all).max(pause)).await;
-            let media = known.nodes.iter().flat_map(|node| &node.media);
+            let mut status;
+            (status, pause) = self.status_and_pause(uid).await?;
+            let media = status.nodes.iter().flat_map(|node| &node.media);
             let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Choosing workers scans all nodes, so skip it when nothing is cached.
             let is_kept = held == 0 || self.env.workers.is_local_worker(uid) || self.mounts.show(uid);
@@ -155,12 +157,11 @@ impl WorkContext {
             let max = if is_over { Some(0) } else { work.quota_bytes };
             if let Some(max) = max.filter(|max| held > *max) {
                 self.engine.trim(uid, max).await?;
+                (status, pause) = self.status_and_pause(uid).await?;
             }
-            let held;
-            (held, pause) = self.status_and_pause(uid).await?;
-            if held != known {
-                self.publish(id, generation, Report::Cache(held.clone())).await?;
-                known = held;
+            if status != known {
+                self.publish(id, generation, Report::Cache(status.clone())).await?;
+                known = status;
             }
         }
     }
