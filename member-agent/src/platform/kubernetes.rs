@@ -56,6 +56,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const SECRET_TTL: Duration = Duration::from_secs(10);
 /// How long to cache that an object of the cluster uses its secrets for a location.
 const ALLOWED: Duration = Duration::from_secs(20);
+/// How long an authorization waits for the list of another before it makes its own.
+const SHARED_LIST_WAIT: Duration = Duration::from_secs(10);
 /// Poll interval for cleanup while the cluster leaves the fleet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for the hub to release the cluster before the agent uninstalls itself.
@@ -380,7 +382,7 @@ impl Kubernetes {
         if is_allowed() {
             return Ok(());
         }
-        let _guard = self.authorizing.lock().await;
+        let _guard = tokio::time::timeout(SHARED_LIST_WAIT, self.authorizing.lock()).await;
         if is_allowed() {
             return Ok(());
         }
