@@ -300,7 +300,11 @@ fn runs_processes(bed: &Installation, expected: &str) {
     let ran = api.fluvial(&[&process[..], &["sums"], &sum].concat());
     ran.unwrap();
     assert_eq!(api.fluvial(&["op", "logs", "sums"]).unwrap().trim(), expected);
-    let failed = api.fluvial(&[&process[..], &["fails"], &["--", "sh", "-c", "exit 7"]].concat()).unwrap_err();
+    let failed = api
+        .fluvial(&[&process[..], &["fails"], &["--", "sh", "-c", r"printf 'a\377b\n'; exit 7"]].concat())
+        .unwrap_err();
+    let log = api.fluvial(&["op", "logs", "fails"]).unwrap();
+    assert!(log.contains("a\u{fffd}b"), "a log that is not UTF-8: {log}");
     assert!(failed.contains("ExitCode") && failed.contains("exit code 7"), "{failed}");
     let gone = |name: &str| {
         wait_for(LONG, "a hub-created process to be deleted", || match bed.cluster.get("dataprocess", name) {

@@ -9,6 +9,7 @@ use fluvial_model::resource::Resource as _;
 use fluvial_operator::apply_params;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use fluvial_operator::jobs::OPERATION;
+use futures::AsyncReadExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, LogParams, Patch};
@@ -120,8 +121,12 @@ impl Kubernetes {
             let limit_bytes = i64::try_from(left).ok();
             let part = LogParams { container, limit_bytes, ..LogParams::default() };
             let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace().unwrap_or_default());
-            match pods.logs(&pod.name_any(), &part).await {
-                Ok(reported) => text.extend(reported.into_bytes()),
+            // Read as bytes: a log need not be UTF-8, and the limit can split a character.
+            match pods.log_stream(&pod.name_any(), &part).await {
+                Ok(log) => {
+                    let read = std::pin::pin!(log).read_to_end(&mut text).await;
+                    read.map_err(|error| problem("Unreachable", format!("read a pod's log: {error}"), true))?;
+                }
                 // The pod has not started, or is gone.
                 Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
                 Err(error) => return Err(api_problem(&error)),
