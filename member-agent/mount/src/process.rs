@@ -316,7 +316,7 @@ async fn connect(
         match UnixSeqpacket::connect(socket).await {
             Ok(connection) => {
                 let (mount, pid) = (mount.to_owned(), std::process::id());
-                let hello = FromMount::Hello { mount, pid, serving, versions: versions.to_vec() };
+                let hello = FromMount::Hello { mount, pid, serving, versions: wire::newest(versions) };
                 wire::send(&connection, &hello, None::<&File>).await?;
                 return Ok(Arc::new(connection));
             }
@@ -357,6 +357,9 @@ impl Process {
             tokio::select! {
                 ended = &mut end => return self.ended(None, ended).await,
                 connected = reconnect => connection = connected.ok(),
+            }
+            if connection.is_none() {
+                tokio::time::sleep(PAUSE).await;
             }
             if connection.is_none() && alone_since.elapsed() > ORPHAN_TIMEOUT && self.served.open_files() == 0 {
                 tracing::warn!(directory = %self.directory.display(), "no agent reconnected; unmounting");

@@ -70,7 +70,7 @@ pub struct Slot {
     pub source: String,
     /// Where the blocks of versions are.
     pub blocks: PathBuf,
-    /// All versions served so far; the last is current. Empty for a writable mount.
+    /// The versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
     /// Where a writable mount writes.
     targets: watch::Sender<Vec<WriteTargetSpec>>,
@@ -300,7 +300,7 @@ impl Connection {
         let mut versions = slot.versions.subscribe();
         let mut unwanted = slot.unwanted.subscribe();
         let mut targets = slot.targets.subscribe();
-        let first = versions.borrow_and_update().clone();
+        let first = wire::newest(&versions.borrow_and_update());
         let first_targets = targets.borrow_and_update().clone();
         self.welcome(serving, first, &first_targets).await?;
         let mut requests = JoinSet::new();
@@ -605,5 +605,21 @@ mod tests {
         let mut same = vec![version(1, "b")];
         assert!(adopt(&mut same, &[version(1, "a"), version(2, "b")]));
         assert_eq!(same, [version(1, "a"), version(2, "b")]);
+    }
+
+    #[tokio::test]
+    async fn process_reconnects_after_a_thousand_versions() {
+        let seen: Vec<_> = (1..=1000)
+            .map(|number| NumberedVersion { top_mode: Some(0o7777), ..version(number, &number.to_string()) })
+            .collect();
+        let (process, agent) = UnixSeqpacket::pair().unwrap();
+        let hello = FromMount::Hello { mount: "m".repeat(4096), pid: 1, serving: true, versions: wire::newest(&seen) };
+        wire::send(&process, &hello, None::<&File>).await.unwrap();
+        let received = wire::receive::<FromMount>(&agent).await.unwrap().unwrap();
+        let FromMount::Hello { versions: known, .. } = received.message else { unreachable!() };
+
+        let mut restarted = vec![version(1, "new")];
+        adopt(&mut restarted, &known);
+        assert_eq!(restarted[restarted.len() - 2..], [seen[999], version(1001, "new")]);
     }
 }

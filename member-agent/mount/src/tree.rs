@@ -35,18 +35,23 @@ impl Weighter<BlockHash, Arc<Node>> for NodeWeight {
     }
 }
 
-/// Decoded blocks. Clones are one cache.
+/// A version's root and top mode, and a pre-order index in it.
+type EntryKey = (Root, Option<u32>, u64);
+
+/// Decoded blocks and entries of all of a mount's versions. Clones are one cache.
 #[derive(Clone)]
 pub struct Nodes {
     blocks: BlockStore,
     cache: Arc<Cache<BlockHash, Arc<Node>, NodeWeight>>,
+    entries: Arc<Cache<EntryKey, Arc<IndexedEntry>>>,
 }
 
 impl Nodes {
     /// Reads blocks from this store.
     #[must_use]
     pub fn new(blocks: BlockStore) -> Self {
-        Self { blocks, cache: Arc::new(Cache::with_weighter(NODES, NODES_BYTES, NodeWeight)) }
+        let cache = Arc::new(Cache::with_weighter(NODES, NODES_BYTES, NodeWeight));
+        Self { blocks, cache, entries: Arc::new(Cache::new(INODE_CACHE_CAPACITY)) }
     }
 
     fn get(&self, hash: &BlockHash) -> Result<Arc<Node>, ReadError> {
@@ -92,14 +97,13 @@ pub struct Tree {
     pub root: Root,
     top_mode: Option<u32>,
     nodes: Nodes,
-    places: Cache<u64, Arc<IndexedEntry>>,
 }
 
 impl Tree {
     /// The tree of `root`, of which no block is read yet.
     #[must_use]
     pub fn new(root: Root, top_mode: Option<u32>, nodes: Nodes) -> Self {
-        Self { root, top_mode, nodes, places: Cache::new(INODE_CACHE_CAPACITY) }
+        Self { root, top_mode, nodes }
     }
 
     /// Looks up an entry by pre-order index.
@@ -107,7 +111,8 @@ impl Tree {
     /// # Errors
     /// If a block is missing or invalid.
     pub fn entry_at(&self, preorder: u64) -> Result<Option<Arc<IndexedEntry>>, ReadError> {
-        if let Some(place) = self.places.get(&preorder) {
+        let key = (self.root, self.top_mode, preorder);
+        if let Some(place) = self.nodes.entries.get(&key) {
             return Ok(Some(place));
         }
         let mut found = preorder::by_preorder(self.root, preorder, &|hash| self.nodes.get(hash))?;
@@ -118,7 +123,7 @@ impl Tree {
         }
         let found = found.map(Arc::new);
         if let Some(place) = &found {
-            self.places.insert(preorder, place.clone());
+            self.nodes.entries.insert(key, place.clone());
         }
         Ok(found)
     }

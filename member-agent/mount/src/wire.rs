@@ -21,6 +21,8 @@ use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
 /// Maximum message size: a 4 KiB path with sixfold JSON escaping, plus a margin.
 const MAX_BYTES: usize = 32 << 10;
+/// Versions in a `Hello` or `Welcome`, at up to 115 bytes each.
+const MAX_VERSIONS: usize = 200;
 /// Ancillary buffer size, enough for one descriptor.
 const ANCILLARY_BYTES: usize = 64;
 
@@ -36,6 +38,11 @@ pub struct NumberedVersion {
     pub top_mode: Option<u32>,
 }
 
+/// The newest of a mount's versions, as many as fit into a message. A mount may see thousands.
+pub(crate) fn newest(versions: &[NumberedVersion]) -> Vec<NumberedVersion> {
+    versions[versions.len().saturating_sub(MAX_VERSIONS)..].to_vec()
+}
+
 /// Messages from the mount process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum FromMount {
@@ -47,7 +54,7 @@ pub enum FromMount {
         pid: u32,
         /// Whether it is already serving and is only reconnecting.
         serving: bool,
-        /// The versions that it knows.
+        /// The newest versions that it knows.
         versions: Vec<NumberedVersion>,
     },
     /// Sent before `Serving` by a read-only mount. Attached: the open-file table, for a successor.
@@ -154,7 +161,7 @@ pub enum FromAgent {
         source: String,
         /// Where the blocks of versions are.
         blocks: PathBuf,
-        /// Every version that inodes may name; the last one is current.
+        /// The newest versions that inodes may name; the last one is current.
         versions: Vec<NumberedVersion>,
         /// The device's recorded INIT request.
         init: Vec<u8>,
