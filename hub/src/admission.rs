@@ -8,7 +8,7 @@
 mod common;
 mod runtimes;
 
-use fluvial_model::access::{RoleRef, Subject};
+use fluvial_model::access::{RoleRef, SHARE_PREFIX, Subject};
 use fluvial_model::field::{Cause, FieldErrors, Path};
 use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
@@ -106,17 +106,30 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// The additional write for a deletion, if any: deleting a user revokes their certificates.
+/// The additional write for a deletion, if any: deleting a user revokes their certificates, and deleting a dataset ends
+/// its share, which would otherwise apply to a new dataset of that name until garbage collection.
 ///
 /// # Errors
 /// If the store is unavailable.
 pub async fn deletion_side_effect(
     objects: &Objects,
     info: &KindInfo,
-    name: &str,
+    object: &Value,
     now: Timestamp,
 ) -> Result<Option<Op>, StoreError> {
-    if is::<User>(info) { revoke_user(&*objects.store, name, now).await.map(Some) } else { Ok(None) }
+    let meta = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+    if is::<User>(info) {
+        return revoke_user(&*objects.store, meta("name"), now).await.map(Some);
+    }
+    if !is::<Dataset>(info) {
+        return Ok(None);
+    }
+    let key = RoleBinding::INFO.key(meta("namespace"), &format!("{SHARE_PREFIX}{}", meta("name")));
+    let stored = objects.store.get(&key, Consistency::Linearizable).await?;
+    let binding = stored.and_then(|kv| RoleBinding::from_bytes(&kv.value).ok());
+    let is_owned =
+        |binding: RoleBinding| matches!(&binding.metadata.owner_references[..], [owner] if owner.uid == meta("uid"));
+    Ok(binding.is_some_and(is_owned).then_some(Op::Delete { key }))
 }
 
 /// Whether nothing is wrong except that referenced objects do not exist.

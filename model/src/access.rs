@@ -24,6 +24,8 @@ pub use self::rule::{Action, ActionTarget, PolicyRule};
 
 /// The API group of roles and bindings.
 pub const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
+/// Followed by a dataset's name, the name of the Role and the RoleBinding that share it.
+pub const SHARE_PREFIX: &str = "fluvial:share:";
 /// Members of this group bypass all roles, so that a broken role can always be repaired.
 pub const MASTERS: &str = "system:masters";
 /// The group of all authenticated callers.

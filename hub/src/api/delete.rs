@@ -80,7 +80,7 @@ pub async fn delete_object(
         let gone = stored::finalizers(&object).is_empty();
         let mut txn = if gone {
             let mut txn = Txn::delete(key.clone(), held.revision);
-            txn.ops.extend(admission::deletion_side_effect(objects, &kind.info, name, now).await?);
+            txn.ops.extend(admission::deletion_side_effect(objects, &kind.info, &object, now).await?);
             txn
         } else {
             set_deletion_timestamp(&mut object, now, is_namespace);

@@ -1,4 +1,5 @@
-//! ① Garbage collection of dependents whose owners are gone, and of the contents of terminating namespaces.
+//! ① Garbage collection of dependents whose owners are gone, of the contents of terminating namespaces, and of expired
+//! user tokens.
 //!
 //! The leader runs it periodically. Concurrent runs are safe because every deletion is conditional on what was read.
 //!
@@ -7,12 +8,12 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_model::kinds::{KINDS, Namespace};
+use fluvial_model::kinds::{DataMigrate, DataRestore, KINDS, Namespace, UserToken};
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::resource::{Kind, Resource as _, Scope};
 use fluvial_model::store::{KeyValue, Txn, TxnOutcome};
 use fluvial_raft::Consistency;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -22,6 +23,9 @@ use crate::admission::NAMESPACE_FINALIZER;
 use crate::clock::Clock;
 use crate::objects::{Objects, visit_all};
 use crate::status::ApiError;
+
+/// For this long, whoever presents an expired token is told that it has expired.
+const KEEP_EXPIRED_TOKENS: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// Counts from one garbage collection pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -113,7 +117,22 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         let outcome = empty_namespace(objects, now, &namespace, usize::MAX).await;
         collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
     }
+    delete_expired_tokens(objects, now).await?;
     Ok(collected)
+}
+
+async fn delete_expired_tokens(objects: &Objects, now: Timestamp) -> Result<(), ApiError> {
+    let is_expired = |kv: &KeyValue| {
+        let expires_at = UserToken::from_bytes(&kv.value).ok().and_then(|token| token.spec.expires_at);
+        expires_at.is_some_and(|time| now.duration_since(time) > KEEP_EXPIRED_TOKENS)
+    };
+    let mut expired = Vec::new();
+    let pages = |page: Vec<KeyValue>| expired.extend(page.into_iter().filter(is_expired));
+    visit_all(&*objects.store, &UserToken::INFO.prefix(), Consistency::Stale, pages).await?;
+    for token in expired {
+        objects.store.txn(Txn::delete(token.key, token.mod_revision)).await?;
+    }
+    Ok(())
 }
 
 /// Logs an error that concerns only the object at `key`, which the next pass tries again.
@@ -236,7 +255,15 @@ pub(super) async fn empty_namespace(
     }
     let mut left = 0;
     let mut budget = max;
-    for kind in KINDS.iter().filter(|kind| kind.info.scope == Scope::Namespaced) {
+    // Secrets go last, and only after the operations that need them to remove their partial copies.
+    let mut kinds: Vec<&Kind> = KINDS.iter().filter(|kind| kind.info.scope == Scope::Namespaced).collect();
+    kinds.sort_by_key(|kind| kind.info.secret);
+    let mut is_cleaning_up = false;
+    for kind in kinds {
+        if kind.info.secret && is_cleaning_up {
+            break;
+        }
+        let left_before = left;
         let prefix = kind.info.namespace_prefix(name);
         let (items, _) = stored::list_all(&objects.store, &prefix, Consistency::Linearizable).await?;
         for kv in items {
@@ -252,6 +279,8 @@ pub(super) async fn empty_namespace(
                 Err(error) => skip_failure(Err(error), &kv.key)?,
             }
         }
+        is_cleaning_up |=
+            left > left_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
     }
     if left > 0 {
         return Ok(false);

@@ -6,7 +6,7 @@
 
 use axum::body::Body;
 use fluvial_model::access::ActionTarget;
-use fluvial_model::kinds::DatasetMount;
+use fluvial_model::kinds::{Dataset, DatasetMount};
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 use http::request::Parts;
@@ -48,8 +48,12 @@ pub(super) async fn admit(
             if !spec.read_only || shared_dataset(&metadata.name).as_ref() != Some(&spec.dataset) {
                 return Ok(None);
             }
-            // Only what was checked is passed on: no finalizers, no owners.
+            let dataset = objects.get::<Dataset>(namespace, &spec.dataset, Consistency::Linearizable).await?;
+            let Some(dataset) = dataset else { return Ok(None) };
+            // Only what was checked is passed on: no finalizers, no other owners.
             let mut mount = DatasetMount::new(namespace, &metadata.name, spec);
+            // A later dataset of this name is not shared.
+            mount.metadata.owner_references = vec![dataset.object.as_owner()];
             mount.metadata.annotations.insert(MOUNTED_BY.to_owned(), user.to_owned());
             Ok(Some(Body::from(json!(mount).to_string())))
         }

@@ -487,7 +487,7 @@ async fn change(
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
             let mut txn = Txn::delete(key.clone(), held.revision);
-            txn.ops.extend(admission::deletion_side_effect(&state.objects, info, name, state.clock.now()).await?);
+            txn.ops.extend(admission::deletion_side_effect(&state.objects, info, &object, state.clock.now()).await?);
             Some(txn)
         } else {
             let value = stored::encode(&state.objects, target.kind, &key, &object)?;

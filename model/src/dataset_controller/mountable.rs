@@ -1,17 +1,30 @@
 //! ③ Which of a dataset's mounts can be assigned to their clusters.
 
 use super::context::Inputs;
-use crate::kinds::{Cluster, ClusterState, DatasetMount, DatasetMountPhase};
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase};
+use crate::meta::ObjectMeta;
 
 /// The platform whose agents serve DatasetMounts; on Kubernetes, pods use volumes instead.
 const PLATFORM: &str = "host";
 
 /// The mounts that are not being deleted and whose cluster can mount.
 pub(super) fn live<'a>(inputs: &Inputs<'a>) -> impl Iterator<Item = &'a DatasetMount> {
-    let clusters = inputs.clusters;
+    let Inputs { clusters, dataset, .. } = *inputs;
     inputs.mounts.iter().copied().filter(move |mount| {
-        mount.metadata.deletion_timestamp.is_none() && clusters.get(&mount.spec.cluster).is_some_and(can_mount)
+        mount.metadata.deletion_timestamp.is_none()
+            && !is_of_earlier_dataset(mount, dataset)
+            && clusters.get(&mount.spec.cluster).is_some_and(can_mount)
     })
+}
+
+/// Whether the mount is owned by a deleted dataset of the same name, and so awaits garbage collection.
+pub(super) fn is_of_earlier_dataset(mount: &DatasetMount, dataset: &Dataset) -> bool {
+    let ObjectMeta { name, uid, .. } = &dataset.metadata;
+    mount
+        .metadata
+        .owner_references
+        .iter()
+        .any(|owner| owner.kind == dataset.kind && owner.name == *name && owner.uid != *uid)
 }
 
 pub(super) fn can_mount(cluster: &Cluster) -> bool {

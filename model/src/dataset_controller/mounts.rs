@@ -1,7 +1,7 @@
 //! ③⑧ Assignments and status for the mounts of a dataset.
 
 use super::context::{Inputs, Plan, WorkById, key, report};
-use super::mountable::{can_mount, live, takes_precedence};
+use super::mountable::{can_mount, is_of_earlier_dataset, live, takes_precedence};
 use super::runtimes;
 use super::writes::{self, Refusal};
 use crate::desired::{MountWork, Work};
@@ -35,6 +35,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             _ => writes::wants_to_write(inputs, mount).then(|| writes::write_targets(inputs, &next.status, mount)),
         };
         let current = match (inputs.clusters.get(cluster), &next.status.root, source) {
+            _ if is_of_earlier_dataset(mount, inputs.dataset) => fails("its dataset was deleted".to_owned()),
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
             (Some(known), ..) if !can_mount(known) => {
                 fails(format!("cluster \"{cluster}\" is leaving, or mounts datasets only into pods"))

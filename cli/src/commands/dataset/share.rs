@@ -4,7 +4,7 @@
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use fluvial_model::access::{RBAC_GROUP, Subject};
+use fluvial_model::access::{RBAC_GROUP, SHARE_PREFIX, Subject};
 use fluvial_model::kinds::{DATA_GROUP, Dataset, FLUVIAL_GROUP, Role, RoleBinding, User};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use http::Method;
@@ -55,7 +55,7 @@ pub(super) struct Shares<'a> {
 }
 
 fn role_name(dataset: &Dataset) -> String {
-    format!("fluvial:share:{}", dataset.metadata.name)
+    format!("{SHARE_PREFIX}{}", dataset.metadata.name)
 }
 
 /// The dataset's Role or RoleBinding; null if there is none.

@@ -1,5 +1,9 @@
 //! Delete: finalizers, preconditions, owners, namespaces.
 
+use fluvial_model::kinds::{UserToken, UserTokenSpec};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::Txn;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::super::{Collected, collect_garbage};
@@ -157,8 +161,8 @@ async fn empty_namespace_is_deleted_immediately_and_default_is_protected() {
 async fn deleting_a_user_revokes_a_certificate_from_a_hub_whose_clock_is_ahead() {
     use crate::revocations::{record_issue, user_revocation};
     let (hub, users) = (Hub::start().await, "/apis/fluvial.io/v1alpha1/users");
-    let (store, now) = (&*hub.state.objects.store, jiff::Timestamp::now());
-    let ahead = now + jiff::SignedDuration::from_hours(1);
+    let (store, now) = (&*hub.state.objects.store, Timestamp::now());
+    let ahead = now + SignedDuration::from_hours(1);
     hub.post(users, &json!({ "metadata": { "name": "bob" } })).await.ok(201);
     for date in [ahead, now] {
         record_issue(store, "bob", date).await.unwrap();
@@ -166,4 +170,55 @@ async fn deleting_a_user_revokes_a_certificate_from_a_hub_whose_clock_is_ahead()
     hub.delete(&format!("{users}/bob")).await.ok(200);
     let (key, expected) = user_revocation("bob", ahead);
     assert_eq!(store.get(&key, fluvial_raft::Consistency::Linearizable).await.unwrap().unwrap().value, expected);
+}
+
+#[tokio::test]
+async fn share_ends_with_its_dataset_and_not_at_the_next_collection() {
+    const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
+    let hub = Hub::start().await;
+    for (name, is_owned, code) in [("shared", true, 404), ("bound-by-hand", false, 200)] {
+        let uid = hub.post(DATASETS, &dataset(name)).await.ok(201)["metadata"]["uid"].clone();
+        let owner = json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset", "name": name, "uid": uid });
+        let share = format!("fluvial:share:{name}");
+        let binding = json!({
+            "metadata": { "name": share, "ownerReferences": Vec::from_iter(is_owned.then_some(owner)) },
+            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": share },
+        });
+        hub.post(BINDINGS, &binding).await.ok(201);
+        hub.delete(&format!("{DATASETS}/{name}")).await.ok(200);
+        assert_eq!(hub.get(&format!("{BINDINGS}/{share}")).await.code, code, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn user_tokens_are_collected_a_month_after_they_expire() {
+    let hub = Hub::start().await;
+    let objects = &hub.state.objects;
+    let tokens = [("valid", -1, 200), ("expired", 29, 200), ("forgotten", 31, 404)];
+    for (name, days, _) in tokens {
+        let expires_at = Some(Timestamp::now() - SignedDuration::from_hours(days * 24));
+        let token = UserToken::new("", name, UserTokenSpec { expires_at, ..UserTokenSpec::default() });
+        objects.store.txn(Txn::create(token.key(), objects.encode(&token).unwrap())).await.unwrap();
+    }
+    collect_garbage(objects, &SystemClock).await.unwrap();
+    for (name, _, code) in tokens {
+        assert_eq!(hub.get(&format!("/apis/fluvial.io/v1alpha1/usertokens/{name}")).await.code, code, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn terminating_namespace_keeps_its_secrets_until_migrations_have_cleaned_up() {
+    let hub = Hub::start().await;
+    hub.populate().await;
+    hub.post(NAMESPACES, &json!({ "metadata": { "name": "team" } })).await.ok(201);
+    let [datasets, migrates, secrets] = [DATASETS, MIGRATES, SECRETS].map(|path| path.replace("default", "team"));
+    hub.post(&datasets, &dataset("d")).await.ok(201);
+    hub.post(&secrets, &json!({ "metadata": { "name": "keys" }, "stringData": { "k": "v" } })).await.ok(201);
+    let spec = json!({ "from": { "dataset": { "name": "d" } }, "to": { "storage": { "name": "disk" } } });
+    hub.post(&migrates, &json!({ "metadata": { "name": "m" }, "spec": spec })).await.ok(201);
+    hub.delete(&format!("{NAMESPACES}/team")).await.ok(200);
+    assert_eq!(collect_garbage(&hub.state.objects, &SystemClock).await.unwrap().namespaces, 0);
+    hub.get(&format!("{secrets}/keys")).await.ok(200);
+    hub.merge(&format!("{migrates}/m"), &json!({ "metadata": { "finalizers": [] } })).await.ok(200);
+    assert_eq!(collect_garbage(&hub.state.objects, &SystemClock).await.unwrap().namespaces, 1);
 }

@@ -132,3 +132,15 @@ fn status_says_why_a_mount_is_read_only() {
     world.mounts[0].spec.read_only = true;
     assert_eq!(reason(&world), "the mount sets readOnly");
 }
+
+#[test]
+fn mount_owned_by_a_deleted_dataset_does_not_show_its_successor() {
+    let mut world = World::new("s3://bucket/x", &["a"]);
+    world.scanned();
+    world.mount("m", "a", "/mnt");
+    world.mounts[0].metadata.owner_references = vec![world.dataset.as_owner()];
+    assert_eq!(world.plan().assignments.len(), 2, "the mount and its cache");
+    world.dataset.metadata.uid = "successor".into();
+    assert!(world.plan().assignments.is_empty());
+    assert_eq!(mount_messages(&world), [(DatasetMountPhase::Failed, "its dataset was deleted".to_owned())]);
+}
