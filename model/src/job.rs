@@ -10,14 +10,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::dependency::DependencyState;
 use crate::desired::{DatasetKey, ProcessMount, ProcessWork};
 use crate::kinds::dataprocess::ClaimedDataset;
 use crate::kinds::{
     Cluster, ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
-    OperationPhase, Progress,
+    DatasetMountStatus, OperationPhase, Progress,
 };
 use crate::ranking::Candidate;
 use crate::report::{ProcessPhase, ProcessReport};
@@ -26,6 +26,10 @@ use crate::report::{ProcessPhase, ProcessReport};
 const HOST: &str = "host";
 /// The host directory for the mounts of processes.
 pub const MOUNTS: &str = "/run/fluvial/processes";
+/// How the message of a mount begins whose dataset does not exist.
+pub const NO_DATASET: &str = "there is no dataset";
+/// How long a process waits for such a dataset to be created.
+const DATASET_WAIT: SignedDuration = SignedDuration::from_mins(10);
 
 /// The inputs for reconciling a DataProcess.
 #[derive(Debug, Clone, Copy)]
@@ -225,7 +229,11 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         mount.and_then(|mount| mount.status.clone()).unwrap_or_default()
     };
     let all: Vec<_> = wanted.iter().map(|spec| (&spec.dataset, current(spec))).collect();
-    if let Some((dataset, failed)) = all.iter().find(|(_, current)| current.phase == DatasetMountPhase::Failed) {
+    let is_overdue = status.operation.started_time.is_some_and(|time| inputs.now.duration_since(time) > DATASET_WAIT);
+    let has_failed = |mount: &DatasetMountStatus| {
+        mount.phase == DatasetMountPhase::Failed || (is_overdue && mount.message.starts_with(NO_DATASET))
+    };
+    if let Some((dataset, failed)) = all.iter().find(|(_, current)| has_failed(current)) {
         let message = format!("dataset {dataset} cannot be mounted: {}", failed.message);
         return finish(inputs, status, OperationPhase::Failed, "NotMounted", &message);
     }

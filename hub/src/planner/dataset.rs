@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use fluvial_model::dataset_controller::{self, Inputs, Plan};
+use fluvial_model::job::NO_DATASET;
 use fluvial_model::kinds::{CacheLocation, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement};
 use fluvial_model::placement::{Decision, chooses};
 use fluvial_model::report::StoredReport;
@@ -80,7 +81,7 @@ async fn forget(context: &PlannerContext, informer: &InformerCache, name: &Datas
     }
     retire_locations(&mut change, informer, name, &BTreeSet::new());
     for at in mounts_of(informer, name) {
-        let message = format!("there is no dataset \"{}\" in namespace \"{}\"", name.name(), name.namespace());
+        let message = format!("{NO_DATASET} \"{}\" in namespace \"{}\"", name.name(), name.namespace());
         let observed_generation = at.value.metadata.generation;
         let status = DatasetMountStatus { observed_generation, message, ..Default::default() };
         put_mount(context, &mut change, at, status)?;

@@ -153,3 +153,15 @@ fn failures_and_dry_runs_report_their_reasons() {
     removed.clusters.clear();
     assert_eq!(removed.step().1, "ClusterRemoved");
 }
+
+#[test]
+fn process_fails_if_a_dataset_to_mount_stays_missing() {
+    let mut process = Fixture::new(json!({}));
+    process.step();
+    let message = format!("{NO_DATASET} \"misspelt\"");
+    process.mount.as_mut().unwrap().status = Some(DatasetMountStatus { message, ..DatasetMountStatus::default() });
+    assert_eq!(process.step().1, "Mounting");
+    process.operation.status.as_mut().unwrap().operation.started_time = Some(Timestamp::UNIX_EPOCH - DATASET_WAIT * 2);
+    let (phase, _, message) = process.step();
+    assert!(phase == OperationPhase::Failed && message.contains("misspelt"), "{message}");
+}
