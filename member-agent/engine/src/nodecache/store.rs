@@ -155,8 +155,8 @@ impl Store {
             let partial_files =
                 suspended.iter().filter(|suspended| suspended.tier == number).map(|found| found.file.file.clone());
             remove_others(&unfinished, &partial_files.collect())?;
-            for fan_out in entries(&tier.dir.join(OBJECTS))? {
-                remove_others(&fan_out.path(), &known[number])?;
+            for fan_out in fan_out_directories(tier)? {
+                remove_others(&fan_out, &known[number])?;
             }
         }
         let inner = Inner {
@@ -360,9 +360,9 @@ fn free_space_for_index(tiers: &[Tier]) -> bool {
     let mut removed = 0;
     for tier in tiers {
         let partial_files = entries(&tier.dir.join(UNFINISHED)).unwrap_or_default();
-        let shelves = entries(&tier.dir.join(OBJECTS)).unwrap_or_default();
-        let complete = shelves.into_iter().flat_map(|shelf| entries(&shelf.path()).unwrap_or_default());
-        for file in partial_files.into_iter().chain(complete) {
+        let directories = fan_out_directories(tier).unwrap_or_default();
+        let complete = directories.iter().flat_map(|directory| entries(directory).unwrap_or_default());
+        for file in partial_files.into_iter().chain(complete).filter(is_cache_file) {
             let bytes = file.metadata().map_or(0, |found| found.len()).max(1);
             if removed < EMERGENCY_EVICTION_BYTES && fs::remove_file(file.path()).is_ok() {
                 removed += bytes;
@@ -448,9 +448,24 @@ fn make_private(directory: &Path) {
     }
 }
 
-/// Removes the files of a directory that are not known.
+/// The directories that hold a tier's objects.
+fn fan_out_directories(tier: &Tier) -> Result<Vec<PathBuf>, EngineError> {
+    let all = entries(&tier.dir.join(OBJECTS))?.into_iter().filter(|entry| entry.file_name().len() == 2);
+    Ok(all.map(|entry| entry.path()).filter(|path| path.is_dir()).collect())
+}
+
+/// Whether it is named like an object or a partial file. A tier may be a directory that has a user's files too.
+fn is_cache_file(file: &fs::DirEntry) -> bool {
+    let is_hex = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    file.file_name().to_str().is_some_and(|name| match name.split_once('-') {
+        Some((run, number)) => is_hex(run) && is_hex(number),
+        None => is_hex(name) && name.len() == 64,
+    })
+}
+
+/// Removes the cache's files in a directory that are not known.
 fn remove_others(dir: &Path, known: &HashSet<String>) -> Result<(), EngineError> {
-    for file in entries(dir)? {
+    for file in entries(dir)?.into_iter().filter(is_cache_file) {
         if !file.file_name().to_str().is_some_and(|name| known.contains(name)) {
             fs::remove_file(file.path()).map_err(failed("remove", &file.path()))?;
         }

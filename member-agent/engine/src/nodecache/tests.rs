@@ -125,13 +125,16 @@ async fn crash_leftovers_are_removed_and_corrupt_files_refetched() {
         assert_eq!(tier.join(private).metadata().unwrap().mode() & 0o777, 0o700, "{private}");
     }
     fs::create_dir_all(tier.join("objects/ff")).unwrap();
-    fs::write(tier.join("objects/ff/stranger"), b"left over").unwrap();
-    fs::write(tier.join("unfinished/7"), b"half").unwrap();
+    fs::write(tier.join("objects/ff").join("f".repeat(64)), b"left over").unwrap();
+    fs::write(tier.join("unfinished/1a-7"), b"half").unwrap();
+    let users_files = ["objects/ff/cat.jpg", "objects/notes", "unfinished/draft"].map(|name| tier.join(name));
+    users_files.iter().for_each(|file| fs::write(file, b"not the cache's").unwrap());
     fs::write(&kept[0], b"").unwrap();
 
     let engine = bed.engine(1000);
     let report = engine.status("uid-set").await.unwrap().unwrap();
     assert_eq!((report.phase.as_str(), report.cached_files), ("Filling", 1));
+    users_files.iter().for_each(|file| fs::remove_file(file).expect("a user's file should be kept"));
     assert_eq!(files_below(&tier), [kept[1].clone()]);
     assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
     assert_eq!(files_below(&tier), kept);
