@@ -167,10 +167,11 @@ fn owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<(Option<Uid>, Optio
     Ok((Some(Uid::from_raw(attrs.owner.0)), Some(Gid::from_raw(group)), if inherits { SET_GROUP_ID } else { 0 }))
 }
 
-/// Ignores `EPERM` from `chown` when not root; the process then owns everything it creates.
-fn ignore_unprivileged(given: nix::Result<()>) -> io::Result<()> {
+/// Ignores `EPERM` from `chown` on a new entry that does not belong to root: this process is unprivileged, or an NFS
+/// server treats it so (`root_squash`).
+fn ignore_unprivileged(given: nix::Result<()>, stat: impl FnOnce() -> nix::Result<FileStat>) -> io::Result<()> {
     match given {
-        Err(nix::errno::Errno::EPERM) if !nix::unistd::geteuid().is_root() => Ok(()),
+        Err(nix::errno::Errno::EPERM) if stat()?.st_uid != 0 => Ok(()),
         given => Ok(given?),
     }
 }
@@ -221,7 +222,7 @@ impl WritableBackend for Directory {
             file => file?,
         };
         let (user, group, _) = owner(&parent, attrs)?;
-        ignore_unprivileged(fchown(&file, user, group))?;
+        ignore_unprivileged(fchown(&file, user, group), || fstat(&file))?;
         fchmod(&file, Mode::from_bits_truncate(attrs.mode))?;
         self.opened(file, how)
     }
@@ -231,7 +232,7 @@ impl WritableBackend for Directory {
         mkdirat(&parent, name, Mode::from_bits_truncate(0o700))?;
         let (user, group, inherited) = owner(&parent, attrs)?;
         let made = below(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
-        ignore_unprivileged(fchown(&made, user, group))?;
+        ignore_unprivileged(fchown(&made, user, group), || fstat(&made))?;
         Ok(fchmod(&made, Mode::from_bits_truncate(attrs.mode | inherited))?)
     }
 
@@ -239,7 +240,8 @@ impl WritableBackend for Directory {
         let (parent, name) = self.parent(path)?;
         symlinkat(target, &parent, name)?;
         let (user, group, _) = owner(&parent, attrs)?;
-        ignore_unprivileged(fchownat(&parent, name, user, group, AtFlags::AT_SYMLINK_NOFOLLOW))
+        let flags = AtFlags::AT_SYMLINK_NOFOLLOW;
+        ignore_unprivileged(fchownat(&parent, name, user, group, flags), || fstatat(&parent, name, flags))
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
@@ -376,5 +378,31 @@ impl OpenFile for Open {
 
     fn sync(&self, data_only: bool) -> io::Result<()> {
         if data_only { self.file.sync_data() } else { self.file.sync_all() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn entries_are_created_where_root_is_squashed() {
+        let source = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(source.path(), Permissions::from_mode(0o777)).unwrap();
+        let directory = Directory::open(source.path()).unwrap();
+        // As on such an export: the process is root, but its files are nobody's and it cannot give them away.
+        nix::unistd::setfsuid(Uid::from_raw(65534));
+        let (path, attrs) =
+            (|name| RelativePath::parse(name).unwrap(), CreateAttrs { mode: 0o755, owner: (1234, 1234) });
+        directory.make_directory(&path("directory"), attrs).unwrap();
+        directory.create(&path("directory/file"), attrs, OpenMode::default()).unwrap();
+        directory.make_link(&path("link"), "directory/file", attrs).unwrap();
+        assert_eq!(
+            std::fs::metadata(source.path().join("directory/file")).unwrap().permissions().mode() & 0o777,
+            0o755
+        );
+        nix::unistd::setfsuid(nix::unistd::geteuid());
     }
 }
