@@ -194,9 +194,9 @@ pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
 pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Result<Bytes, Error> {
     const OP: &str = "pull block";
     let store = blocks.clone();
-    let here = fluvial_seams::spawn_blocking(move || store.get(&hash)).await.map_err(|_| Error::Ending { op: OP })?;
+    let here = fluvial_seams::spawn_blocking(move || store.get_and_keep(&hash)).await;
     // An unreadable block is fetched again, like a missing one.
-    if let Some(bytes) = here.unwrap_or_default() {
+    if let Some(bytes) = here.map_err(|_| Error::Ending { op: OP })? {
         return Ok(bytes);
     }
     let mut client = link.client(OP).await?;

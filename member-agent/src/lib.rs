@@ -19,6 +19,7 @@
 //! | [`uplink`] | keeps a session with some hub: desired state into the ledger, reports out of it | 1 |
 //! | [`ledger`] | durable assignments and reports | |
 //! | [`blocks`] | moves manifest blocks to and from the hub | |
+//! | `garbage` | deletes manifest blocks that are no longer used | 1 |
 //! | [`rates`] | bandwidth leases from the hub | |
 //! | `memory` | divides the memory limit | |
 //! | [`engines`] | runs external cache engines on this node | 1 for each |
@@ -45,6 +46,7 @@ pub mod csi;
 pub mod denied;
 pub mod dial;
 pub mod engines;
+mod garbage;
 pub mod identity;
 pub mod join;
 pub mod ledger;

@@ -18,6 +18,7 @@ use std::time::Duration;
 use fluvial_engine::Engine;
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::job;
+use fluvial_model::manifest::Root;
 use fluvial_mount::device::{self, FS_TYPE};
 use fluvial_mount::lock_file;
 use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
@@ -247,6 +248,11 @@ impl Mounts {
     #[must_use]
     pub fn show(&self, uid: &str) -> bool {
         self.entries().values().any(|entry| entry.slot.uid == uid)
+    }
+
+    /// The versions that mounts may still read.
+    pub(crate) fn roots(&self) -> Vec<Root> {
+        self.entries().values().flat_map(|entry| entry.slot.recent_roots()).collect()
     }
 
     /// Creates a mount or switches its version, and returns a watch on its status.

@@ -36,6 +36,7 @@ use crate::csi::{self, Driver};
 use crate::denied::{self, Denials};
 use crate::dial::Dialler;
 use crate::engines::{self, Engines};
+use crate::garbage;
 use crate::identity::{self, AgentFile, DataDir};
 use crate::join::PodConfig;
 use crate::ledger::{self, Ledger};
@@ -355,6 +356,7 @@ impl Agent {
                 None => None,
             };
 
+            let garbage = garbage::run(stores.clone(), journal.clone(), mounts.clone());
             let works =
                 Arc::new(WorkContext::new(stores, journal, engine.clone(), mounts.clone(), volumes.clone(), peers));
             let read_endpoint = read_server.as_ref().map(|server| server.endpoint.clone());
@@ -398,6 +400,7 @@ impl Agent {
             tasks.spawn(uplink.run().boxed());
             tasks.spawn(profile.keep(reported, cancel.clone()).boxed());
             tasks.spawn(mounts.clone().run(listener, is_assigned, cancel.clone()).boxed());
+            tasks.spawn(cancel.clone().run_until_cancelled_owned(garbage).map(drop).boxed());
             if let Some(driver) = driver {
                 tasks.spawn(driver.run(cancel.clone()).boxed());
                 let (nodes, written, cancel) = (nodes.clone(), volumes.written(), cancel.clone());
@@ -449,6 +452,7 @@ fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Open
     let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).map_err(StartError::Tls)?);
     let denied = Denials::open(&data_dir).map_err(StartError::Denied)?;
     let blocks = BlockStore::open(data_dir.join("blocks")).map_err(StartError::Stores)?;
+    blocks.clear_scratch();
     let journal = Journal::open(data_dir.join("journal.db")).map_err(StartError::Stores)?;
     let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
     let node = NodeUsage {

@@ -173,6 +173,12 @@ impl Slot {
         });
     }
 
+    /// The current version and the newest earlier ones, which open files and directories may belong to.
+    #[must_use]
+    pub fn recent_roots(&self) -> Vec<Root> {
+        wire::newest(&self.versions.borrow()).iter().map(|version| version.root).collect()
+    }
+
     /// Requests an unmount.
     pub fn remove_mount(&self) {
         self.unwanted.send_replace(true);

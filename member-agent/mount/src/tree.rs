@@ -73,9 +73,8 @@ impl Versions {
     /// Adds a version, current from now on. An existing number is left unchanged.
     pub fn add(&self, number: u32, tree: Arc<Tree>) {
         let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if !all.iter().any(|(known, _)| *known == number) {
-            all.push((number, tree));
-            all.sort_by_key(|(number, _)| *number);
+        if let Err(at) = all.binary_search_by_key(&number, |(known, _)| *known) {
+            all.insert(at, (number, tree));
         }
     }
 
@@ -87,7 +86,7 @@ impl Versions {
 
     pub(crate) fn get(&self, number: u32) -> Option<Arc<Tree>> {
         let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        all.iter().find(|(known, _)| *known == number).map(|(_, tree)| tree.clone())
+        all.binary_search_by_key(&number, |(known, _)| *known).ok().map(|at| all[at].1.clone())
     }
 }
 

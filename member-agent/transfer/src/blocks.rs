@@ -1,12 +1,18 @@
 //! A directory of manifest blocks by hash: two hex digits of fan-out, atomic writes, verified on every read.
+//!
+//! A block's modification time says when it was last needed, to within [`TOUCH_INTERVAL`]. Garbage collection goes by it.
 
+use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use fluvial_model::manifest::{BlockHash, block::MAX_BLOCK_BYTES};
+use fluvial_model::manifest::{BlockHash, Root, block::MAX_BLOCK_BYTES, decode};
+use tempfile::TempDir;
 
 use crate::TransferError;
 
@@ -14,7 +20,14 @@ use crate::TransferError;
 #[derive(Debug, Clone)]
 pub struct BlockStore {
     directory: PathBuf,
+    /// Held exclusively from finding a block unused until it is deleted.
+    deleting: Arc<RwLock<()>>,
 }
+
+/// How old a block's modification time may get before use updates it.
+const TOUCH_INTERVAL: Duration = Duration::from_hours(24);
+/// The subdirectory for temporary listings.
+const SCRATCH: &str = "scratch";
 
 /// Counter for unique temporary file names.
 static UNFINISHED: AtomicU64 = AtomicU64::new(0);
@@ -27,13 +40,31 @@ impl BlockStore {
     pub fn open(directory: impl Into<PathBuf>) -> Result<Self, TransferError> {
         let directory = directory.into();
         fs::create_dir_all(&directory).map_err(|source| failed("open", &directory, source))?;
-        Ok(Self { directory })
+        Ok(Self { directory, deleting: Arc::default() })
     }
 
     /// Its directory.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
+    }
+
+    /// A temporary directory on the same disk, removed when it is dropped.
+    ///
+    /// # Errors
+    /// When it cannot be created.
+    pub fn scratch(&self) -> Result<TempDir, TransferError> {
+        let parent = self.directory.join(SCRATCH);
+        let made = fs::create_dir_all(&parent).and_then(|()| TempDir::new_in(&parent));
+        made.map_err(|source| failed("make directory", &parent, source))
+    }
+
+    /// Removes the temporary directories of a process that was killed, and the listings that earlier releases kept.
+    /// Nothing may be using the store.
+    pub fn clear_scratch(&self) {
+        for name in [SCRATCH, "tags", "backup"] {
+            let _ = fs::remove_dir_all(self.directory.join(name));
+        }
     }
 
     fn file(&self, hash: &BlockHash) -> PathBuf {
@@ -65,6 +96,50 @@ impl BlockStore {
         Ok(Some(bytes.into()))
     }
 
+    /// The block, if it is there and intact. Garbage collection counts it as in use.
+    #[must_use]
+    pub fn get_and_keep(&self, hash: &BlockHash) -> Option<Bytes> {
+        let _kept = self.deleting.read().unwrap_or_else(PoisonError::into_inner);
+        let bytes = self.get(hash).ok()??;
+        let file = self.file(hash);
+        if is_older(&file, TOUCH_INTERVAL) {
+            // On a read-only disk this fails, and so does deleting.
+            let _ = fs::File::open(&file).and_then(|file| file.set_modified(SystemTime::now()));
+        }
+        Some(bytes)
+    }
+
+    /// Deletes the blocks that no version of `roots` has and that were not used for `unused_for`. Returns their number.
+    ///
+    /// # Errors
+    /// When a directory cannot be read or a file cannot be deleted.
+    pub fn collect_garbage(&self, roots: &[Root], unused_for: Duration) -> Result<usize, TransferError> {
+        let mut kept = HashSet::new();
+        let mut unvisited: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
+        while let Some(hash) = unvisited.pop() {
+            if kept.insert(hash) {
+                let node = self.get_and_keep(&hash).and_then(|bytes| decode(&bytes).ok());
+                unvisited.extend(node.iter().flat_map(|node| node.below()));
+            }
+        }
+        let sweep = |directory: &Path| -> io::Result<usize> {
+            let mut deleted = 0;
+            for entry in fs::read_dir(directory)? {
+                let file = entry?.path();
+                let _deleting = self.deleting.write().unwrap_or_else(PoisonError::into_inner);
+                if file.is_file() && is_older(&file, unused_for + TOUCH_INTERVAL) {
+                    fs::remove_file(file)?;
+                    deleted += 1;
+                }
+            }
+            Ok(deleted)
+        };
+        let fan_out = (0..=u8::MAX).map(|byte| self.directory.join(format!("{byte:02x}"))).filter(|it| it.is_dir());
+        // The top directory has the files of interrupted writes.
+        let directories = fan_out.chain([self.directory.clone()]);
+        directories.map(|it| sweep(&it).map_err(|source| failed("delete unused blocks", &it, source))).sum()
+    }
+
     /// Stores a block under its hash and returns it.
     ///
     /// # Errors
@@ -76,7 +151,8 @@ impl BlockStore {
             let source = io::Error::new(io::ErrorKind::InvalidInput, "the block is larger than 256 KiB");
             return Err(failed("write block", &file, source));
         }
-        if !file.is_file() {
+        // Writing again also repairs a corrupt block.
+        if self.get_and_keep(&hash).is_none() {
             self.write(&file, bytes).map_err(|source| failed("write block", &file, source))?;
         }
         Ok(hash)
@@ -106,12 +182,19 @@ impl BlockStore {
     }
 }
 
+fn is_older(file: &Path, age: Duration) -> bool {
+    let modified = fs::metadata(file).and_then(|metadata| metadata.modified());
+    modified.is_ok_and(|modified| modified.elapsed().is_ok_and(|elapsed| elapsed > age))
+}
+
 fn failed(op: &'static str, file: &Path, source: io::Error) -> TransferError {
     TransferError::Blocks { op, file: file.display().to_string(), source }
 }
 
 #[cfg(test)]
 mod tests {
+    use fluvial_model::manifest::{Entry, File, RelativePath, TreeBuilder, walk};
+
     use super::*;
 
     #[test]
@@ -125,5 +208,39 @@ mod tests {
         fs::write(store.file(&hash), b"blick").unwrap();
         assert!(store.get(&hash).is_err());
         assert_eq!(store.getter()(&hash), None);
+        store.put(b"block").unwrap();
+        assert!(store.getter()(&hash).is_some(), "storing a block again repairs it");
+    }
+
+    #[test]
+    fn garbage_collection_keeps_versions_in_use_and_recent_blocks() {
+        const WEEK: Duration = Duration::from_hours(7 * 24);
+        let directory = tempfile::tempdir().unwrap();
+        let store = BlockStore::open(directory.path()).unwrap();
+        let version = |paths: &[&str]| {
+            let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| store.put(&bytes).map(drop));
+            for path in paths {
+                let file = Entry::File(File { size: 1, mtime_ns: 0, mode: 0o644, digest: None });
+                tree.push(&RelativePath::parse(path).unwrap(), file).unwrap();
+            }
+            tree.finish().unwrap().root
+        };
+        let is_whole = |root| walk(root, store.getter()).all(|entry| entry.is_ok());
+        let a_month_passes = || {
+            let directories = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
+            for file in directories.flat_map(|it| fs::read_dir(it).unwrap()) {
+                fs::File::open(file.unwrap().path()).unwrap().set_modified(SystemTime::now() - 4 * WEEK).unwrap();
+            }
+        };
+        let (old, current) = (version(&["old/a", "shared/b"]), version(&["new/c", "shared/b"]));
+        let scanned_again = version(&["d/e"]);
+        a_month_passes();
+        version(&["d/e"]);
+        assert_eq!(store.collect_garbage(&[current], WEEK).unwrap(), 2, "the old root and its own directory");
+        assert_eq!([old, current, scanned_again].map(is_whole), [false, true, true]);
+
+        assert_eq!(store.collect_garbage(&[], WEEK).unwrap(), 0, "a version stays for a while after its last use");
+        a_month_passes();
+        assert_eq!(store.collect_garbage(&[], WEEK).unwrap(), 5);
     }
 }

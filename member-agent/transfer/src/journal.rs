@@ -201,6 +201,32 @@ impl Journal {
         })
     }
 
+    /// Whether the job may have written to its target.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn has_started(&self, job: &str) -> Result<bool, TransferError> {
+        Ok(self.job(job)?.is_some())
+    }
+
+    /// Whether the job's copy is complete and visible.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn is_done(&self, job: &str) -> Result<bool, TransferError> {
+        Ok(matches!(self.job(job)?, Some((_, _, Stage::Done(_)))))
+    }
+
+    /// The manifest root of a job whose copy is verified.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn verified_root(&self, job: &str) -> Result<Option<Root>, TransferError> {
+        let Some((_, _, Stage::Committing(report) | Stage::Done(report))) = self.job(job)? else { return Ok(None) };
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
+        Ok(report["root"].as_str().and_then(|root| root.parse().ok()))
+    }
+
     /// Whether the job has a file or an upload at its target.
     ///
     /// # Errors

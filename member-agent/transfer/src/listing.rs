@@ -1,6 +1,4 @@
 //! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
-//!
-//! It is also kept next to a manifest as its table of source version tokens, for detecting changes later.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};

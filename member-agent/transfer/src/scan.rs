@@ -1,7 +1,5 @@
 //! Builds a manifest of a dataset's sources without reading file contents.
 
-use std::path::PathBuf;
-
 use fluvial_model::manifest::{Root, Totals};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -22,8 +20,6 @@ pub struct Scan {
     pub totals: Totals,
     /// Whether the files have digests: never, contents are not read.
     pub digested: bool,
-    /// The path of a [`Listing`] with the files' version tokens, in the block store's directory.
-    pub tags: PathBuf,
     /// What the sources have and the manifest does not.
     pub skipped: Skipped,
 }
@@ -39,31 +35,13 @@ pub fn scan<'a>(
 ) -> BoxFuture<'a, Result<Scan, TransferError>> {
     async move {
         let work = async {
-            let directory = blocks.directory().join("tags");
-            std::fs::create_dir_all(&directory).map_err(|source| TransferError::Blocks {
-                op: "make directory",
-                file: directory.display().to_string(),
-                source,
-            })?;
-            let unfinished = directory.join(format!("unfinished-{:016x}", rand::random::<u64>()));
-            let listing = Listing::of(&unfinished, mounts, Detail::Full).await;
-            let listing = listing.inspect_err(|_| drop(std::fs::remove_file(&unfinished)))?;
+            let scratch = blocks.scratch()?;
+            let listing = Listing::of(&scratch.path().join("listing"), mounts, Detail::Full).await?;
             let blocks = blocks.clone();
             blocking(move || {
                 let built = listing.build_undigested(&blocks)?;
-                let tags = directory.join(built.root.to_string());
-                std::fs::rename(&unfinished, &tags).map_err(|source| TransferError::Blocks {
-                    op: "rename listing",
-                    file: tags.display().to_string(),
-                    source,
-                })?;
-                Ok(Scan {
-                    root: built.root,
-                    totals: built.totals,
-                    digested: false,
-                    tags,
-                    skipped: listing.skipped.take(),
-                })
+                drop(scratch);
+                Ok(Scan { root: built.root, totals: built.totals, digested: false, skipped: listing.skipped.take() })
             })
             .await
         };

@@ -1,0 +1,69 @@
+//! Garbage collection of the manifest blocks of versions that this agent no longer uses.
+//!
+//! The hub keeps every version that it refers to, so work that needs a deleted block pulls it again.
+
+use std::time::Duration;
+
+use fluvial_model::causes::chain;
+use fluvial_model::desired::Work;
+use fluvial_model::manifest::Root;
+use fluvial_model::report::Report;
+use fluvial_transfer::{Journal, TransferError};
+
+use crate::ledger::Entry;
+use crate::mounts::Mounts;
+use crate::stores::Stores;
+
+/// The delay of the first pass, in which mount processes reconnect and report their versions.
+const FIRST_PASS: Duration = Duration::from_mins(10);
+const INTERVAL: Duration = Duration::from_hours(24);
+/// How long an unused block stays.
+const GRACE: Duration = Duration::from_hours(7 * 24);
+
+/// Collects garbage daily; never returns.
+pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
+    tokio::time::sleep(FIRST_PASS).await;
+    loop {
+        let (stores, journal, mut roots) = (stores.clone(), journal.clone(), mounts.roots());
+        let pass = fluvial_seams::spawn_blocking(move || {
+            for entry in stores.ledger.with_prefix("") {
+                roots.extend(roots_of(&entry, &journal)?);
+            }
+            stores.blocks.collect_garbage(&roots, GRACE)
+        });
+        match pass.await {
+            Ok(Ok(deleted)) => tracing::debug!(deleted, "deleted unused manifest blocks"),
+            Ok(Err(error)) => tracing::warn!(error = chain(&error), "cannot delete unused manifest blocks"),
+            Err(_) => return,
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// The versions that an assignment needs, or has produced and may not have sent to the hub yet.
+fn roots_of(entry: &Entry, journal: &Journal) -> Result<Vec<Root>, TransferError> {
+    let work = entry.assignment.work.underlying();
+    let assigned = match work {
+        Work::Cache(work) => Some(&work.root),
+        Work::Mount(work) => Some(&work.root),
+        Work::Load(work) => Some(&work.root),
+        Work::Migrate(work) => work.root.as_ref(),
+        Work::Backup(work) => work.root.as_ref(),
+        Work::Scan(_)
+        | Work::Engine(_)
+        | Work::Remove(_)
+        | Work::Serve(_)
+        | Work::Restore(_)
+        | Work::Repository(_)
+        | Work::Process(_)
+        | Work::Paused(_)
+        | Work::Leave(_) => None,
+    };
+    // A cache serves its previous version until it has the manifest of the next.
+    let cached = match entry.last_report.as_deref().map(|stored| &stored.report) {
+        Some(Report::Cache(report)) => Some(&report.root),
+        _ => None,
+    };
+    let copied = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
+    Ok(assigned.into_iter().chain(cached).filter_map(|root| root.parse().ok()).chain(copied).collect())
+}
