@@ -12,6 +12,7 @@
 //! durable.
 
 mod directories;
+mod discard;
 mod file;
 mod job;
 mod progress;
@@ -24,19 +25,19 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+pub use self::discard::{discard, discard_from_shared};
 pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Verify};
 pub use self::progress::{Clock, Phase, Progress};
 pub use self::verify::source_has_manifest;
-use crate::backend::local::blocking;
+use crate::TransferError;
 use crate::backend::{StorageBackend, TargetState};
 use crate::journal::Stage;
-use crate::location::{Location, SourceMount};
-use crate::{Journal, TransferError};
+use crate::location::SourceMount;
 
 /// Starts or resumes a copy. A finished job returns its report again.
 ///
 /// # Errors
-/// See [`TransferError`]. After any error, the same call resumes and [`discard`] cleans up.
+/// See [`TransferError`]. After any error, the same call resumes and [`discard()`] cleans up.
 pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
         job.check()?;
@@ -88,8 +89,15 @@ async fn run(
             return Err(TransferError::JobDiffers { job: job.id, what: "source root" });
         }
         Some((_, _, Stage::Done(report))) => {
-            if let Ok(report) = serde_json::from_str(report) {
+            if let Ok(report) = serde_json::from_str::<CopyReport>(report)
+                && state != TargetState::Absent
+                && report.server.as_ref().is_none_or(|server| *server == job.server())
+            {
                 return Ok(report);
+            }
+            // The target was removed, or is now on another server.
+            if state != TargetState::Visible {
+                ctx.journal.set_stage(&job.id, &Stage::Copying)?;
             }
         }
         // Killed after the rename but before it was journaled.
@@ -109,42 +117,11 @@ async fn run(
             return Err(TransferError::TargetExists { backend: shown });
         }
         (None, TargetState::Absent) => ctx.journal.start(&job.id, &shown, job.source_root)?,
-        (Some(_), TargetState::Absent) => ctx.journal.forget(&job.id, true)?,
+        (Some(_), TargetState::Absent) => {
+            ctx.journal.set_stage(&job.id, &Stage::Copying)?;
+            ctx.journal.forget(&job.id, true)?;
+        }
         (Some(_), TargetState::Partial) => {}
     }
     round::run(job, ctx, sources, target, nothing_there).await
-}
-
-/// Abandons a job: aborts uploads at the target and removes what the job wrote.
-///
-/// # Errors
-/// What the target or the journal report; the call can be repeated.
-pub fn discard<'a>(
-    job: &'a str,
-    target: &'a Location,
-    journal: &'a Journal,
-) -> BoxFuture<'a, Result<(), TransferError>> {
-    async move {
-        let Some((at, _, stage)) = journal.job(job)? else { return Ok(()) };
-        if at != target.redacted() {
-            return Err(TransferError::JobDiffers { job: job.to_owned(), what: "target" });
-        }
-        let backend = target.open_target()?;
-        let state = backend.target_state().await?;
-        for upload in journal.uploads(job)? {
-            backend.abort(&upload.path, &upload.upload).await?;
-        }
-        backend.remove_all().await?;
-        // After the rename the copy is under its own name.
-        if state == TargetState::Visible && stage != Stage::Copying {
-            target.open()?.remove_all().await?;
-        }
-        let (job, journal) = (job.to_owned(), journal.clone());
-        blocking(move || {
-            round::remove_listings(&journal, &job);
-            journal.forget(&job, false)
-        })
-        .await
-    }
-    .boxed()
 }

@@ -11,9 +11,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
 use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
-use fluvial_transfer::copy::copy_between;
+use fluvial_transfer::copy::{copy_between, discard_from_shared};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{Access, Location, TransferError, copy, discard, probe};
+use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, discard, probe};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -360,4 +360,55 @@ async fn probe_errors_are_specific() {
     let gone = probe(&local(&bench.path("gone")), Access::Read).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     probe(&local(&bench.path("gone/deeper")), Access::Write).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_of_another_writer_in_a_shared_target_are_kept() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    write(&bench.path("source"), "ours", b"1", 0o644, 1);
+    let (source, target) = (local(&bench.path("source")), minio.location("x"));
+    let job = CopyJob { shares_target: true, ..job("1", source.clone(), target.clone()) };
+    // A first attempt finds the target empty and fails.
+    let missing = CopyJob { sources: at_root(local(&bench.path("missing"))), ..job.clone() };
+    copy(missing, bench.context()).await.unwrap_err();
+    put(&minio, "x/directory/theirs", b"2").await;
+
+    let failed = copy(job, bench.context()).await;
+    assert!(matches!(&failed, Err(TransferError::TargetMismatch { .. })), "{failed:?}");
+    let store = target.open().unwrap();
+    let exists = async |path| store.stat(&RelativePath::parse(path).unwrap()).await.is_ok();
+    assert_eq!([exists("ours").await, exists("directory/theirs").await], [true, true]);
+    discard_from_shared("1", &target, &bench.journal()).await.unwrap();
+    assert_eq!([exists("ours").await, exists("directory/theirs").await], [false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_that_somebody_fills_during_the_copy_is_kept() {
+    let bench = Bench::new();
+    write(&bench.path("source"), "ours", b"1", 0o644, 1);
+    let (source, target) = (local(&bench.path("source")), local(&bench.path("target")));
+    let directory = bench.path("target");
+    let fill: Hook = Box::new(move |_, _| write(&directory, "theirs", b"2", 0o644, 1));
+    let mounts = vec![OpenMount { path: RelativePath::root(), backend: source.open().unwrap() }];
+    let job = job("1", source, target.clone());
+    copy_between(job.clone(), bench.context(), mounts, wrap(&target, nothing(), fill)).await.unwrap_err();
+    copy(job, bench.context()).await.expect_err("their directory is not the copy");
+    discard("1", &target, &bench.journal()).await.unwrap();
+    assert!(bench.path("target/theirs").exists() && !bench.path("target.partial").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn finished_copy_is_completed_on_a_new_server() {
+    let (old, new) = (Minio::start(), Minio::start());
+    let bench = Bench::new();
+    for name in ["a", "b"] {
+        write(&bench.path("source"), name, b"1", 0o644, 1);
+    }
+    let to = |server: &Minio| job("1", local(&bench.path("source")), server.location("x"));
+    copy(to(&old), bench.context()).await.unwrap();
+    put(&new, "x/a", b"half").await;
+    copy(to(&new), bench.context()).await.unwrap();
+    copy(job("2", new.location("x"), local(&bench.path("back"))), bench.context()).await.unwrap();
+    assert_same(&bench.path("source"), &bench.path("back"));
 }

@@ -6,6 +6,7 @@ mod checksums;
 mod clouds;
 mod contract;
 mod copies;
+mod directories;
 mod faults;
 mod quirks;
 mod resume;

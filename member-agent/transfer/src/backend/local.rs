@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
+use nix::libc::{ELOOP, ENOTDIR};
 use tokio::sync::mpsc;
 
 use self::files::{Inner, mtime_of, read_range, tag_of};
@@ -42,7 +43,8 @@ impl LocalBackend {
                 root,
                 visible: None,
                 calls: Calls::default(),
-                skipped: None,
+                skips_unsupported: false,
+                skipped: SkipLog::default(),
             },
         }
     }
@@ -50,7 +52,7 @@ impl LocalBackend {
     /// Whether listings leave out what a dataset cannot hold instead of failing.
     #[must_use]
     pub fn skipping(mut self, skip: bool) -> Self {
-        self.inner.skipped = skip.then(SkipLog::default);
+        self.inner.skips_unsupported = skip;
         self
     }
 
@@ -68,7 +70,7 @@ impl LocalBackend {
         partial.push(".partial");
         let root = visible.with_file_name(partial);
         let calls = Calls::of(&name);
-        Ok(Self { inner: Inner { name, root, visible: Some(visible), calls, skipped: None } })
+        Ok(Self { inner: Inner { name, visible: Some(visible), calls, ..Self::new(root).inner } })
     }
 
     /// Opens a regular file for reading, without following links, and describes what was opened.
@@ -133,7 +135,7 @@ impl StorageBackend for LocalBackend {
     }
 
     fn take_skipped(&self) -> Skipped {
-        self.inner.skipped.as_ref().map(SkipLog::take).unwrap_or_default()
+        self.inner.skipped.take()
     }
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
@@ -169,7 +171,7 @@ impl StorageBackend for LocalBackend {
             // No hard link: removing the old copy would change the ctime, and so the tag, under readers of the new one.
             let out = write::create(&inner.root, full, file.size)?;
             write::copy_contents(&source, &out)?;
-            Ok(Some(Written { tag: write::finish(&out, &file)?, checked: false }))
+            Ok(Some(Written { tag: write::finish(inner, &out, &file)?, checked: false }))
         })
         .await
     }
@@ -195,7 +197,13 @@ impl StorageBackend for LocalBackend {
         let tag = tag.cloned();
         let read = self
             .run("read", path, move |inner, full| {
-                let file = write::open_inside(&inner.root, full)?;
+                let file = match write::open_inside(&inner.root, full) {
+                    // The file has become a link, or a directory above it has become a file.
+                    Err(error) if tag.is_some() && matches!(error.raw_os_error(), Some(ELOOP | ENOTDIR)) => {
+                        return Ok(None);
+                    }
+                    file => file?,
+                };
                 let data = read_range(&file, offset, length);
                 // Check the version after reading, to catch concurrent writes.
                 let still = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
@@ -218,7 +226,7 @@ impl StorageBackend for LocalBackend {
         self.run("write", path, move |inner, full| {
             let out = write::create(&inner.root, full, file.size)?;
             write::write_sparse(&out, 0, &data)?;
-            write::finish(&out, &file)
+            write::finish(inner, &out, &file)
         })
         .await
     }
@@ -234,10 +242,10 @@ impl StorageBackend for LocalBackend {
 
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError> {
         let upload = upload.to_owned();
-        self.run("write", path, move |_, full| {
-            Ok(std::fs::symlink_metadata(full).is_ok_and(|file| file.is_file() && file.ino().to_string() == upload))
-        })
-        .await
+        // A completed file has its final mode, which may not allow writing.
+        let is_unfinished =
+            move |file: Metadata| file.is_file() && file.ino().to_string() == upload && file.mode() & 0o600 == 0o600;
+        self.run("write", path, move |_, full| Ok(std::fs::symlink_metadata(full).is_ok_and(is_unfinished))).await
     }
 
     async fn put_part(
@@ -268,7 +276,7 @@ impl StorageBackend for LocalBackend {
         let file = *file;
         self.run("write", path, move |inner, full| {
             let out = write::open_for_writing(&inner.root, full)?;
-            write::finish(&out, &file)
+            write::finish(inner, &out, &file)
         })
         .await
     }
@@ -324,13 +332,17 @@ impl StorageBackend for LocalBackend {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
                 Err(error) => Err(error),
             };
+            // The commit renames the partial tree: while that is there, the visible directory is somebody else's.
+            if exists(root)? {
+                return Ok(TargetState::Partial);
+            }
             if let Some(visible) = &inner.visible
                 && exists(visible)?
                 && !write::is_empty_directory(visible)?
             {
                 return Ok(TargetState::Visible);
             }
-            Ok(if exists(root)? { TargetState::Partial } else { TargetState::Absent })
+            Ok(TargetState::Absent)
         })
         .await
     }

@@ -39,8 +39,10 @@ pub struct CopyJob {
     pub sources: Vec<SourceMount>,
     /// The manifest that the sources must have, when they are a home. Its blocks are in the block store.
     pub source_root: Option<Root>,
-    /// The directory or prefix of the new copy, owned by this job.
+    /// The directory or prefix of the new copy.
     pub target: Location,
+    /// Whether others may write into the target. Their files fail the copy, but are never removed.
+    pub shares_target: bool,
     /// Maximum in-flight parts, subject to the memory limit.
     pub streams: usize,
     /// The memory limit, raised to at least one part. Defaults to one part per stream.
@@ -63,12 +65,17 @@ impl CopyJob {
             sources,
             source_root: None,
             target,
+            shares_target: false,
             streams: DEFAULT_STREAMS,
             memory: None,
             part_size: DEFAULT_PART_SIZE,
             verify: Verify::default(),
             series: None,
         }
+    }
+
+    pub(super) fn server(&self) -> String {
+        self.target.options.get("endpoint").cloned().unwrap_or_default()
     }
 
     pub(super) fn check(&self) -> Result<(), TransferError> {
@@ -136,4 +143,7 @@ pub struct CopyReport {
     pub bytes_reused: u64,
     /// Parts of unfinished files reused from earlier runs.
     pub parts_reused: u64,
+    /// The target's option `endpoint`; `None` in the journals of earlier releases.
+    #[serde(default)]
+    pub server: Option<String>,
 }

@@ -28,7 +28,7 @@ const ROUNDS: usize = 3;
 const FILES_PER_STREAM: usize = 4;
 
 /// Where the listings of a job are, beside the journal.
-fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {
+pub(super) fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {
     let mut name = journal.file().as_os_str().to_owned();
     let hash = blake3::hash(job.as_bytes()).to_hex();
     name.push(format!(".{}-{which}", &hash[..16]));
@@ -155,6 +155,7 @@ impl Round {
             }
         }
         let (listing, at_target) = (listing.clone(), at_target.clone());
+        let (journal, job, is_shared) = (self.ctx.journal.clone(), self.job.id.clone(), self.job.shares_target);
         let mut extra = blocking(move || {
             let mut rows = Rows::of(&at_target);
             let mut extra = Vec::new();
@@ -162,7 +163,9 @@ impl Round {
                 let is_directory = row.entry.is_directory();
                 let stays = match listing.get(&row.path)? {
                     Some(wanted) => wanted.entry.is_directory() == is_directory,
-                    None => is_directory && listing.has_children(&row.path)?,
+                    None if is_directory => listing.has_children(&row.path)?,
+                    // Verification reports another writer's file.
+                    None => is_shared && journal.done_file(&job, &row.path)?.is_none(),
                 };
                 if !stays {
                     extra.push(row.path);
@@ -307,6 +310,7 @@ impl Round {
             bytes_unchanged: self.meter.unchanged.load(Ordering::Relaxed),
             bytes_reused: self.meter.reused.load(Ordering::Relaxed),
             parts_reused: self.meter.parts_reused.load(Ordering::Relaxed),
+            server: Some(self.job.server()),
         };
         let json = serde_json::to_string(&report).map_err(|error| TransferError::Build { why: error.to_string() })?;
         self.ctx.journal.set_stage(&self.job.id, &Stage::Committing(json.clone()))?;

@@ -22,8 +22,10 @@ pub(super) struct Inner {
     pub(super) visible: Option<PathBuf>,
     /// Blocking calls, which a dropped future cannot stop.
     pub(super) calls: Calls,
-    /// Present if entries that a dataset cannot hold are left out instead of refused.
-    pub(super) skipped: Option<SkipLog>,
+    /// Whether listings leave out what a dataset cannot hold, instead of failing.
+    pub(super) skips_unsupported: bool,
+    /// What listings have left out.
+    pub(super) skipped: SkipLog,
 }
 
 impl Inner {

@@ -33,6 +33,9 @@ pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<(), Tra
         };
         for entry in entries {
             match entry.map_err(io).and_then(|entry| inspect(&inner.name, &directory, &entry)) {
+                Ok(entry) if is_closed_lost_and_found(inner, &entry.path) => {
+                    inner.skipped.record(&entry.path, "only root can read it");
+                }
                 Ok(entry) => {
                     if entry.entry.is_directory() {
                         open.push(entry.path.clone());
@@ -42,19 +45,25 @@ pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<(), Tra
                     }
                 }
                 Err(TransferError::NotFound { .. }) => {}
-                Err(TransferError::BadEntry { backend, name, why }) => match &inner.skipped {
-                    Some(skipped) => skipped.record(name, why),
-                    None => {
-                        let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
-                        return Err(TransferError::BadEntry { backend, name, why });
-                    }
-                },
+                Err(TransferError::BadEntry { name, why, .. }) if inner.skips_unsupported => {
+                    inner.skipped.record(name, why)
+                }
+                Err(TransferError::BadEntry { backend, name, why }) => {
+                    let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
+                    return Err(TransferError::BadEntry { backend, name, why });
+                }
                 Err(error) => return Err(error),
             }
         }
     }
     // A tree that was moved away as a whole is missing, not smaller.
     root_metadata().map(drop)
+}
+
+/// Whether this is the directory for `fsck` that the top of a volume has, and cannot be read.
+fn is_closed_lost_and_found(inner: &Inner, path: &RelativePath) -> bool {
+    Path::new(path.as_str()).ends_with("lost+found")
+        && fs::read_dir(inner.full(path)).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
 fn inspect(backend: &str, directory: &RelativePath, entry: &DirEntry) -> Result<Found, TransferError> {

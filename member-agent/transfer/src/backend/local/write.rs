@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fluvial_model::manifest::File;
+use jiff::Timestamp;
 
-use super::files::{read_range, tag_of};
+use super::files::{Inner, mtime_of, read_range, tag_of};
 use crate::backend::types::Tag;
 
 /// Runs of zeros of this size are not written: one block of the common file systems.
@@ -162,13 +163,28 @@ fn is_zero(run: &[u8]) -> bool {
     run.first().is_none_or(|first| *first == 0) && run[..run.len().saturating_sub(1)] == run[run.len().min(1)..]
 }
 
-/// Gives a written file its mode and time.
-pub(super) fn finish(out: &FsFile, file: &File) -> io::Result<Tag> {
+/// Gives a written file its mode and time. A copy must keep both exactly, which is better found out at its first file
+/// than after its last.
+pub(super) fn finish(inner: &Inner, out: &FsFile, file: &File) -> io::Result<Tag> {
     out.set_permissions(Permissions::from_mode(file.mode))?;
     let distance = Duration::from_nanos(file.mtime_ns.unsigned_abs());
     let time: SystemTime = if file.mtime_ns < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance };
     out.set_modified(time)?;
-    Ok(tag_of(&out.metadata()?))
+    let stored = out.metadata()?;
+    let (mode, mtime_ns) = (stored.mode() & 0o7777, mtime_of(&stored));
+    let unsupported = |what: String| {
+        let why = format!("the file system stores {what}; a copy needs one that keeps modes and times exactly");
+        Err(io::Error::new(io::ErrorKind::Unsupported, why))
+    };
+    let is_copy = inner.visible.is_some();
+    if is_copy && mode != file.mode {
+        return unsupported(format!("mode {mode:o} instead of {:o}", file.mode));
+    }
+    if is_copy && mtime_ns != file.mtime_ns {
+        let shown = |nanoseconds: i64| Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or_default();
+        return unsupported(format!("the time {} instead of {}", shown(mtime_ns), shown(file.mtime_ns)));
+    }
+    Ok(tag_of(&stored))
 }
 
 /// Makes files, or everything, durable.

@@ -1,0 +1,107 @@
+//! Removes the output of a copy that is abandoned, and nothing else.
+
+use std::sync::Arc;
+
+use fluvial_model::manifest::RelativePath;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+
+use super::round::{listing_file, remove_listings};
+use crate::backend::local::blocking;
+use crate::backend::{Detail, StorageBackend, TargetState};
+use crate::journal::Stage;
+use crate::listing::{Listing, OpenMount, Rows};
+use crate::{Journal, Location, TransferError};
+
+/// Files that are removed together, when they are removed one by one.
+const CONCURRENT_REMOVALS: usize = 16;
+
+/// Abandons a job that owns its target: aborts its uploads and removes the target.
+///
+/// # Errors
+/// What the target or the journal report; the call can be repeated.
+pub fn discard<'a>(
+    job: &'a str,
+    target: &'a Location,
+    journal: &'a Journal,
+) -> BoxFuture<'a, Result<(), TransferError>> {
+    run(job, target, journal, false).boxed()
+}
+
+/// Like [`discard()`], but keeps the files that others have written into the target.
+///
+/// # Errors
+/// As [`discard()`].
+pub fn discard_from_shared<'a>(
+    job: &'a str,
+    target: &'a Location,
+    journal: &'a Journal,
+) -> BoxFuture<'a, Result<(), TransferError>> {
+    run(job, target, journal, true).boxed()
+}
+
+async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -> Result<(), TransferError> {
+    let Some((at, _, stage)) = journal.job(job)? else { return Ok(()) };
+    if at != target.redacted() {
+        return Err(TransferError::JobDiffers { job: job.to_owned(), what: "target" });
+    }
+    let backend = target.open_target()?;
+    let state = backend.target_state().await?;
+    if state != TargetState::Visible {
+        // Once the partial tree is gone, a repeated call could take a failed rename for a successful one.
+        journal.set_stage(job, &Stage::Copying)?;
+    }
+    for upload in journal.uploads(job)? {
+        backend.abort(&upload.path, &upload.upload).await?;
+    }
+    let is_mixed = is_shared && state == TargetState::Partial;
+    match if is_mixed { own_files_among_others(job, &backend, journal).await? } else { None } {
+        Some(own) => {
+            let removals = stream::iter(own).map(|path| {
+                let backend = backend.clone();
+                async move { backend.remove(&path).await }
+            });
+            removals.buffer_unordered(CONCURRENT_REMOVALS).try_collect::<()>().await?;
+        }
+        None => backend.remove_all().await?,
+    }
+    // After the rename the copy is under its own name.
+    if state == TargetState::Visible && stage != Stage::Copying {
+        target.open()?.remove_all().await?;
+    }
+    let (job, journal) = (job.to_owned(), journal.clone());
+    blocking(move || {
+        remove_listings(&journal, &job);
+        journal.forget(&job, false)
+    })
+    .await
+}
+
+/// The job's files at the target; `None` if the target has no others.
+async fn own_files_among_others(
+    job: &str,
+    backend: &Arc<dyn StorageBackend>,
+    journal: &Journal,
+) -> Result<Option<Vec<RelativePath>>, TransferError> {
+    let mount = OpenMount { path: RelativePath::root(), backend: backend.clone() };
+    let at_target = Listing::of(&listing_file(journal, job, "target"), &[mount], Detail::Tags).await?;
+    let (job, journal) = (job.to_owned(), journal.clone());
+    blocking(move || {
+        // The journal lacks the files written last, and the source's listing may have been lost in a crash.
+        let source = Listing::open(&listing_file(&journal, &job, "source"))?;
+        let (mut rows, mut own) = (Rows::of(&at_target), Vec::new());
+        let mut has_others = at_target.skipped.take().count > 0;
+        while let Some(row) = rows.next()? {
+            if row.entry.is_directory() {
+                continue;
+            }
+            if matches!(source.get(&row.path), Ok(Some(_))) || journal.done_file(&job, &row.path)?.is_some() {
+                own.push(row.path);
+            } else {
+                has_others = true;
+            }
+        }
+        Ok(has_others.then_some(own))
+    })
+    .await
+}
