@@ -76,6 +76,7 @@ impl Bed {
             sources: vec![self.endpoint("source")],
             root: None,
             target: self.endpoint("target"),
+            shares_target: false,
             streams: 2,
             verify: MigrateVerify::Checksum,
             cancel: false,
@@ -294,6 +295,38 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
     let id = bed.hub.assign(Work::Remove(RemoveWork { dataset: dataset(), target: bed.endpoint("target") }));
     bed.hub.report(&id, "a removed home", |report| matches!(report, Report::Remove(remove) if remove.removed)).await;
     assert!(!bed.path("target").exists());
+    agent.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn finished_copy_is_kept_if_the_hub_accepts_it_while_it_is_run_again() {
+    let bed = Bed::new().await;
+    bed.write("a", b"12345");
+    let agent = agent(&bed.data()).await;
+    let id = bed.hub.assign(Work::Migrate(bed.migrate()));
+    bed.hub.report(&id, "a finished copy", migrated(MigratePhase::Done)).await;
+    // An edit that keeps the next generation from reporting `Done`.
+    bed.hub.assign(Work::Migrate(MigrateWork { streams: u32::MAX, ..bed.migrate() }));
+    bed.hub.report(&id, "another report", migrated(MigratePhase::Failed)).await;
+    bed.hub.withdraw(&id);
+    forgotten(&bed.data(), &id).await;
+    assert_eq!(tree(&bed.path("target")), tree(&bed.path("source")));
+    agent.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_cache_is_filled_once_its_source_is_back() {
+    let bed = Bed::new().await;
+    bed.write("a", b"12345");
+    let agent = agent(&bed.data()).await;
+    let root = bed.scanned(1).await.root;
+    fs::rename(bed.path("source"), bed.path("away")).unwrap();
+    let cache = CacheWork { dataset: dataset(), root, sources: vec![bed.endpoint("source")], ..CacheWork::default() };
+    let id = bed.hub.assign(Work::Cache(cache));
+    let is = |phase| move |report: &Report| matches!(report, Report::Cache(cache) if cache.phase == phase);
+    bed.hub.report(&id, "a failed cache", is(CachePhase::Failed)).await;
+    fs::rename(bed.path("away"), bed.path("source")).unwrap();
+    bed.hub.report(&id, "a filled cache", is(CachePhase::Ready)).await;
     agent.shutdown().await;
 }
 

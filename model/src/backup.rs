@@ -36,6 +36,11 @@ pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
     Some(endpoint)
 }
 
+/// A running operation's repository with the options and Secrets that it has now.
+fn refreshed_repository(known: &Endpoint, repository: Option<&BackupRepository>) -> Endpoint {
+    repository.and_then(endpoint).filter(|current| current.uri == known.uri).unwrap_or_else(|| known.clone())
+}
+
 /// Represents a repository as a Storage for routing, in the repository's cluster or else in `cluster`.
 fn as_storage(repository: &BackupRepository, cluster: &str) -> Storage {
     let spec = &repository.spec;
@@ -181,6 +186,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         catalog: catalog(dataset, inputs.placements),
         retention: repository.spec.retention.clone(),
         check: spec.check,
+        expects_files: route.source.root.is_none() && rescan::expects_files(dataset),
     };
     Plan { status, assignment: Some((route.executor, work)) }
 }
@@ -211,6 +217,13 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
+    let dataset = inputs.dataset.filter(|dataset| dataset.metadata.uid == work.dataset.uid);
+    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let work = BackupWork {
+        repository: refreshed_repository(&work.repository, inputs.repository),
+        sources: sources.unwrap_or_else(|| work.sources.clone()),
+        ..work.clone()
+    };
     let keep = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())) };
     let Some(report) = inputs.report else {
         status.operation.message = format!("waiting for the agent of {cluster}");

@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::report::Version;
 use crate::uri::Uri;
 
 /// The condition of a Dataset that lists the copies which stayed in deleted Storages.
@@ -30,6 +31,13 @@ impl Home {
 
 fn contains(outer: &str, inner: &str) -> bool {
     matches!((Uri::parse(outer), Uri::parse(inner)), (Ok(outer), Ok(inner)) if outer.contains(&inner))
+}
+
+/// Whether a source of the dataset lies in this copy. Such a copy is not replaced by a newer one, since sources are
+/// never deleted.
+#[must_use]
+pub fn holds_source(home: &Home, dataset: &Dataset) -> bool {
+    dataset.spec.mounts.iter().any(|mount| contains(&home.uri, &mount.mount_point))
 }
 
 /// Records its Storage's uid in every home that lacks it, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
@@ -57,6 +65,23 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
         last_transition_time: now,
     };
     set_condition(&mut status.conditions, condition);
+}
+
+/// Makes a version that was copied or restored the dataset's current one.
+pub fn make_current(status: &mut DatasetStatus, version: &Version) {
+    let Version { root, totals, digested } = version;
+    // Scans have no digests, so only their totals can be compared with a copy.
+    let is_other = (status.files, status.total_bytes) != (totals.files, totals.bytes)
+        || (status.digested && status.root.as_ref() != Some(root));
+    if let Some(scanned) = status.scanned_root.as_mut().filter(|_| is_other) {
+        // Otherwise a scan of unchanged sources would keep this version.
+        scanned.clone_from(root);
+    }
+    status.root = Some(root.clone());
+    status.digested = *digested;
+    status.files = totals.files;
+    status.directories = totals.directories;
+    status.total_bytes = totals.bytes;
 }
 
 /// Selects copies of a dataset; all of them by default.

@@ -20,7 +20,7 @@ use crate::kinds::{
     HomeState,
 };
 use crate::meta::ConditionStatus;
-use crate::report::{CachePhase, CacheReport, Report, ScanReport};
+use crate::report::{CachePhase, CacheReport, Problem, Report, ScanReport};
 use crate::uri::Uri;
 use crate::{registration, route};
 
@@ -108,6 +108,21 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
             _ => None,
         };
         match current {
+            Some(ScanReport { found: Some(version), .. })
+                if version.totals.files == 0
+                    && rescan::expects_files(dataset)
+                    && !rescan::is_requested_by_user(dataset) =>
+            {
+                let status = &mut next.status;
+                rescan::end(status);
+                status.rescan_handled = rescan::requested(dataset);
+                status.scanned_time = Some(inputs.now);
+                let (reason, message) = (scanned::SOURCE_UNREADABLE, rescan::UNEXPECTEDLY_EMPTY);
+                condition(inputs, status, scanned::CONDITION, ConditionStatus::False, reason, message);
+                condition(inputs, status, rescan::AWAITING_FILES, ConditionStatus::True, "Empty", message);
+                next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
+                return;
+            }
             Some(ScanReport { found: Some(version), skipped, top_mode, .. }) => {
                 let status = &mut next.status;
                 // If the sources are unchanged, keep the version and everything learned about it since.
@@ -137,7 +152,11 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
             }
             Some(ScanReport { problem: Some(problem), .. }) => {
                 reported.push(format!("{cluster}: {}: {}", problem.reason, problem.message));
-                if problem.retrying {
+                // A server may be reachable from some clusters only.
+                let may_be_elsewhere = problem.reason == Problem::UNREACHABLE
+                    && next.status.source_cluster.is_none()
+                    && !work.sources().iter().any(|source| source.uri.is_local());
+                if problem.retrying && !may_be_elsewhere {
                     break;
                 }
             }
@@ -335,12 +354,14 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     write_targets,
                     read_only_paths,
                 };
-                let (paths, digest) = (work.paths.clone(), work.paths_digest());
+                let (root, paths, digest) = (work.root.clone(), work.paths.clone(), work.paths_digest());
                 let work = Work::Cache(work);
                 if let Some(Report::Cache(reported)) = report(inputs, cluster, &work) {
                     status = cache_status(reported, inputs.now);
-                    // The agent has not seen the new paths yet.
-                    if reported.describes_other_paths(&digest) {
+                    // The agent has not seen the new paths or the new version yet.
+                    let is_other_version =
+                        reported.phase == CachePhase::Ready && !reported.root.is_empty() && reported.root != root;
+                    if is_other_version || reported.describes_other_paths(&digest) {
                         let phase = if placed { CachePhase::Filling } else { CachePhase::OnDemand };
                         phase.as_str().clone_into(&mut status.phase);
                     }

@@ -121,8 +121,11 @@ pub struct MigrateWork {
     /// The version to copy, if the sources are a home; else what the sources hold now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// The location of the new home, owned exclusively by this work.
+    /// The location of the copy.
     pub target: Endpoint,
+    /// Whether others may write into the target: it is in an object store, and not in a Storage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_target: bool,
     /// The sources are read through another agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<Relay>,
@@ -209,6 +212,9 @@ pub struct BackupWork {
     /// Check the repository's structure afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub check: bool,
+    /// Fail if the sources have no files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_files: bool,
 }
 
 /// Restore all or part of a snapshot: a copy whose source is a repository.

@@ -48,6 +48,12 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// The option `endpoint`: the address of the store's server. Empty for the store's default.
+    #[must_use]
+    pub fn server(&self) -> &str {
+        self.options.get("endpoint").map_or("", String::as_str)
+    }
+
     /// The mount of the dataset's external engine.
     #[must_use]
     pub fn engine() -> Self {

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 
 use crate::bandwidth;
 use crate::budget::OVER_BUDGET;
+use crate::copies::holds_source;
 use crate::dataset_controller::{human_bytes, rescan};
 use crate::dependency::DependencyState;
 use crate::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
@@ -70,7 +71,8 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq)]
 pub struct CutOver {
     pub homes: Vec<Home>,
-    pub version: Version,
+    /// `None` if the dataset has moved on from the version that was copied.
+    pub version: Option<Version>,
 }
 
 /// Decides the next state.
@@ -212,6 +214,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
         root: route.source.root.clone(),
         relay: route.relay.clone(),
         sources: route.source.endpoints.clone(),
+        shares_target: outside.is_some() && !target_uri.is_local(),
         target: route::storage_endpoint(target, target_uri),
         streams: inputs.operation.spec.parallelism.unwrap_or(DEFAULT_STREAMS),
         verify: inputs.operation.spec.verify,
@@ -245,9 +248,22 @@ fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(S
     Some((through.cluster.clone(), serve))
 }
 
-/// The relay with its current listen address.
-fn relay_now(inputs: &Inputs<'_>, known: &Relay) -> Relay {
-    Relay { cluster: known.cluster.clone(), address: route::address(&known.cluster, inputs.clusters).to_owned() }
+/// The work with the current addresses and Secrets of its relay, sources and target.
+fn refreshed(inputs: &Inputs<'_>, work: &MigrateWork) -> MigrateWork {
+    let relay = |known: &Relay| Relay {
+        cluster: known.cluster.clone(),
+        address: route::address(&known.cluster, inputs.clusters).to_owned(),
+    };
+    let dataset = inputs.dataset.filter(|dataset| dataset.metadata.uid == work.dataset.uid);
+    let dataset = dataset.filter(|_| external::source(inputs.operation).is_none());
+    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
+    MigrateWork {
+        relay: work.relay.as_ref().map(relay),
+        sources: sources.unwrap_or_else(|| work.sources.clone()),
+        target: route::refreshed_target(&work.target, storage),
+        ..work.clone()
+    }
 }
 
 /// The target already has the version: a copy has nothing to do, and a move only retires the other homes.
@@ -261,7 +277,8 @@ fn plan_without_copy(inputs: &Inputs<'_>, mut status: DataMigrateStatus, homes: 
     let mut next =
         finish(inputs, status, OperationPhase::Complete, "AlreadyThere", "the target already has this version");
     if inputs.operation.spec.mode == MigrateMode::Move {
-        next.cut_over = version.map(|version| CutOver { homes: retire_others(homes, home), version });
+        next.cut_over =
+            version.map(|version| CutOver { homes: retire_others(inputs, homes, home), version: Some(version) });
     }
     next
 }
@@ -298,9 +315,9 @@ fn plan(route: &Route, target: &Storage, to: &Uri, bytes: u64, files: u64) -> Mi
 
 /// Handles a migration that is assigned.
 fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, work: &MigrateWork, stop: bool) -> Plan {
+    let work = &refreshed(inputs, work);
     let keep = |status: DataMigrateStatus, cancel: bool| {
-        let relay = work.relay.as_ref().map(|known| relay_now(inputs, known));
-        let work = MigrateWork { cancel, relay, ..work.clone() };
+        let work = MigrateWork { cancel, ..work.clone() };
         let serving = serving(inputs, &work, cluster);
         Plan { status, assignment: Some((cluster.to_owned(), work)), serving, cut_over: None, remove_finalizer: false }
     };
@@ -316,7 +333,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, wo
         let message = format!("cluster {}, through whose agent the sources were read, was removed", gone.cluster);
         return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
-    let Some(report) = inputs.report else {
+    let Some(report) = inputs.report.filter(|report| !report.is_elsewhere(&work.target)) else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);
     };
@@ -324,6 +341,9 @@ fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, wo
         status.operation.progress = report.progress.clone();
     }
     let problem = report.problem.as_ref();
+    if let Some((phase, message)) = not_cleaned_up(work, problem, stop) {
+        return finish(inputs, status, phase, Problem::NOT_CLEANED_UP, &message);
+    }
     match report.phase {
         MigratePhase::Done if !stop && !work.cancel => match cut_over(inputs, status.clone(), work, report) {
             Ok(next) => next,
@@ -362,6 +382,17 @@ fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, wo
     }
 }
 
+/// The phase and message that a copy ends with if its agent has given up removing it.
+pub(crate) fn not_cleaned_up(
+    work: &MigrateWork,
+    problem: Option<&Problem>,
+    stop: bool,
+) -> Option<(OperationPhase, String)> {
+    let why = &problem.filter(|problem| problem.reason == Problem::NOT_CLEANED_UP)?.message;
+    let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+    Some((phase, format!("stopped, but its output may remain at {}: {why}", work.target.uri)))
+}
+
 /// Maps the agent's phase to a status reason.
 pub(crate) const fn phase_reason(phase: MigratePhase, stop: bool) -> &'static str {
     match phase {
@@ -389,8 +420,16 @@ fn cut_over(
     if let Some(root) = work.root.as_ref().filter(|root| **root != version.root) {
         return Err(("Corrupt", format!("the copy has root {}, but its source has {root}", version.root)));
     }
-    status.root = Some(version.root.clone());
     let totals = version.totals;
+    let known = dataset.status.clone().unwrap_or_default();
+    let is_superseded = match &work.root {
+        Some(_) => known.root != work.root,
+        None => route::refreshed_sources(&work.sources, dataset, inputs.storages).is_none(),
+    };
+    if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
+        return Err((Problem::SOURCE_EMPTY, rescan::UNEXPECTEDLY_EMPTY.to_owned()));
+    }
+    status.root = Some(version.root.clone());
     status.operation.progress = Progress {
         files_done: totals.files,
         files_total: totals.files,
@@ -425,25 +464,28 @@ fn cut_over(
     if !home.is_in(storage) || planned.is_some_and(|cluster| *cluster != home.cluster) {
         return Err(("StorageNotFound", format!("Storage {target} was replaced meanwhile by one at another location")));
     }
-    let present = dataset.status.as_ref().map(|s| s.homes.clone()).unwrap_or_default();
-    let mut homes = match inputs.operation.spec.mode {
-        MigrateMode::Move => retire_others(&present, &home),
+    if is_superseded {
+        message += "; the dataset has a newer version by now, which needs another migration";
+    }
+    let is_replaced = |old: &Home| {
         // A Storage holds one version, so an older home there is retired in either mode.
-        MigrateMode::Copy => {
-            present.into_iter().map(|h| if h.storage == home.storage { retire(h) } else { h }).collect()
-        }
+        let is_chosen = inputs.operation.spec.mode == MigrateMode::Move || old.storage == home.storage;
+        let is_needed = is_superseded && (known.is_current(old) || totals.files == 0);
+        is_chosen && !is_needed && !holds_source(old, dataset)
     };
+    let mut homes: Vec<Home> =
+        known.homes.iter().cloned().map(|old| if is_replaced(&old) { retire(old) } else { old }).collect();
     homes.retain(|h| h.uri != home.uri);
     for old in &homes {
         if old.state == HomeState::Removing {
             message += &format!("; the previous copy at {} is being removed", old.uri);
-        } else if old.root != home.root {
+        } else if old.root != home.root && !is_superseded {
             message += &format!("; an older version stays in Storage {} at {}", old.storage, old.uri);
         }
     }
     homes.push(home);
     let mut next = complete(status, &message);
-    next.cut_over = Some(CutOver { homes, version });
+    next.cut_over = Some(CutOver { homes, version: (!is_superseded).then_some(version) });
     Ok(next)
 }
 
@@ -451,8 +493,9 @@ fn retire(home: Home) -> Home {
     Home { state: HomeState::Removing, ..home }
 }
 
-fn retire_others(homes: &[Home], keep: &Home) -> Vec<Home> {
-    homes.iter().map(|h| if h.uri == keep.uri { h.clone() } else { retire(h.clone()) }).collect()
+fn retire_others(inputs: &Inputs<'_>, homes: &[Home], keep: &Home) -> Vec<Home> {
+    let stays = |home: &Home| home.uri == keep.uri || inputs.dataset.is_some_and(|dataset| holds_source(home, dataset));
+    homes.iter().map(|h| if stays(h) { h.clone() } else { retire(h.clone()) }).collect()
 }
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         return wait(status, "waiting until the dataset's sources are listed", None);
     }
     if spec.load_metadata && !spec.dry_run {
-        let request = format!("load {}", inputs.operation.metadata.uid);
+        let request = format!("{}{}", rescan::BY_LOAD, inputs.operation.metadata.uid);
         if known.rescan_handled != request {
             let sent = rescan::requested(dataset) == request;
             return wait(status, "waiting until the dataset's sources are listed again", (!sent).then_some(request));

@@ -20,6 +20,12 @@ pub struct Problem {
 impl Problem {
     /// The reason when a source no longer has the version that was asked for.
     pub const SOURCE_CHANGED: &str = "SourceChanged";
+    /// The reason when an agent has given up removing the output of a cancelled copy.
+    pub const NOT_CLEANED_UP: &str = "NotCleanedUp";
+    /// The reason when a server does not answer.
+    pub const UNREACHABLE: &str = "Unreachable";
+    /// The reason when sources that had files have none.
+    pub const SOURCE_EMPTY: &str = "SourceEmpty";
 }
 
 fn truncated<S: Serializer>(message: &str, serializer: S) -> Result<S::Ok, S::Error> {

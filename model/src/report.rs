@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::Endpoint;
 use crate::engines::{self, EngineReport};
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
@@ -283,9 +284,26 @@ pub struct MigrateReport {
     /// With `Done`: bytes taken from the previous copy at the target instead of the sources.
     #[serde(default)]
     pub unchanged_bytes: u64,
+    /// With `Done`: the target's option `endpoint`, which users may edit while the copy runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
     /// With `Done`: the version at the target.
     pub version: Option<Version>,
     pub problem: Option<Problem>,
+}
+
+impl MigrateReport {
+    /// The report of a copy that is not done.
+    #[must_use]
+    pub const fn unfinished(phase: MigratePhase, progress: Progress, problem: Option<Problem>) -> Self {
+        Self { phase, progress, unchanged_bytes: 0, endpoint: None, version: None, problem }
+    }
+
+    /// Whether the copy was made on another server than the one that `target` names.
+    #[must_use]
+    pub fn is_elsewhere(&self, target: &Endpoint) -> bool {
+        self.endpoint.as_ref().is_some_and(|written| written != target.server())
+    }
 }
 
 /// The result of removing a home.

@@ -95,6 +95,26 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
     found
 }
 
+/// A running operation's endpoint with the options and Secrets that its Storage has now.
+#[must_use]
+pub fn refreshed_target(target: &Endpoint, storage: Option<&Storage>) -> Endpoint {
+    let holds = |storage: &&Storage| Uri::parse(&storage.spec.uri).is_ok_and(|base| base.contains(&target.uri));
+    storage.filter(holds).map_or_else(|| target.clone(), |storage| storage_endpoint(storage, target.uri.clone()))
+}
+
+/// A running operation's sources with the options and Secrets that they have now. `None` if they are no longer where
+/// the dataset's current version is read from.
+#[must_use]
+pub fn refreshed_sources(
+    known: &[Endpoint],
+    dataset: &Dataset,
+    storages: &BTreeMap<String, Storage>,
+) -> Option<Vec<Endpoint>> {
+    let is_same = |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path;
+    let mut candidates = sources(dataset, storages).into_iter().map(|source| source.endpoints);
+    candidates.find(|endpoints| endpoints.len() == known.len() && known.iter().zip(endpoints).all(is_same))
+}
+
 /// Whether a server-side copy is possible: the source is a home in S3 with the target's endpoint and region.
 /// `Some(true)` if the credentials are also the same; `Some(false)` if they are in different Secrets, whose values only
 /// the agent can compare. The agent also detects whether the store supports it.

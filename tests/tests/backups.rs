@@ -264,3 +264,38 @@ fn dataset_is_rolled_back_while_mounted() {
     reads("good");
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
+
+#[test]
+fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [source, repository, homes] = ["source", "repository", "homes"].map(|name| up.folder().join(name));
+    tree::make(&source, 1, 5, 100);
+    fs::create_dir(&homes).unwrap();
+    let root = api.path_dataset("tree", &source)["status"]["root"].clone();
+    api.path_storage("homes", "a", &homes);
+    path_repository(api, "disk", "a", &repository, &["--keep-last", "1"]);
+    backup(api, "tree", "disk", "good");
+    // What remains of a volume is its empty mount point.
+    let unmount = |volume: &Path| {
+        fs::rename(volume, volume.with_extension("away")).unwrap();
+        fs::create_dir(volume).unwrap();
+    };
+    let refused = |command: &[&str]| api.fluvial(&[command, &["--wait", "--timeout=60s"]].concat()).unwrap_err();
+
+    unmount(&source);
+    for command in [["backup", "tree", "--repository=disk"], ["migrate", "tree", "--to=homes"]] {
+        let message = refused(&command);
+        assert!(message.contains("SourceEmpty") && message.contains("mount it"), "{message}");
+    }
+    api.kubectl(&["annotate", "dataset", "tree", "fluvial.io/rescan-every=5s"]).unwrap();
+    let is_refused = |conditions: &Value| conditions.to_string().contains("had files and are now empty");
+    assert_eq!(api.wait_until("dataset", "tree", "/status/conditions", is_refused)["status"]["root"], root);
+    fs::rename(source.with_extension("away"), &source).unwrap();
+
+    unmount(&repository);
+    let message = refused(&["backup", "tree", "--repository=disk"]);
+    assert!(message.contains("mount its volume"), "{message}");
+    api.wait_until("backuprepository", "disk", "/status/conditions/0/reason", |reason| reason == "NotFound");
+    assert_eq!(fs::read_dir(&repository).unwrap().count(), 0);
+}

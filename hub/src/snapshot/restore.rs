@@ -269,7 +269,9 @@ fn with_rescan_request(stored: &[u8], epoch: u64) -> Option<Vec<u8>> {
     }
     let metadata = dataset.get_mut("metadata")?.as_object_mut()?;
     let annotations = metadata.entry("annotations").or_insert_with(|| Value::Object(serde_json::Map::new()));
-    annotations.as_object_mut()?.insert(rescan::REQUESTED.to_owned(), format!("restored-{epoch}").into());
+    annotations
+        .as_object_mut()?
+        .insert(rescan::REQUESTED.to_owned(), format!("{}{epoch}", rescan::BY_HUB_RESTORE).into());
     serde_json::to_vec(&dataset).ok()
 }
 

@@ -18,11 +18,16 @@ pub enum BackupError {
         backend: String,
     },
     /// No repository exists at the location.
-    #[error("open repository {backend}: there is none; create it with `fluvial repository create`")]
+    #[error(
+        "open repository {backend}: there is none; mount its volume, or create it with `fluvial repository create`"
+    )]
     NoRepository {
         /// The location.
         backend: String,
     },
+    /// Sources that had files have none.
+    #[error("{}", fluvial_model::dataset_controller::rescan::UNEXPECTEDLY_EMPTY)]
+    SourceEmpty,
     /// A repository that this release cannot use.
     #[error("open repository {backend}: unsupported format {version}; only 1 and 2 can be used")]
     Version {

@@ -242,18 +242,19 @@ impl Repository {
         }
     }
 
-    /// Applies retention per dataset and deletes unreferenced data. Snapshots that Fluvial did not write are kept.
+    /// Applies retention to `only` that dataset, or else to each, and deletes unreferenced data. Snapshots that Fluvial did not write are kept.
     /// Returns the number of snapshots removed.
     ///
     /// # Errors
     /// [`BackupError::Locked`] if the repository is in use.
-    pub fn prune(&self, retention: &Retention) -> Result<usize, BackupError> {
+    pub fn prune(&self, retention: &Retention, only: Option<&Dataset>) -> Result<usize, BackupError> {
         let _alone = self.lock(true)?;
         let mut forgotten = Vec::new();
         if let Some(keep) = keep_options(retention) {
             let mut datasets: BTreeMap<Dataset, Vec<SnapshotFile>> = BTreeMap::new();
             for snapshot in self.all()? {
-                if let Some(dataset) = Dataset::of_tags(&snapshot.tags) {
+                if let Some(dataset) = Dataset::of_tags(&snapshot.tags).filter(|it| only.is_none_or(|only| only == it))
+                {
                     datasets.entry(dataset).or_default().push(snapshot);
                 }
             }

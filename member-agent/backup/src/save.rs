@@ -1,6 +1,6 @@
 //! Writes one snapshot of a dataset, reading directly from its sources.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
@@ -40,8 +40,8 @@ pub struct Save {
     pub catalog: serde_json::Value,
     /// The host name recorded in the snapshot.
     pub host: String,
-    /// A private local directory for listings.
-    pub scratch: PathBuf,
+    /// Fail if the sources have no files.
+    pub expects_files: bool,
 }
 
 /// What was backed up.
@@ -69,10 +69,9 @@ pub fn save<'a>(
 ) -> BoxFuture<'a, Result<Saved, BackupError>> {
     async move {
         let handle = Handle::current();
-        let scratch = job.scratch.clone();
-        std::fs::create_dir_all(&scratch).map_err(|error| BackupError::file("make directory", &scratch, error))?;
+        let scratch = blocks.scratch()?;
         let mounts = job.sources.clone();
-        let file = scratch.join("source");
+        let file = scratch.path().join("source");
         let listed = Listing::of(&file, &mounts, Detail::Full);
         let listing = tokio::select! {
             biased;
@@ -82,10 +81,9 @@ pub fn save<'a>(
         let (blocks, child) = (blocks.clone(), cancel.child_token());
         // Cancel the library's threads if this future is dropped.
         let guard = child.clone().drop_guard();
-        let saved =
-            fluvial_seams::spawn_blocking(move || run(job, mounts, listing, blocks, meter, handle, child)).await;
+        let run = move || run(job, scratch.path(), listing, blocks, meter, handle, child);
+        let saved = fluvial_seams::spawn_blocking(run).await;
         drop(guard);
-        let _ = std::fs::remove_dir_all(&scratch);
         saved.map_err(|_| TransferError::Cancelled { op: "back up" })?
     }
     .boxed()
@@ -93,7 +91,7 @@ pub fn save<'a>(
 
 fn run(
     job: Save,
-    mounts: Vec<OpenMount>,
+    scratch: &Path,
     listing: Listing,
     blocks: BlockStore,
     meter: Arc<Meter>,
@@ -105,6 +103,9 @@ fn run(
         fluvial_transfer::source_has_manifest(&listing, Detail::Full, root, &blocks)?;
     }
     let bare = listing.build_undigested(&blocks)?;
+    if job.expects_files && bare.totals.files == 0 {
+        return Err(BackupError::SourceEmpty);
+    }
     meter.files_total.store(bare.totals.files, Ordering::Relaxed);
     meter.bytes_total.store(bare.totals.bytes, Ordering::Relaxed);
     let repository = Repository::open(&job.repository, &handle, cancel)?;
@@ -117,10 +118,10 @@ fn run(
     }
     let parent = repository.find("latest", &job.dataset).ok();
     let parent = parent.filter(|parent| Dataset::of_tags(&parent.tags).as_ref() == Some(&job.dataset));
-    let digests = Digests::create(&job.scratch.join("digests"), regular_files(&listing)?)?;
+    let digests = Digests::create(&scratch.join("digests"), regular_files(&listing)?)?;
     let shared = Arc::new(Shared {
         handle,
-        mounts,
+        mounts: job.sources.clone(),
         digests,
         meter,
         stop: stop.clone(),
@@ -130,7 +131,7 @@ fn run(
     let catalog = Arc::new(Catalog {
         shared: shared.clone(),
         listing,
-        again: job.scratch.join("again"),
+        again: scratch.join("again"),
         blocks: blocks.clone(),
         bare,
         dataset: job.dataset.clone(),

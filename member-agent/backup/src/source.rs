@@ -82,7 +82,13 @@ impl Shared {
         let (backend, tag) = (mount.backend.clone(), row.tag.clone());
         let path = row.path.strip_prefix(&mount.path).unwrap_or_else(|| row.path.clone());
         let length = size_of(&row.entry).saturating_sub(offset).min(PART);
-        self.handle.spawn(async move { backend.read(&path, Some(&tag), offset, length).await })
+        self.handle.spawn(async move {
+            backend.read(&path, Some(&tag), offset, length).await.map_err(|error| match error {
+                // The file was there when the source was listed.
+                TransferError::NotFound { backend, path, .. } => TransferError::Changed { backend, path },
+                error => error,
+            })
+        })
     }
 }
 

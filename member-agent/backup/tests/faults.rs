@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_backup::{BackupError, Repository, Retention, save};
+use fluvial_backup::{BackupError, Repository, Retention, Save, save};
 use fluvial_transfer::TransferError;
 use tokio_util::sync::CancellationToken;
 
@@ -67,7 +67,7 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
     }
     let retention = Retention { last: Some(1), ..Retention::default() };
     let asked = retention.clone();
-    let error = bench.with_repository(move |repository| repository.prune(&asked)).await.unwrap_err();
+    let error = bench.with_repository(move |repository| repository.prune(&asked, None)).await.unwrap_err();
     assert!(matches!(&error, BackupError::Locked { .. }) && error.is_transient(), "{error}");
     assert!(error.to_string().contains(&restic.id().to_string()), "{error}");
     bench.save(&bench.path("source")).await.unwrap();
@@ -75,7 +75,7 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
     // Killed, it leaves its lock behind.
     restic.kill().unwrap();
     restic.wait().unwrap();
-    bench.with_repository(move |repository| repository.prune(&retention)).await.unwrap();
+    bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap();
     assert!(locks().is_empty());
 }
 
@@ -136,4 +136,33 @@ async fn cancelled_backup_leaves_no_snapshot_or_lock_and_can_be_retried() {
     let saved = bench.save(&source).await.unwrap();
     assert_eq!(saved.totals.files, 40);
     bench.restic(&["check", "--read-data"]).unwrap();
+}
+
+#[tokio::test]
+async fn unexpectedly_empty_source_leaves_no_snapshot_and_no_listing() {
+    let bench = Bench::new().await;
+    let job = Save { expects_files: true, ..bench.job(&bench.path("source")) };
+    let error = save(job, &bench.blocks, Arc::default(), CancellationToken::new()).await.unwrap_err();
+    assert!(matches!(error, BackupError::SourceEmpty) && !error.is_transient(), "{error}");
+    assert_eq!(bench.with_repository(|repository| repository.snapshots()).await.unwrap().1, 0);
+    bench.save(&bench.path("missing")).await.unwrap_err();
+    assert_eq!(fs::read_dir(bench.blocks.directory().join("scratch")).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn file_deleted_during_a_backup_fails_only_that_attempt() {
+    let bench = Bench::new().await;
+    let source = bench.path("source");
+    (0..1000).for_each(|number| fs::write(source.join(format!("f{number:04}")), "1").unwrap());
+    let meter = Arc::new(fluvial_backup::Meter::default());
+    let delete_once_listed = async {
+        // Reads take turns with this loop on the runtime's only thread, so the last file is still unread.
+        while meter.now()[2] == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        fs::remove_file(source.join("f0999")).unwrap();
+    };
+    let saving = save(bench.job(&source), &bench.blocks, meter.clone(), CancellationToken::new());
+    let error = tokio::join!(saving, delete_once_listed).0.unwrap_err();
+    assert!(error.is_transient() && error.to_string().contains("f0999"), "{error}");
 }

@@ -183,7 +183,9 @@ async fn prune_applies_retention_and_frees_space() {
     bench.restic(&["backup", bench.path("blocks").to_str().unwrap()]).unwrap();
     let full = bench.repository_bytes();
     let retention = Retention { last: Some(2), ..Retention::default() };
-    let forgotten = bench.with_repository(move |repository| repository.prune(&retention)).await.unwrap();
+    let (asked, other) = (retention.clone(), crate::support::dataset("other"));
+    assert_eq!(bench.with_repository(move |repository| repository.prune(&asked, Some(&other))).await.unwrap(), 0);
+    let forgotten = bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap();
     assert_eq!(forgotten, 2);
     let (snapshots, count) = bench.with_repository(|repository| repository.snapshots()).await.unwrap();
     assert_eq!((snapshots.len(), count), (3, 3), "two snapshots by Fluvial and one by restic");

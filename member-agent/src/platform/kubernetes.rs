@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use fluvial_model::causes::chain;
-use fluvial_model::desired::{Endpoint, Work};
+use fluvial_model::desired::{Endpoint, MigrateWork, Work};
 use fluvial_model::engines::EngineWork;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
 use fluvial_model::migration::external;
@@ -144,6 +144,8 @@ enum User {
 struct SecretCache {
     /// By namespace, user and location; a location includes the names of its secrets.
     allowed: HashMap<(String, User, Endpoint), Instant>,
+    /// By operation, the target that an assigned migration was allowed to write.
+    targets: HashMap<String, Endpoint>,
     /// Engines that mount their own sources, without their topology.
     engines: HashMap<EngineWork, Instant>,
     /// Whole Secrets, so that the keys of one change together.
@@ -330,7 +332,32 @@ impl Kubernetes {
                 secrets.0.insert(Endpoint::secret_id(reference), value);
             }
         }
+        if let Some((operation, target)) = work.operation().zip(target) {
+            self.remembered().targets.insert(operation.to_owned(), target.clone());
+        }
         Ok(())
+    }
+
+    /// Like [`Self::complete`], for removing a migration's output. Whoever was allowed to write it may remove it, also
+    /// after the DataMigrate was deleted.
+    ///
+    /// # Errors
+    /// As [`Self::complete`].
+    pub async fn complete_for_discard(&self, work: &MigrateWork, secrets: &mut Secrets) -> Result<(), Problem> {
+        let was_allowed = self.remembered().targets.get(&work.operation) == Some(&work.target);
+        let namespace = &work.dataset.namespace;
+        for reference in work.target.secrets.values().filter(|reference| reference.cluster == self.cluster) {
+            if !was_allowed {
+                self.authorize(namespace, User::Writer, &work.target, &reference.name).await?;
+            }
+            secrets.0.insert(Endpoint::secret_id(reference), self.secret(namespace, reference).await?);
+        }
+        Ok(())
+    }
+
+    /// Ends the permission that [`Self::complete_for_discard`] relies on.
+    pub fn forget_migration(&self, operation: &str) {
+        self.remembered().targets.remove(operation);
     }
 
     async fn secret(&self, namespace: &str, reference: &SecretKeySelector) -> Result<String, Problem> {

@@ -8,6 +8,7 @@ use std::error::Error as StdError;
 use fluvial_backup::BackupError;
 use fluvial_engine::EngineError;
 use fluvial_model::causes::chain;
+use fluvial_model::desired::Endpoint;
 use fluvial_model::kinds;
 use fluvial_model::manifest::ReadError;
 use fluvial_model::report::{MigratePhase, MigrateReport, MountReport, Problem, Totals, Version};
@@ -42,7 +43,7 @@ fn reason(error: &TransferError) -> &'static str {
         TransferError::ReadOnly { .. } => "ReadOnly",
         TransferError::NoSpace { .. } => "NoSpace",
         TransferError::Unreachable { .. } | TransferError::Damaged { .. } | TransferError::Server { .. } => {
-            "Unreachable"
+            Problem::UNREACHABLE
         }
         TransferError::Changed { .. } | TransferError::SourceChanged { .. } | TransferError::SourceDiffers { .. } => {
             Problem::SOURCE_CHANGED
@@ -51,6 +52,7 @@ fn reason(error: &TransferError) -> &'static str {
         | TransferError::TargetMismatch { .. }
         | TransferError::RootMismatch { .. } => "Corrupt",
         TransferError::UnsupportedScheme { .. } => "Unsupported",
+        TransferError::Io { source, .. } if source.kind() == std::io::ErrorKind::Unsupported => "Unsupported",
         TransferError::BadLocation { .. }
         | TransferError::BadEntry { .. }
         | TransferError::MountConflict { .. }
@@ -83,6 +85,7 @@ impl From<BackupError> for WorkError {
             BackupError::NoRepository { .. } | BackupError::NoSnapshot { .. } | BackupError::NoPath { .. } => {
                 "NotFound"
             }
+            BackupError::SourceEmpty => Problem::SOURCE_EMPTY,
             BackupError::Version { .. } => "Unsupported",
             BackupError::Locked { .. } | BackupError::LockLost { .. } => "Locked",
             BackupError::Damaged { .. } => "Corrupt",
@@ -128,7 +131,9 @@ impl From<blocks::Error> for WorkError {
         match &error {
             blocks::Error::Ending { .. } => Self::Cancelled,
             // Retry on any hub error: the work cannot finish without the block transfer.
-            blocks::Error::Hub { .. } | blocks::Error::OtherBytes { .. } => Self::new("Unreachable", &error, true),
+            blocks::Error::Hub { .. } | blocks::Error::OtherBytes { .. } => {
+                Self::new(Problem::UNREACHABLE, &error, true)
+            }
             blocks::Error::Missing { .. } | blocks::Error::Decode { .. } | blocks::Error::Store(_) => {
                 Self::new("Internal", &error, false)
             }
@@ -188,7 +193,7 @@ pub fn phase(phase: Phase) -> MigratePhase {
 
 /// Builds the report of a completed copy.
 #[must_use]
-pub fn copied(copied: &CopyReport) -> MigrateReport {
+pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
     let totals = totals(copied.totals);
     let progress = kinds::Progress {
         files_done: totals.files,
@@ -204,6 +209,7 @@ pub fn copied(copied: &CopyReport) -> MigrateReport {
         version,
         problem: None,
         unchanged_bytes: copied.bytes_unchanged,
+        endpoint: Some(target.server().to_owned()),
     }
 }
 

@@ -79,14 +79,17 @@ impl WorkContext {
                     problem.message.push_str("; stop writing to the source, or copy a snapshot of it");
                 }
             }
-            // A source may appear or become readable at any time, and nothing announces it. The hub gets the failure once, so that it
-            // can ask another cluster, and the scan is retried for as long as it stays assigned.
-            let polling = !problem.retrying && matches!(work, Some(Work::Scan(_)));
+            let polling = !problem.retrying && work.as_ref().is_some_and(|work| is_polled(work, &problem));
             if polling {
-                // Back off in proportion to how long the failed scan took.
+                // Back off in proportion to how long the failed attempt took.
                 pause = pause.max(started.elapsed() * 10);
             }
-            if reported.replace(problem.clone()).is_some_and(|last| polling && last == problem) {
+            // Which of a cache's files fails first varies, and its name is in the message.
+            let is_repeated = |last: Problem| match work {
+                Some(Work::Cache(_)) => last.reason == problem.reason && self.cache_has_failed(id, generation),
+                _ => last == problem,
+            };
+            if reported.replace(problem.clone()).is_some_and(|last| polling && is_repeated(last)) {
                 if wait(&mut pause, &cancel).await {
                     continue;
                 }
@@ -169,7 +172,8 @@ impl WorkContext {
         if let Some(problem) = folders::refused(&work, self.env.folder.as_deref(), self.env.caches) {
             return Err((Some(work), WorkError::Problem(problem)));
         }
-        if let Some(kubernetes) = &self.env.kubernetes
+        let is_cancelled = matches!(&work, Work::Migrate(migrate) if migrate.cancel);
+        if let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| !is_cancelled)
             && let Err(problem) = kubernetes.complete(&work, &mut secrets).await
         {
             return Err((Some(work), WorkError::Problem(problem)));
@@ -218,7 +222,7 @@ impl WorkContext {
     }
 
     /// Builds the failure report for a piece of work.
-    async fn failure(&self, id: &str, work: &Work, problem: Problem) -> Report {
+    async fn failure(&self, id: &str, work: &Work, mut problem: Problem) -> Report {
         match work.underlying() {
             Work::Scan(scan) => {
                 let (generation, request) = (scan.generation, scan.request.clone());
@@ -238,11 +242,13 @@ impl WorkContext {
                 Report::Cache(CacheReport { phase, problem: Some(problem), ..held })
             }
             Work::Engine(engine) => self.engine_failed(id, engine, problem),
-            Work::Migrate(_) | Work::Restore(_) => {
+            Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => {
                 let phase = if problem.retrying { MigratePhase::Copying } else { MigratePhase::Failed };
+                if copy.cancel && !problem.retrying {
+                    Problem::NOT_CLEANED_UP.clone_into(&mut problem.reason);
+                }
                 let progress = self.last_progress(id);
-                let report =
-                    MigrateReport { phase, progress, version: None, problem: Some(problem), unchanged_bytes: 0 };
+                let report = MigrateReport::unfinished(phase, progress, Some(problem));
                 if matches!(work, Work::Migrate(_)) { Report::Migrate(report) } else { backup::unfinished(report) }
             }
             Work::Backup(_) => {
@@ -343,16 +349,16 @@ impl WorkContext {
             }
             Work::Migrate(work) | Work::Restore(RestoreWork { copy: work, .. }) => {
                 let last = self.ledger.last_report(id);
-                let done = last.as_ref().and_then(copy_of).is_some_and(|copy| copy.phase == MigratePhase::Done);
+                // The hub may have acted on a `Done` that a later generation has replaced by a progress report.
+                let done = last.as_ref().and_then(copy_of).is_some_and(|copy| copy.phase == MigratePhase::Done)
+                    || (!work.cancel && self.journal.is_done(&work.operation)?);
                 // A finished copy is now a home, so the hub decides on its removal. Its journal stays, to answer a
                 // repeat of the same operation.
                 if !done {
-                    let mut secrets = assignment.secrets.clone();
-                    if let Some(kubernetes) = &self.env.kubernetes {
-                        // If the target's Secret is missing, `discard` reports it by name.
-                        let _ = kubernetes.complete(&assignment.work, &mut secrets).await;
-                    }
-                    self.discard(work, &secrets).await?;
+                    self.discard(work, &assignment.secrets).await?;
+                }
+                if let Some(kubernetes) = &self.env.kubernetes {
+                    kubernetes.forget_migration(&work.operation);
                 }
             }
             Work::Engine(work) => self.remove_engine(work).await?,
@@ -377,6 +383,19 @@ impl WorkContext {
             | Work::Leave(_) => {}
         }
         Ok(())
+    }
+}
+
+/// Whether work that has failed is tried again for as long as it stays assigned. A source may appear or become readable
+/// at any time, and nothing announces it. The hub still gets the failure, so that it can show it or ask another cluster.
+fn is_polled(work: &Work, problem: &Problem) -> bool {
+    match work {
+        Work::Scan(_) => true,
+        // Not after a corrupt download, which each attempt would pay for again.
+        Work::Cache(cache) if cache.external.is_none() && !cache.adopted => {
+            ["NotFound", "AccessDenied", "NoSpace"].contains(&problem.reason.as_str())
+        }
+        _ => false,
     }
 }
 

@@ -48,7 +48,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         fold(inputs, &mut status, work, report);
     }
     let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
-    let kept = inputs.assigned.map(|(cluster, _)| cluster).filter(|name| inputs.clusters.contains_key(*name));
+    let kept =
+        inputs.assigned.map(|(cluster, _)| cluster).filter(|name| inputs.clusters.get(*name).is_some_and(answers));
     let chosen = match repository.spec.cluster.as_str() {
         "" => kept
             .map(str::to_owned)
@@ -74,7 +75,9 @@ fn next_task(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(St
     let repository = inputs.repository;
     let list = list_request(inputs);
     if status.list_handled != list {
-        return Some((list, RepositoryTask::List { create: repository.spec.create }));
+        // A repository that was there before and is missing now may be on a volume that is not mounted.
+        let create = repository.spec.create && status.observed_generation != repository.metadata.generation;
+        return Some((list, RepositoryTask::List { create }));
     }
     let prune = repository.annotation(PRUNE_REQUESTED);
     if prune != status.prune_handled {

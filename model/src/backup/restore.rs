@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use super::endpoint;
+use super::{endpoint, refreshed_repository};
+use crate::copies;
 use crate::dataset_controller::derive_phase_and_sizes;
 use crate::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
 use crate::kinds::{
     BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
     MigrateVerify, OperationPhase, Storage, StorageSpec,
 };
-use crate::migration::{DEFAULT_STREAMS, phase_reason};
-use crate::report::{MigratePhase, RestoreReport, Version};
+use crate::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
+use crate::report::{MigratePhase, Problem, RestoreReport, Version};
 use crate::route::{self, Source};
 use crate::uri::Uri;
 
@@ -125,6 +126,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
             sources: route.source.endpoints.clone(),
             root: None,
             target,
+            shares_target: false,
             relay: None,
             verify: MigrateVerify::default(),
             streams: spec.parallelism.unwrap_or(DEFAULT_STREAMS),
@@ -161,6 +163,12 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (&'static str, Str
 }
 
 fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
+    let mut work = work.clone();
+    work.copy.target = route::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
+    for source in &mut work.copy.sources {
+        *source = refreshed_repository(source, inputs.repository);
+    }
+    let work = &work;
     let keep = |status: DataRestoreStatus, cancel: bool| {
         let work = RestoreWork { copy: MigrateWork { cancel, ..work.copy.clone() }, ..work.clone() };
         Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
@@ -170,13 +178,16 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
         return finish(inputs, status, phase, "ClusterRemoved", &message);
     }
-    let Some(report) = inputs.report else {
+    let Some(report) = inputs.report.filter(|report| !report.copy.is_elsewhere(&work.copy.target)) else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);
     };
     let copy = &report.copy;
     let problem = copy.problem.as_ref();
     let cancelling = work.copy.cancel;
+    if let Some((phase, message)) = not_cleaned_up(&work.copy, problem, stop) {
+        return finish(inputs, status, phase, Problem::NOT_CLEANED_UP, &message);
+    }
     match copy.phase {
         MigratePhase::Done if !stop && !cancelling => match complete(inputs, status.clone(), work, report) {
             Ok(next) => next,
@@ -251,11 +262,15 @@ fn complete(
     let mut dataset = match inputs.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
-            let mut known = dataset.status.unwrap_or_default();
+            let mut known = dataset.status.take().unwrap_or_default();
             // A Storage holds one version, so an older home there is removed.
             let others = known.homes.into_iter().filter(|other| other.uri != home.uri);
             let retire = |other: Home| {
-                if other.storage == home.storage { Home { state: HomeState::Removing, ..other } } else { other }
+                if other.storage == home.storage && !copies::holds_source(&other, &dataset) {
+                    Home { state: HomeState::Removing, ..other }
+                } else {
+                    other
+                }
             };
             known.homes = others.map(retire).collect();
             dataset.status = Some(filled(known, &version, home));
@@ -280,11 +295,7 @@ fn complete(
 
 fn filled(mut status: DatasetStatus, version: &Version, home: Home) -> DatasetStatus {
     status.homes.push(home);
-    status.root = Some(version.root.clone());
-    status.digested = version.digested;
-    status.files = version.totals.files;
-    status.directories = version.totals.directories;
-    status.total_bytes = version.totals.bytes;
+    copies::make_current(&mut status, version);
     status
 }
 

@@ -219,6 +219,7 @@ fn restored(catalog: Option<String>) -> RestoreReport {
         version: Some(version),
         problem: None,
         unchanged_bytes: 0,
+        endpoint: None,
     };
     RestoreReport {
         copy,
@@ -381,4 +382,49 @@ fn stale_report_is_ignored_and_failure_sets_the_condition() {
     assert_eq!(next.status.conditions[0].reason, "WrongPassword");
     world.repository.spec.cluster = "gone".into();
     assert_eq!(world.maintenance_plan(None, None).status.conditions[0].reason, "NoCluster");
+}
+
+#[test]
+fn repository_that_has_disappeared_is_not_created_again() {
+    let mut world = world("file:///r", "b");
+    world.repository.metadata.generation = 1;
+    let task = |world: &World| world.maintenance_plan(None, None).assignment.unwrap().1.task;
+    assert_eq!(task(&world), RepositoryTask::List { create: true });
+    world.repository.status.get_or_insert_default().observed_generation = 1;
+    assert_eq!(task(&world), RepositoryTask::List { create: false });
+}
+
+#[test]
+fn running_backups_and_restores_follow_an_edited_repository() {
+    let mut world = world("s3://bucket/r", "");
+    let (by, backup) = world.backup(&operation(), None, None).assignment.unwrap();
+    let (at, restore) = world.restore(&restoring("st"), None, None, None).assignment.unwrap();
+    assert!(backup.expects_files);
+    world.repository.spec.options.insert("endpoint".into(), "https://new".into());
+    let (_, backup) = world.backup(&operation(), Some((&by, &backup)), None).assignment.unwrap();
+    let (_, restore) = world.restore(&restoring("st"), None, Some((&at, &restore)), None).assignment.unwrap();
+    assert_eq!([backup.repository.server(), restore.copy.sources[0].server()], ["https://new"; 2]);
+}
+
+#[test]
+fn rollback_ends_with_the_next_scan_but_a_restore_of_the_same_files_stays() {
+    let mut world = world("s3://bucket/r", "");
+    let mut scan_keeps_it = |files| {
+        let status = world.dataset.status.as_mut().unwrap();
+        (status.files, status.scanned_root) = (files, Some("listed".into()));
+        let (cluster, work) = world.restore(&restoring("st"), Some(&world.dataset), None, None).assignment.unwrap();
+        let done =
+            world.restore(&restoring("st"), Some(&world.dataset), Some((&cluster, &work)), Some(&restored(None)));
+        done.dataset.unwrap().status.unwrap().scanned_root.unwrap() == "listed"
+    };
+    assert_eq!([scan_keeps_it(2), scan_keeps_it(3)], [true, false]);
+}
+
+#[test]
+fn maintenance_leaves_a_cluster_that_does_not_answer() {
+    let mut world = world("s3://bucket/r", "");
+    let (first, work) = world.maintenance_plan(None, None).assignment.unwrap();
+    world.clusters.get_mut(&first).unwrap().status.as_mut().unwrap().state = ClusterState::Unreachable;
+    let (second, _) = world.maintenance_plan(Some((&first, &work)), None).assignment.unwrap();
+    assert_eq!([first, second], ["a", "b"]);
 }

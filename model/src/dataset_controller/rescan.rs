@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 
+use crate::endpoint::mount_endpoints;
 pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, every};
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus};
@@ -15,6 +16,10 @@ use crate::meta::ConditionStatus;
 
 /// Changing this annotation to any new value triggers a scan.
 pub const REQUESTED: &str = "fluvial.io/rescan-requested";
+/// How the value of [`REQUESTED`] begins when a DataLoad has set it.
+pub const BY_LOAD: &str = "load ";
+/// How it begins when the restore of a hub has set it.
+pub const BY_HUB_RESTORE: &str = "restored-";
 /// The condition of a dataset whose sources are polled because they were empty or missing.
 pub const AWAITING_FILES: &str = "AwaitingFiles";
 
@@ -59,6 +64,13 @@ pub(crate) fn requested(dataset: &Dataset) -> String {
     dataset.metadata.annotations.get(REQUESTED).cloned().unwrap_or_default()
 }
 
+/// Whether a user has asked for a scan that has not finished yet.
+pub(super) fn is_requested_by_user(dataset: &Dataset) -> bool {
+    let request = requested(dataset);
+    dataset.status.as_ref().is_some_and(|status| status.rescan_handled != request)
+        && ![BY_LOAD, BY_HUB_RESTORE].iter().any(|prefix| request.starts_with(prefix))
+}
+
 /// When to scan for a reported change that the last scan may have missed. Changes come in bursts, so such scans are at
 /// least [`MIN_INTERVAL`] apart.
 fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
@@ -93,6 +105,21 @@ pub fn awaited_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>
     let scanner = clusters.get(status.source_cluster.as_ref()?).filter(|it| it.state() == ClusterState::Ready)?;
     (has_pending_change(status) && has_home && is_readable && !is_engine_down)
         .then(|| format!("waiting until {} has listed the changes to the dataset's sources", scanner.metadata.name))
+}
+
+/// Why sources that [`expects_files`] is true for are refused when they have none.
+pub const UNEXPECTEDLY_EMPTY: &str = "the sources had files and are now empty: if they are on a volume, mount it; if \
+                                      they were emptied on purpose, run `fluvial dataset rescan`";
+
+/// Whether finding no files at the sources is a fault. The mount point of a volume that is not mounted is an empty
+/// directory, and taking it for a version would replace good copies and backups.
+#[must_use]
+pub fn expects_files(dataset: &Dataset) -> bool {
+    let has_files =
+        |status: &DatasetStatus| status.files > 0 && status.observed_generation == dataset.metadata.generation;
+    dataset.status.as_ref().is_some_and(has_files)
+        && dataset.spec.access_modes.iter().all(|mode| mode == "ReadOnlyMany")
+        && mount_endpoints(dataset).iter().any(|source| source.uri.is_local())
 }
 
 /// Records the start of a scan, unless one is running.

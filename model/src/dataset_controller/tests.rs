@@ -611,3 +611,53 @@ fn node_constraints_apply_only_with_replicas_or_affinity() {
     assert_eq!(nodes(Some(1), false, ""), Some(WorkerNodes { required: None, ..affinity.clone() }));
     assert_ne!(affinity.rule(), WorkerNodes::default().rule());
 }
+
+#[test]
+fn location_is_not_ready_with_the_previous_version() {
+    let mut world = World::new("s3://bucket/x", &["a"]);
+    world.scanned();
+    world.place_in(&["a"]);
+    let mut phase = |root: &str| {
+        let report = CacheReport { phase: CachePhase::Ready, root: root.into(), ..Default::default() };
+        world.add_report("a", "cache", Report::Cache(report));
+        world.plan().cache_locations.remove(0).status.unwrap().phase
+    };
+    assert_eq!([phase("previous"), phase("r")], ["Filling", "Ready"]);
+}
+
+#[test]
+fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
+    let mut world = World::new("file:///data", &["a"]);
+    world.scanned();
+    world.dataset.metadata.annotations.insert(rescan::EVERY.into(), "1m".into());
+    let scan = |world: &mut World, root: &str, files| {
+        world.now += jiff::SignedDuration::from_mins(1);
+        let request = rescan::request(&world.dataset, world.now).unwrap();
+        let totals = Totals { files, ..Totals::default() };
+        let found = Some(Version { root: root.into(), totals, digested: false });
+        let report =
+            ScanReport { generation: 1, request, found, problem: None, skipped: String::new(), top_mode: None };
+        world.add_report("a", "scan", Report::Scan(report));
+        let next = world.plan();
+        assert!(next.assignments.is_empty());
+        world.dataset.status = Some(next.status.clone());
+        (next.status.root.clone().unwrap(), next.status.phase, is_unreadable(&next.status))
+    };
+    assert_eq!(scan(&mut world, "empty", 0), ("r".into(), DatasetPhase::Bound, true));
+    assert_eq!(scan(&mut world, "r", 3), ("r".into(), DatasetPhase::Bound, false), "the volume is mounted again");
+    world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "restored-2".into());
+    assert_eq!(scan(&mut world, "empty", 0), ("r".into(), DatasetPhase::Bound, true), "the hub asked, not a user");
+    world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "now".into());
+    assert_eq!(scan(&mut world, "empty", 0), ("empty".into(), DatasetPhase::Bound, false));
+}
+
+#[test]
+fn first_scan_moves_on_from_a_cluster_that_cannot_reach_the_server() {
+    let mut world = World::new("s3://bucket/x", &["a", "b"]);
+    let problem = Some(Problem { reason: Problem::UNREACHABLE.into(), message: "no route".into(), retrying: true });
+    let (request, skipped) = ("/".to_owned(), String::new());
+    let report = ScanReport { generation: 1, request, found: None, problem, skipped, top_mode: None };
+    world.add_report("a", "scan", Report::Scan(report));
+    world.scanned_by("b");
+    assert_eq!(world.dataset.status.unwrap().source_cluster.as_deref(), Some("b"));
+}

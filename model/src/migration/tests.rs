@@ -100,7 +100,7 @@ impl World {
 }
 
 fn report(phase: MigratePhase) -> MigrateReport {
-    MigrateReport { phase, progress: Progress::default(), version: None, problem: None, unchanged_bytes: 0 }
+    MigrateReport::unfinished(phase, Progress::default(), None)
 }
 
 fn done(root: &str) -> MigrateReport {
@@ -463,4 +463,106 @@ fn relay_serves_the_sources_until_the_copy_is_done() {
         (next.status.operation.phase, next.status.operation.reason.as_str()),
         (OperationPhase::Failed, "ClusterRemoved")
     );
+}
+
+fn home(storage: &str, root: &str) -> Home {
+    Home {
+        storage: storage.into(),
+        storage_uid: String::new(),
+        cluster: "b".into(),
+        uri: format!("s3://{storage}/default/d/1"),
+        root: root.into(),
+        bytes: 100,
+        files: 2,
+        state: HomeState::Ready,
+        verified_time: NOW,
+        operation: String::new(),
+    }
+}
+
+#[test]
+fn copy_of_a_replaced_source_does_not_become_the_current_version() {
+    let mut world = world();
+    world.operation.spec.mode = MigrateMode::Move;
+    let (cluster, work) = world.started();
+    world.dataset.spec.mounts[0].mount_point = "file:///new".into();
+    let status = world.dataset.status.as_mut().unwrap();
+    (status.root, status.homes) = (Some("new".into()), vec![home("current", "new"), home("outdated", "older")]);
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("old"))));
+    assert!(next.status.operation.message.contains("has a newer version"), "{}", next.status.operation.message);
+    let CutOver { homes, version } = next.cut_over.unwrap();
+    let states: Vec<_> = homes.iter().map(|home| home.state).collect();
+    assert_eq!((version, &states[..]), (None, &[HomeState::Ready, HomeState::Removing, HomeState::Ready][..]));
+}
+
+#[test]
+fn copy_of_a_home_does_not_undo_a_later_scan() {
+    let mut world = world();
+    let (cluster, mut work) = world.started();
+    work.root = Some("listed".into());
+    let version =
+        |world: &World| step(&world.inputs(Some((&cluster, &work)), Some(&done("listed")))).cut_over.unwrap().version;
+    assert!(version(&world).is_some());
+    world.dataset.status.as_mut().unwrap().root = Some("rescanned".into());
+    assert_eq!(version(&world), None);
+}
+
+#[test]
+fn running_migration_follows_edits_and_needs_a_copy_on_the_new_server() {
+    let mut world = world();
+    let (cluster, work) = world.started();
+    world.storages.get_mut("st").unwrap().spec.options.insert("endpoint".into(), "https://new".into());
+    world.dataset.spec.mounts[0].options.insert("skip_unsupported".into(), "true".into());
+    let done_at = |server: &str| MigrateReport { endpoint: Some(server.into()), ..done("full") };
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&done_at(""))));
+    let (_, edited) = next.assignment.unwrap();
+    assert_eq!((edited.target.server(), &edited.target.uri, next.cut_over), ("https://new", &work.target.uri, None));
+    assert_eq!(edited.sources[0].options["skip_unsupported"], "true");
+    let next = step(&world.inputs(Some((&cluster, &edited)), Some(&done_at("https://new"))));
+    assert!(next.cut_over.unwrap().version.is_some());
+}
+
+#[test]
+fn empty_copy_of_a_directory_that_had_files_is_refused() {
+    let mut world = world();
+    let (cluster, work) = world.started();
+    let mut empty = done("empty");
+    empty.version.as_mut().unwrap().totals = Totals::default();
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&empty)));
+    assert_eq!((next.status.operation.reason.as_str(), next.cut_over), ("SourceEmpty", None));
+    let to = std::mem::take(&mut world.operation.spec.to);
+    let export = step(&world.inputs(Some((&cluster, &work)), Some(&empty)));
+    assert_eq!(export.status.operation.reason, "SourceEmpty", "also without a Storage");
+    world.operation.spec.to = to;
+    world.dataset.spec.access_modes = vec!["ReadWriteMany".into()];
+    assert!(step(&world.inputs(Some((&cluster, &work)), Some(&empty))).cut_over.is_some());
+}
+
+#[test]
+fn cancellation_ends_if_the_agent_gives_up_cleaning() {
+    let mut world = world();
+    let (cluster, work) = world.started();
+    world.operation.spec.cancel = true;
+    let work = MigrateWork { cancel: true, ..work };
+    let after_failure = |reason: &str| {
+        let problem = Problem { reason: reason.into(), message: "no Secret".into(), retrying: false };
+        let failed = MigrateReport::unfinished(MigratePhase::Failed, Progress::default(), Some(problem));
+        step(&world.inputs(Some((&cluster, &work)), Some(&failed)))
+    };
+    assert!(!after_failure("Corrupt").remove_finalizer, "the copy failed, and the cleanup is still to come");
+    let end = after_failure(Problem::NOT_CLEANED_UP);
+    assert_eq!((end.status.operation.phase, end.remove_finalizer), (OperationPhase::Cancelled, true));
+    let expected = "stopped, but its output may remain at s3://bucket/x/default/d/01234567: no Secret";
+    assert_eq!(end.status.operation.message, expected);
+}
+
+#[test]
+fn move_keeps_a_home_that_holds_a_source() {
+    let mut world = world();
+    world.operation.spec.mode = MigrateMode::Move;
+    let old = home("old", "older");
+    world.dataset.spec.mounts[0].mount_point = format!("{}/train", old.uri);
+    world.dataset.status.as_mut().unwrap().homes.push(old.clone());
+    let (cluster, work) = world.started();
+    assert_eq!(step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).cut_over.unwrap().homes[0], old);
 }

@@ -1,12 +1,12 @@
 //! ③⑧ DataMigrate: one agent copies a dataset, through a relay if necessary; the dataset cuts over when the copy is
 //! verified.
 
-use fluvial_model::bandwidth;
 use fluvial_model::dataset_controller::record_migration_end;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
 use fluvial_model::migration::{self, Inputs, external};
+use fluvial_model::{bandwidth, copies};
 use jiff::Timestamp;
 
 use super::dependencies;
@@ -45,11 +45,9 @@ impl Handler for DataMigrate {
         if let Some(cut_over) = next.cut_over {
             let status = dataset.status.get_or_insert_default();
             status.homes = cut_over.homes;
-            status.root = Some(cut_over.version.root);
-            status.digested = cut_over.version.digested;
-            status.files = cut_over.version.totals.files;
-            status.directories = cut_over.version.totals.directories;
-            status.total_bytes = cut_over.version.totals.bytes;
+            if let Some(version) = &cut_over.version {
+                copies::make_current(status, version);
+            }
         } else if let Some(status) = external::arrived(&plan.operation, self.phase(), &dataset) {
             dataset.status = Some(status);
         }

@@ -79,7 +79,7 @@ impl Bench {
             source_root: None,
             catalog: serde_json::json!({"kind": "Dataset", "spec": {"mounts": []}}),
             host: "test".to_owned(),
-            scratch: self.path("scratch"),
+            expects_files: false,
         }
     }
 

@@ -50,7 +50,7 @@ impl WorkContext {
             source_root,
             catalog: serde_json::from_str(&work.catalog).unwrap_or_default(),
             host: HOST.to_owned(),
-            scratch: self.blocks.directory().join("backup").join(&work.operation),
+            expects_files: work.expects_files,
         };
         let (meter, started) = (Arc::new(Meter::default()), Instant::now());
         let saving = async {
@@ -91,7 +91,10 @@ impl WorkContext {
         cancel: &CancellationToken,
     ) -> Result<(), WorkError> {
         if let Some(keep) = work.retention.clone() {
-            let pruned = with_repository(repository.clone(), cancel, move |open| open.prune(&retention(&keep))).await;
+            let dataset = Dataset { namespace: work.dataset.namespace.clone(), name: work.dataset.name.clone() };
+            let pruned =
+                with_repository(repository.clone(), cancel, move |open| open.prune(&retention(&keep), Some(&dataset)))
+                    .await;
             match pruned.map_err(WorkError::from) {
                 Ok(forgotten) => written.forgotten = forgotten as u64,
                 Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
@@ -144,7 +147,7 @@ impl WorkContext {
         let restored = self.follow_copy(id, generation, changes, copy, unfinished).await?;
         blocks::push(&self.link, &self.blocks, restored.copy.root).await?;
         Ok(Report::Restore(RestoreReport {
-            copy: report::copied(&restored.copy),
+            copy: report::copied(&restored.copy, &work.copy.target),
             snapshot: Some(snapshot_info(restored.snapshot)),
             catalog: restored.entry.map(|entry| entry.catalog.to_string()),
             top_mode: restored.top_mode.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
@@ -168,7 +171,7 @@ impl WorkContext {
                 RepositoryTask::List { .. } => None,
                 RepositoryTask::Check { read_data } => Some(open.check(read_data)?.problems),
                 RepositoryTask::Prune { retention: keep } => {
-                    open.prune(&keep.as_ref().map(retention).unwrap_or_default())?;
+                    open.prune(&keep.as_ref().map(retention).unwrap_or_default(), None)?;
                     None
                 }
             };

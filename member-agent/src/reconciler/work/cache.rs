@@ -78,13 +78,21 @@ impl WorkContext {
             self.engine.load(&request).await.map_err(WorkError::from)
         };
         tokio::pin!(load);
+        // An attempt after a failure is not worth a report until it gets further.
+        let failed_at = if self.cache_has_failed(id, generation) {
+            Some(self.engine.status(uid).await?.unwrap_or_default().cached_bytes)
+        } else {
+            None
+        };
         let mut tick = ticker();
         let loaded = loop {
             tokio::select! {
                 loaded = &mut load => break loaded?,
                 _ = tick.tick() => {
                     let (held, pause) = self.status_and_pause(uid).await?;
-                    self.publish(id, generation, Report::Cache(held)).await?;
+                    if failed_at != Some(held.cached_bytes) {
+                        self.publish(id, generation, Report::Cache(held)).await?;
+                    }
                     tick.reset_after(pause.max(tick.period()));
                 }
             }
@@ -99,6 +107,12 @@ impl WorkContext {
             return Box::pin(self.follow(id, generation, work, held)).await;
         }
         Ok(Report::Cache(CacheReport { problem, ..held }))
+    }
+
+    /// Whether the last report of this generation is that of a failed cache.
+    pub(super) fn cache_has_failed(&self, id: &str, generation: u64) -> bool {
+        let last = self.ledger.last_report(id).filter(|last| last.generation == generation);
+        last.is_some_and(|last| matches!(last.report, Report::Cache(cache) if cache.phase == CachePhase::Failed))
     }
 
     /// A cache's status, and the least pause before the next. Counting a million files takes seconds and holds up

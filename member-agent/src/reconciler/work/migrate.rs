@@ -1,11 +1,13 @@
 //! Migration work: creates, discards and removes copies of datasets.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use fluvial_model::desired::{MigrateWork, RemoveWork};
 use fluvial_model::kinds::{self, MigrateVerify};
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
 use fluvial_transfer::backend::limited::{Limit, Limited};
+use fluvial_transfer::copy::{discard, discard_from_shared};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{CopyContext, CopyJob, Progress, TransferError, Verify};
 use tokio::sync::watch;
@@ -42,6 +44,7 @@ impl WorkContext {
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
         job.source_root = source_root;
+        job.shares_target = work.shares_target;
         job.verify = match work.verify {
             MigrateVerify::Checksum => Verify::Checksum,
             MigrateVerify::ReadBack => Verify::ReadBack,
@@ -65,7 +68,7 @@ impl WorkContext {
         };
         let copied = self.follow_copy(id, generation, changes, copy, Report::Migrate).await?;
         blocks::push(&self.link, &self.blocks, copied.root).await?;
-        Ok(Report::Migrate(report::copied(&copied)))
+        Ok(Report::Migrate(report::copied(&copied, &work.target)))
     }
 
     /// Losing access in mid-copy is retried: failing would throw away what was copied, and could not even remove it.
@@ -75,7 +78,8 @@ impl WorkContext {
         let lost_access = match &error {
             TransferError::CredentialsRefused { .. } => true,
             TransferError::Denied { backend, .. } | TransferError::Refused { backend, .. } => {
-                *backend == work.target.uri.to_string()
+                let uri = &work.target.uri;
+                *backend == uri.to_string() || (uri.is_local() && Path::new(backend) == Path::new("/").join(uri.path()))
             }
             _ => false,
         };
@@ -117,7 +121,7 @@ impl WorkContext {
                     let report = {
                         let now = changes.borrow_and_update();
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
-                        MigrateReport { phase, progress, version: None, problem: None, unchanged_bytes: 0 }
+                        MigrateReport::unfinished(phase, progress, None)
                     };
                     self.publish(id, generation, reported(report)).await?;
                 }
@@ -126,12 +130,22 @@ impl WorkContext {
     }
 
     pub(super) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, WorkError> {
-        let target = locate::location(&work.target, secrets)?;
-        fluvial_transfer::discard(&work.operation, &target, &self.journal)
-            .await
-            .map_err(|error| self.copy_error(work, error))?;
-        let progress = kinds::Progress::default();
-        Ok(MigrateReport { phase: MigratePhase::Discarded, progress, version: None, problem: None, unchanged_bytes: 0 })
+        let discarded = MigrateReport::unfinished(MigratePhase::Discarded, kinds::Progress::default(), None);
+        if !self.journal.has_started(&work.operation)? {
+            return Ok(discarded);
+        }
+        let mut secrets = secrets.clone();
+        if let Some(kubernetes) = &self.env.kubernetes {
+            kubernetes.complete_for_discard(work, &mut secrets).await.map_err(|problem| {
+                // A DataMigrate or Secret that was deleted from the cluster will not come back.
+                let is_gone = ["AccessDenied", "NotFound"].contains(&problem.reason.as_str());
+                WorkError::Problem(Problem { retrying: !is_gone, ..problem })
+            })?;
+        }
+        let target = locate::location(&work.target, &secrets)?;
+        let discard = if work.shares_target { discard_from_shared } else { discard };
+        discard(&work.operation, &target, &self.journal).await.map_err(|error| self.copy_error(work, error))?;
+        Ok(discarded)
     }
 
     pub(super) async fn remove(&self, work: &RemoveWork, secrets: &Secrets) -> Result<Report, WorkError> {

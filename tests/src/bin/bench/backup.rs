@@ -62,7 +62,7 @@ pub(crate) async fn once(arguments: Arguments) -> Result<()> {
         source_root: None,
         catalog: serde_json::Value::Null,
         host: "bench".to_owned(),
-        scratch: state.join("scratch"),
+        expects_files: false,
     };
     let saved = save(job, &blocks, Arc::new(Meter::default()), CancellationToken::new()).await?;
     eprintln!("{}", serde_json::to_string(&saved.snapshot)?);
