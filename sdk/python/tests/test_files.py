@@ -17,6 +17,7 @@ from support import Files, needs_root, optional, s3fs, until
 import fluvial
 from fluvial._fs import agent, session, short_circuit
 from fluvial._fs.file import LocalFile, RemoteFile
+from fluvial._fs.view import Mounted, Version
 
 ODD = ["a b", "ü日本", "100%25", "a+b=c&d", "#?", "it's", "[1]", "back\\slash", "line\nfeed", "~;,:@"]
 LARGE = random.Random(0).randbytes(3 << 20)
@@ -189,6 +190,31 @@ def test_reading_goes_on_without_the_hub(fleet, folder, proxy):
     proxy.down = True
     fs.invalidate_cache()
     assert fs.cat_file(folder.url("large")) == LARGE
+
+
+def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(folder, monkeypatch):
+    fs, entries = folder.fs, Version.entries
+
+    def fail_in_one_directory(view, path):
+        if path == "odd":
+            raise OSError(errno.EIO, "the hub does not answer")
+        return entries(view, path)
+
+    assert fs.glob(folder.url("typo/*")) == []
+    monkeypatch.setattr(Version, "entries", fail_in_one_directory)
+    with pytest.raises(OSError, match="does not answer"):
+        fs.glob(folder.url("**"))
+
+
+def test_a_file_that_vanishes_from_a_mount_is_left_out_of_its_listing(tmp_path):
+    class Racing(Mounted):
+        def stat(self, path):
+            (tmp_path / "temporary").unlink(missing_ok=True)
+            return super().stat(path)
+
+    for name in ("kept", "temporary"):
+        (tmp_path / name).touch()
+    assert list(Racing(tmp_path).entries("")) == ["kept"]
 
 
 @needs_root

@@ -25,6 +25,7 @@ from .session import session
 from .view import Mounted, Version, as_os_errors
 
 PARALLEL_READS = 16
+MISSING = (FileNotFoundError, NotADirectoryError)
 
 
 class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
@@ -87,10 +88,27 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def exists(self, path: str, **kwargs: Any) -> bool:
         """Unlike fsspec's default, this does not pass off a refusal or an outage as a missing file."""
+        return self._type(path) is not None
+
+    def isdir(self, path: str) -> bool:
+        """Whether it is a directory. Errors are raised as by `exists`."""
+        return self._type(path) == "directory"
+
+    def isfile(self, path: str) -> bool:
+        """Whether it is a file. Errors are raised as by `exists`."""
+        return self._type(path) == "file"
+
+    def _type(self, path: str) -> str | None:
         try:
-            return bool(self.info(path))
-        except (FileNotFoundError, NotADirectoryError):
-            return False
+            return str(self.info(path)["type"])
+        except MISSING:
+            return None
+
+    def walk(
+        self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **kwargs: Any
+    ) -> Any:
+        """Unlike fsspec's default, a directory that cannot be listed is an error, also for `glob`, `find` and `get`."""
+        return super().walk(path, maxdepth, topdown, on_error=on_error or _raise_unless_missing, **kwargs)
 
     def ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Any]:
         """The namespaces, the datasets of a namespace, or the entries of a directory."""
@@ -220,6 +238,11 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             return
         with self.open(path1) as source, self.open(path2, "wb") as target:
             shutil.copyfileobj(source, target, MAX_READAHEAD)
+
+
+def _raise_unless_missing(error: OSError) -> None:
+    if not isinstance(error, MISSING):
+        raise error
 
 
 def _rebuild(options: Options) -> FluvialFileSystem:

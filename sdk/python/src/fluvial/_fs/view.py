@@ -60,13 +60,17 @@ class Mounted:
         return {"type": "file", "size": found.st_size, "mtime": found.st_mtime}
 
     def entries(self, path: str) -> dict[str, Json]:
+        found: dict[str, Json] = {}
         with os.scandir(self.directory / path) as entries:
-            return {
-                entry.name: {"type": "link", "size": 0, "destination": os.readlink(entry)}
-                if entry.is_symlink()
-                else self.stat(posixpath.join(path, entry.name))
-                for entry in entries
-            }
+            for entry in entries:
+                # In a writable mount an entry may be gone by now.
+                with suppress(FileNotFoundError):
+                    found[entry.name] = (
+                        {"type": "link", "size": 0, "destination": os.readlink(entry)}
+                        if entry.is_symlink()
+                        else self.stat(posixpath.join(path, entry.name))
+                    )
+        return found
 
     def open(self, path: str) -> LocalFile:
         cached = self.cache and self.cache.open(path)
