@@ -339,6 +339,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     writes::volume_write_targets(inputs, &next.status, engine.map(|(work, _)| work));
                 let work = CacheWork {
                     dataset: key(&dataset),
+                    sources_may_change: next.status.digested && source_root.is_none(),
                     root: source_root.unwrap_or(root),
                     sources,
                     paths: if all { Vec::new() } else { paths.into_iter().collect() },

@@ -57,6 +57,9 @@ pub struct CacheWork {
     pub root: String,
     /// Where its bytes are read.
     pub sources: Vec<Endpoint>,
+    /// The version has digests, but `sources` are the user's and not a home, so their files may change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sources_may_change: bool,
     /// Paths to hold; all if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,

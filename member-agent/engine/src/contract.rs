@@ -98,6 +98,7 @@ impl Bed {
             dataset: DatasetKey { namespace: "default".into(), name: name.into(), uid: format!("uid-{name}") },
             root,
             sources: vec![OpenMount { path: RelativePath::root(), backend: Location::new(uri).open().expect(WORKS) }],
+            sources_may_change: false,
             paths: Vec::new(),
             pinned: false,
             on_demand: false,

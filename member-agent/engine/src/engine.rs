@@ -28,6 +28,9 @@ pub struct CacheRequest {
     pub root: Root,
     /// Where the bytes are.
     pub sources: Vec<OpenMount>,
+    /// Whether files there may change although the version has digests. A digest is checked only when a file is complete,
+    /// which is too late for its readers.
+    pub sources_may_change: bool,
     /// Files and directories to hold; everything if empty.
     pub paths: Vec<RelativePath>,
     /// Never evict it.

@@ -207,10 +207,9 @@ impl Engine for NodeCache {
         let request = request.clone();
         maintenance::begin(&self.shared);
         self.blocking("prepare", move |shared| {
-            let mounts = fill::mounts(&request);
             let mut inner = shared.store.lock();
             let dropped = inner.index.prepare(&request, &shared.blocks.getter())?;
-            shared.fetch.mounts().insert(request.dataset.uid.clone(), Arc::new(mounts));
+            shared.fetch.mounts().insert(request.dataset.uid.clone(), context::Sources::of(&request));
             shared.store.remove(&mut inner, &dropped)?;
             inner.discard_unused(&shared.store)?;
             shared.orders.prepared(&request.dataset.uid, &inner.index)

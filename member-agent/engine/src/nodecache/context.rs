@@ -4,13 +4,35 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use fluvial_model::manifest::RelativePath;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::config::PART_BYTES;
 use super::share::{PartHashes, Peers};
 use super::store::Store;
-use crate::engine::EngineError;
+use crate::engine::{CacheRequest, EngineError};
+
+/// Where a dataset's bytes are read.
+pub(super) struct Sources {
+    /// Deepest first: a path belongs to the deepest source above it.
+    pub mounts: Vec<OpenMount>,
+    /// See [`CacheRequest::sources_may_change`].
+    pub may_change: bool,
+}
+
+impl Sources {
+    pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
+        let mut mounts = request.sources.clone();
+        mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
+        Arc::new(Self { mounts, may_change: request.sources_may_change })
+    }
+
+    /// The source that has a file, and the file's path there.
+    pub(super) fn find(&self, path: &RelativePath) -> Option<(&OpenMount, RelativePath)> {
+        self.mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)))
+    }
+}
 
 /// Downloads refer to it weakly, so an open file cannot start a fetch after the cache is dropped.
 pub(super) struct FetchContext {
@@ -23,14 +45,14 @@ pub(super) struct FetchContext {
     pub(super) asked: Arc<Semaphore>,
     pub(super) part_hashes: PartHashes,
     /// The sources of the datasets prepared since startup, by uid.
-    pub(super) mounts: Mutex<HashMap<String, Arc<Vec<OpenMount>>>>,
+    pub(super) mounts: Mutex<HashMap<String, Arc<Sources>>>,
     /// Bytes fetched from sources and from peers.
     pub(super) source_bytes: AtomicU64,
     pub(super) peer_bytes: AtomicU64,
 }
 
 impl FetchContext {
-    pub(super) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Arc<Vec<OpenMount>>>> {
+    pub(super) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Arc<Sources>>> {
         self.mounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -40,7 +62,7 @@ impl FetchContext {
     }
 
     /// The sources of a dataset.
-    pub(super) fn mounts_of(&self, uid: &str) -> Result<Arc<Vec<OpenMount>>, EngineError> {
+    pub(super) fn mounts_of(&self, uid: &str) -> Result<Arc<Sources>, EngineError> {
         self.mounts().get(uid).cloned().ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })
     }
 

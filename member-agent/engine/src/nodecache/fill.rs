@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use super::blocking::blocking;
 use super::config::PARALLEL_FILES;
+use super::context::Sources;
 use super::index::{ListedFile, Missing};
 use super::origin::{DatasetVersion, Origin};
 use super::partial::Partial;
@@ -22,13 +23,6 @@ const BATCH: u32 = 256;
 /// Listed files that are recorded at a time: one transaction each.
 const LISTED_BATCH: usize = 1000;
 
-/// A request's sources, deepest first: a path belongs to the deepest source above it.
-pub(super) fn mounts(request: &CacheRequest) -> Vec<OpenMount> {
-    let mut mounts = request.sources.clone();
-    mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
-    mounts
-}
-
 /// The result of fetching one file.
 enum Fetched {
     Kept,
@@ -39,7 +33,7 @@ enum Fetched {
 pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result<Loaded, EngineError> {
     let uid = request.dataset.uid.clone();
     let dataset = request.dataset.name.clone();
-    let mounts = mounts(request);
+    let sources = Sources::of(request);
     let (known, listing) = with_index(shared, "load", {
         let uid = uid.clone();
         move |inner| {
@@ -52,7 +46,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
         return Err(EngineError::NotPrepared { dataset });
     }
     if listing {
-        list(shared, &uid, &dataset, &mounts).await?;
+        list(shared, &uid, &dataset, &sources.mounts).await?;
     }
 
     let mut progress = Progress::default();
@@ -72,7 +66,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
             }
             let of = DatasetVersion { uid: uid.clone(), root: request.root };
             let fetch = Fetch { shared: shared.clone(), dataset: dataset.clone(), of, file };
-            fetching.spawn(fetch.run(mounts.clone()));
+            fetching.spawn(fetch.run(sources.clone()));
         }
     }
     while !fetching.is_empty() {
@@ -173,18 +167,18 @@ struct Fetch {
 }
 
 impl Fetch {
-    async fn run(self, mounts: Vec<OpenMount>) -> (String, u64, Result<Fetched, EngineError>) {
-        let result = self.fetch(&mounts).await;
+    async fn run(self, sources: Arc<Sources>) -> (String, u64, Result<Fetched, EngineError>) {
+        let result = self.fetch(&sources).await;
         (self.file.path, self.file.bytes, result)
     }
 
-    async fn fetch(&self, mounts: &[OpenMount]) -> Result<Fetched, EngineError> {
+    async fn fetch(&self, sources: &Sources) -> Result<Fetched, EngineError> {
         if self.file.listed.is_none() && self.file.digest.is_none() {
             // The preceding listing did not contain the file.
             let (dataset, path) = (self.dataset.clone(), self.file.path.clone());
             return Err(EngineError::SourceDiffers { dataset, path, why: "it is gone" });
         }
-        match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), mounts).await? {
+        match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), sources).await? {
             Download::Complete(_) => Ok(Fetched::Kept),
             Download::Partial(partial) => partial.fill_all().await.map(|()| Fetched::Kept),
             Download::NoSpace(_) => Ok(Fetched::NoSpace),
@@ -208,10 +202,10 @@ pub(super) async fn begin(
     dataset: &str,
     of: DatasetVersion,
     file: Missing,
-    mounts: &[OpenMount],
+    sources: &Sources,
 ) -> Result<Download, EngineError> {
     let object = file.object.clone();
-    let origin = Box::new(Origin::find(&shared.fetch, dataset, of, file, mounts).await?);
+    let origin = Box::new(Origin::find(&shared.fetch, dataset, of, file, sources).await?);
     let shared = shared.clone();
     blocking("load", move || {
         let mut origin = Some(origin);

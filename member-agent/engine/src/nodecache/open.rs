@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_transfer::listing::OpenMount;
 
 use super::blocking::blocking;
 use super::fill::{Download, begin};
@@ -53,7 +52,7 @@ async fn open_as(
         Lookup::Missing(dataset, file) => (dataset, file),
     };
     let size = file.bytes;
-    let mounts: Arc<Vec<OpenMount>> = shared.fetch.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid)?;
     let object = file.object.clone();
     if reads {
         pattern_prefetch::opened(shared, uid, path.as_str(), !shared.partials.has(&object));

@@ -6,11 +6,10 @@ use bytes::Bytes;
 use fluvial_model::manifest::{Entry, RelativePath, Root};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
-use fluvial_transfer::listing::OpenMount;
 
 use super::blocking::blocking;
 use super::config::PART_BYTES;
-use super::context::FetchContext;
+use super::context::{FetchContext, Sources};
 use super::index::{ListedFile, Missing};
 use super::share::SharedRange;
 use crate::engine::EngineError;
@@ -31,32 +30,33 @@ pub(super) struct Origin {
     /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
     backend: Mutex<Arc<dyn StorageBackend>>,
     path: RelativePath,
-    /// The source version to read, if there is no digest to verify against.
+    /// The source version to read, if the source may change under a reader.
     tag: Option<Tag>,
     /// The source version is unknown, and is checked during the file's single read.
     unseen: bool,
 }
 
 impl Origin {
-    /// Finds a file's source and, if it has no digest, its version there.
+    /// Finds a file's source and, unless its digest is protection enough, its version there.
     pub(super) async fn find(
         context: &Arc<FetchContext>,
         dataset: &str,
         of: DatasetVersion,
         file: Missing,
-        mounts: &[OpenMount],
+        sources: &Sources,
     ) -> Result<Self, EngineError> {
         let missing = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
         let path = RelativePath::parse(&file.path).map_err(|_| missing())?;
-        let (mount, below) =
-            mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?))).ok_or_else(missing)?;
+        let (mount, below) = sources.find(&path).ok_or_else(missing)?;
         let (context, backend) = (Arc::downgrade(context), Mutex::new(mount.backend.clone()));
         let mut origin =
             Self { dataset: dataset.to_owned(), of, file, context, backend, path: below, tag: None, unseen: false };
-        if origin.file.digest.is_some() {
+        let has_digest = origin.file.digest.is_some();
+        // A file of one part is verified before anybody reads it.
+        if has_digest && (!sources.may_change || origin.file.bytes <= PART_BYTES) {
             return Ok(origin);
         }
-        let listed = match origin.file.listed.take() {
+        let listed = match origin.file.listed.take().filter(|_| !has_digest) {
             Some(listed) => listed,
             None if origin.file.bytes <= PART_BYTES => {
                 origin.unseen = true;
@@ -115,7 +115,7 @@ impl Origin {
         let (uid, file) = (self.of.uid.clone(), self.file.path.clone());
         let current = blocking("read", move || context.store.lock().index.openable(&uid, &file)).await.ok()??;
         let path = RelativePath::parse(&self.file.path).ok()?;
-        let (mount, below) = mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)))?;
+        let (mount, below) = mounts.find(&path)?;
         (current.root == self.of.root.to_string() && below == self.path).then(|| mount.backend.clone())
     }
 

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use fluvial_model::manifest::Root;
-use fluvial_transfer::listing::OpenMount;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
 use super::blocking::blocking;
 use super::config::PARALLEL_FILES;
+use super::context::Sources;
 use super::fill::{Download, begin};
 use super::index::{Missing, Object};
 use super::origin::DatasetVersion;
@@ -47,7 +47,7 @@ struct Run {
     shared: Arc<Shared>,
     dataset: String,
     of: DatasetVersion,
-    mounts: Arc<Vec<OpenMount>>,
+    mounts: Arc<Sources>,
     /// The page cache budget, if the load warms the page cache.
     budget: Option<Budget>,
     /// Active downloads, whose fetched parts count as progress.

@@ -248,6 +248,25 @@ async fn a_read_across_two_owners_ranges_asks_each_for_its_own_part() {
 }
 
 #[tokio::test]
+async fn changed_source_is_not_served_under_a_digest_that_is_checked_later() {
+    let bed = Bed::new(open);
+    let size = usize::try_from(4 * PART_BYTES).unwrap();
+    bed.write("large", &vec![1; size], 1);
+    let engine = bed.engine(1 << 30);
+    let request = bed.request("set", bed.version(&["large"], true));
+    engine.prepare(&CacheRequest { on_demand: true, sources_may_change: true, ..request.clone() }).await.unwrap();
+    let path = RelativePath::parse("large").unwrap();
+    let open = engine.open("uid-set", request.root, &path).await.unwrap();
+    let Contents::Filling(_, filling) = &open.contents else { panic!("the file should still be incomplete") };
+    filling.fill(0, PART_BYTES).await.unwrap();
+
+    bed.write("large", &vec![2; size], 2);
+
+    let refused = filling.fill(2 * PART_BYTES, PART_BYTES).await;
+    assert!(matches!(refused, Err(EngineError::SourceDiffers { .. })), "{refused:?}");
+}
+
+#[tokio::test]
 async fn a_corrupt_unsynced_file_is_detected_by_its_digest() {
     let bed = Bed::new(open);
     bed.write("a", b"12345", 1);

@@ -49,6 +49,7 @@ impl WorkContext {
             dataset: work.dataset.clone(),
             root: work.root.parse()?,
             sources: self.backends(work, secrets)?,
+            sources_may_change: work.sources_may_change && !work.sources.is_empty(),
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             pinned: work.pinned,
             on_demand: work.on_demand || !self.env.caches || work.external.is_some(),
