@@ -368,7 +368,19 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     open.write_all_at(b", after", 6).unwrap();
     drop(open);
     assert_eq!(minio.get_object("home", "set/over"), b"before, after");
+    let rewritten = File::create(at("over")).unwrap();
+    rewritten.write_all_at(b"half", 0).unwrap();
+    assert_eq!(fs::read(at("over")).unwrap(), b"half");
+    assert_eq!(minio.get_object("home", "set/over"), b"before, after", "a reader's close should store nothing");
+    // The mount process knows its open files also after it has reconnected, which its next report of a write shows.
     federation.run_member("m");
+    fs::write(at("reconnected"), "").unwrap();
+    wait_for(DEADLINE, "a scan", || federation.api.fluvial(&["dataset", "cat", "set", "reconnected"]));
+    fs::rename(at("over"), at("renamed")).unwrap();
+    rewritten.write_all_at(b", done", 4).unwrap();
+    drop(rewritten);
+    assert_eq!(minio.get_object("home", "set/renamed"), b"half, done");
+    assert!(!minio.keys("home").contains(&"set/over".to_owned()));
 
     promised("writable-mounts/staging-limit");
     let block = vec![7; 1 << 20];

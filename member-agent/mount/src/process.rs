@@ -31,8 +31,7 @@ use crate::tree::{Nodes, Tree, Versions};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
 use crate::write::debounce::WriteNotifier;
 use crate::write::fs::{WritableFs, WritableFsProbe};
-use crate::write::spec::{self, StagingSpec, WriteTargetSpec};
-use crate::write::staging::Staging;
+use crate::write::spec::{self, Opener, StagingSpec, WriteTargetSpec};
 use crate::write::targets::WriteTargets;
 
 /// How long a mount without an agent and without open files stays.
@@ -103,7 +102,7 @@ struct Process {
 #[derive(Clone)]
 enum Served {
     Versions(Probe),
-    WriteTargets(WritableFsProbe, Arc<WriteNotifier>, Staging),
+    WriteTargets(WritableFsProbe, Arc<WriteNotifier>, Opener),
 }
 
 /// A list of write targets being received from the agent.
@@ -177,7 +176,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         let at = MountParams { directory: directory.clone(), source, access };
         let inherited = file.map(|file| (file, init));
         let started = if let Some((staging, count)) = targets {
-            let (targets, staging) = match open_write_targets(&connection, count, &staging).await {
+            let (targets, opener) = match open_write_targets(&connection, count, &staging).await {
                 Ok(opened) => opened,
                 Err(error) => {
                     report_startup_failure(&connection, chain(&error)).await;
@@ -187,7 +186,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             let serve = move |_: &Device| {
                 let write_notifier = Arc::new(WriteNotifier::default());
                 let fs = WritableFs::new(targets, write_notifier.clone(), runtime);
-                let served = Served::WriteTargets(fs.probe(), write_notifier, staging);
+                let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
                 Ok((fs, served))
             };
             begin(at, inherited, serve).await
@@ -248,7 +247,7 @@ async fn open_write_targets(
     connection: &UnixSeqpacket,
     count: usize,
     staging: &StagingSpec,
-) -> Result<(WriteTargets, Staging), ProcessError> {
+) -> Result<(WriteTargets, Opener), ProcessError> {
     let mut specs: Vec<WriteTargetSpec> = Vec::new();
     while specs.len() < count {
         match wire::receive(connection).await {
@@ -415,9 +414,9 @@ impl Process {
     }
 
     /// Switches to new write targets. Open files keep their original ones.
-    async fn write_to(&self, specs: &[WriteTargetSpec]) {
-        let Served::WriteTargets(probe, _, staging) = &self.served else { return };
-        match spec::place(specs, staging, &[]).await {
+    async fn write_to(&mut self, specs: &[WriteTargetSpec]) {
+        let Served::WriteTargets(probe, _, opener) = &mut self.served else { return };
+        match opener.open(specs, &[]).await {
             Ok(targets) => probe.replace(targets),
             Err(error) => {
                 tracing::error!(error = %chain(&error), "cannot update the mount; it keeps its previous sources")

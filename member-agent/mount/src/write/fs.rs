@@ -380,7 +380,7 @@ impl Filesystem for WritableFs {
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, _lock_owner: LockOwner, reply: ReplyEmpty) {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
-            let done = shared.settle(ino, fh, |file| file.flush());
+            let done = shared.flush(ino, fh);
             respond!(reply, done, |()| reply.ok());
         });
     }

@@ -41,7 +41,8 @@ pub(super) struct Shared {
     /// Distinguishes this process's inodes and handles from a predecessor's, which the kernel may still hold.
     pub(super) generation: Generation,
     pub(super) directories: Mutex<HashMap<u64, Arc<Vec<Listed>>>>,
-    written: Mutex<HashMap<u64, bool>>,
+    /// By open handle: whether it has written since its last flush. `None` if it is read-only.
+    written: Mutex<HashMap<u64, Option<bool>>>,
     pub(super) next_handle: AtomicU64,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) write_notifier: Arc<WriteNotifier>,
@@ -107,7 +108,7 @@ impl Shared {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn written(&self) -> MutexGuard<'_, HashMap<u64, bool>> {
+    fn written(&self) -> MutexGuard<'_, HashMap<u64, Option<bool>>> {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -171,7 +172,7 @@ impl Shared {
 
     pub(super) fn mark_written(&self, handle: u64) {
         if let Some(written) = self.written().get_mut(&handle) {
-            *written = true;
+            *written = Some(true);
         }
     }
 
@@ -179,7 +180,7 @@ impl Shared {
     fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode) -> Done<FileHandle> {
         let identity = file.attr().map(|attr| attr.identity).ok();
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
-        self.written().insert(handle, how.truncate);
+        self.written().insert(handle, (how.write || how.truncate).then_some(how.truncate));
         self.nodes().opened(number, handle, file, identity);
         Ok(FileHandle(handle))
     }
@@ -212,6 +213,12 @@ impl Shared {
         self.nodes().handle(ino.0, fh.0).ok_or_else(|| errno(libc::EBADF))
     }
 
+    /// Handles a `close`. A reader's must not store the file, which a writer may be halfway through.
+    pub(super) fn flush(&self, ino: INodeNo, fh: FileHandle) -> Done<()> {
+        let is_read_only = self.written().get(&fh.0) == Some(&None);
+        if is_read_only { Ok(()) } else { self.settle(ino, fh, |file| file.flush()) }
+    }
+
     /// Runs the flush for `close` or `fsync`, and signals any writes.
     pub(super) fn settle(
         &self,
@@ -220,7 +227,7 @@ impl Shared {
         settle: impl FnOnce(&dyn OpenFile) -> Done<()>,
     ) -> Done<()> {
         settle(self.file(ino, fh)?.as_ref())?;
-        let wrote = self.written().get_mut(&fh.0).is_some_and(std::mem::take);
+        let wrote = self.written().get_mut(&fh.0).and_then(Option::as_mut).is_some_and(std::mem::take);
         if wrote {
             self.write_notifier.record_write();
         }
@@ -229,7 +236,7 @@ impl Shared {
 
     /// Handles the last close, flushing any mmap writes made since the last flush.
     pub(super) fn release(&self, ino: INodeNo, fh: FileHandle) {
-        let wrote = self.written().remove(&fh.0).unwrap_or_default();
+        let wrote = self.written().remove(&fh.0) == Some(Some(true));
         let Some(file) = self.nodes().closed(ino.0, fh.0) else { return };
         if wrote {
             if let Err(error) = file.flush() {

@@ -109,10 +109,11 @@ pub enum OpenError {
 ///
 /// # Errors
 /// For the first write target that cannot be opened.
-pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(WriteTargets, Staging), OpenError> {
+pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(WriteTargets, Opener), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
     let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
-    Ok((place(specs, &staging, &unfinished).await?, staging))
+    let mut opener = Opener { staging, buckets: BTreeMap::new() };
+    Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
 fn open_directory(path: &Path, options: &BTreeMap<String, String>) -> io::Result<Directory> {
@@ -125,45 +126,62 @@ fn open_directory(path: &Path, options: &BTreeMap<String, String>) -> io::Result
     }
 }
 
-/// Opens write targets with an existing staging area, and aborts the `unfinished` uploads.
-///
-/// # Errors
-/// For the first write target that cannot be opened.
-pub async fn place(
-    specs: &[WriteTargetSpec],
-    staging: &Staging,
-    unfinished: &[Unfinished],
-) -> Result<WriteTargets, OpenError> {
-    let mut placed = Vec::new();
-    for (index, spec) in specs.iter().enumerate() {
-        let uri = spec.uri.clone();
-        let text = spec.path.trim_matches('/');
-        let path = if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) };
-        let path = path.map_err(|error| OpenError::Path { uri: uri.clone(), why: error.to_string() })?;
-        let backend: Arc<dyn WritableBackend> = match uri.split_once("://") {
-            Some(("file", directory)) => {
-                let directory = open_directory(Path::new(directory), &spec.options);
-                Arc::new(directory.map_err(|source| OpenError::Directory { uri, source })?)
-            }
-            Some(("s3", _)) => {
-                let location = Location {
-                    uri: uri.clone(),
-                    options: spec.options.clone(),
-                    secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
-                };
-                let backend = S3Target::open(&location, staging.clone(), index, Handle::current());
-                let backend = backend.map_err(|source| OpenError::Store { uri, source })?;
-                for upload in unfinished.iter().filter(|upload| upload.target == index) {
-                    // Best effort: the store's lifecycle rules are the fallback for orphaned uploads.
-                    if let Err(error) = backend.abort(upload).await {
-                        tracing::warn!(error = %chain(&error), path = upload.path, "failed to abort an unfinished upload");
-                    }
+/// Opens a mount's write targets each time that the agent sends them.
+#[derive(Clone)]
+pub struct Opener {
+    staging: Staging,
+    /// By index. A bucket knows its open files, so it is kept for as long as its spec stays the same.
+    buckets: BTreeMap<usize, (WriteTargetSpec, Arc<S3Target>)>,
+}
+
+impl Opener {
+    /// Opens write targets, and aborts the `unfinished` uploads.
+    ///
+    /// # Errors
+    /// For the first write target that cannot be opened.
+    pub async fn open(
+        &mut self,
+        specs: &[WriteTargetSpec],
+        unfinished: &[Unfinished],
+    ) -> Result<WriteTargets, OpenError> {
+        let mut placed = Vec::new();
+        for (index, spec) in specs.iter().enumerate() {
+            let uri = spec.uri.clone();
+            let text = spec.path.trim_matches('/');
+            let path = if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) };
+            let path = path.map_err(|error| OpenError::Path { uri: uri.clone(), why: error.to_string() })?;
+            let backend: Arc<dyn WritableBackend> = match uri.split_once("://") {
+                Some(("file", directory)) => {
+                    let directory = open_directory(Path::new(directory), &spec.options);
+                    Arc::new(directory.map_err(|source| OpenError::Directory { uri, source })?)
                 }
-                Arc::new(backend)
-            }
-            _ => return Err(OpenError::Scheme { uri }),
-        };
-        placed.push(MountedSource { path, backend, read_only: spec.read_only });
+                Some(("s3", _))
+                    if let Some((_, bucket)) = self.buckets.get(&index).filter(|(known, _)| known == spec) =>
+                {
+                    bucket.clone()
+                }
+                Some(("s3", _)) => {
+                    let location = Location {
+                        uri: uri.clone(),
+                        options: spec.options.clone(),
+                        secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
+                    };
+                    let backend = S3Target::open(&location, self.staging.clone(), index, Handle::current());
+                    let backend = backend.map_err(|source| OpenError::Store { uri, source })?;
+                    for upload in unfinished.iter().filter(|upload| upload.target == index) {
+                        // Best effort: the store's lifecycle rules are the fallback for orphaned uploads.
+                        if let Err(error) = backend.abort(upload).await {
+                            tracing::warn!(error = %chain(&error), path = upload.path, "failed to abort an unfinished upload");
+                        }
+                    }
+                    let backend = Arc::new(backend);
+                    self.buckets.insert(index, (spec.clone(), backend.clone()));
+                    backend
+                }
+                _ => return Err(OpenError::Scheme { uri }),
+            };
+            placed.push(MountedSource { path, backend, read_only: spec.read_only });
+        }
+        Ok(WriteTargets::new(placed))
     }
-    Ok(WriteTargets::new(placed))
 }
