@@ -10,7 +10,6 @@ use fluvial_model::manifest::Root;
 use fluvial_model::report::Report;
 use fluvial_transfer::{Journal, TransferError};
 
-use crate::ledger::Entry;
 use crate::mounts::Mounts;
 use crate::stores::Stores;
 
@@ -27,7 +26,8 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
         let (stores, journal, mut roots) = (stores.clone(), journal.clone(), mounts.roots());
         let pass = fluvial_seams::spawn_blocking(move || {
             for entry in stores.ledger.with_prefix("") {
-                roots.extend(roots_of(&entry, &journal)?);
+                let report = entry.last_report.as_deref().map(|stored| &stored.report);
+                roots.extend(roots_of(&entry.assignment.work, report, &journal)?);
             }
             stores.blocks.collect_garbage(&roots, GRACE)
         });
@@ -41,8 +41,8 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
 }
 
 /// The versions that an assignment needs, or has produced and may not have sent to the hub yet.
-fn roots_of(entry: &Entry, journal: &Journal) -> Result<Vec<Root>, TransferError> {
-    let work = entry.assignment.work.underlying();
+fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<Vec<Root>, TransferError> {
+    let work = work.underlying();
     let assigned = match work {
         Work::Cache(work) => Some(&work.root),
         Work::Mount(work) => Some(&work.root),
@@ -60,10 +60,29 @@ fn roots_of(entry: &Entry, journal: &Journal) -> Result<Vec<Root>, TransferError
         | Work::Leave(_) => None,
     };
     // A cache serves its previous version until it has the manifest of the next.
-    let cached = match entry.last_report.as_deref().map(|stored| &stored.report) {
+    let cached = match report {
         Some(Report::Cache(report)) => Some(&report.root),
         _ => None,
     };
     let copied = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
     Ok(assigned.into_iter().chain(cached).filter_map(|root| root.parse().ok()).chain(copied).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::desired::CacheWork;
+    use fluvial_model::report::CacheReport;
+
+    use super::*;
+
+    #[test]
+    fn cache_keeps_the_version_that_it_serves_and_the_next() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::open(directory.path().join("journal.db")).unwrap();
+        let [next, served] = ["1", "2"].map(|digit| digit.repeat(64));
+        let work = Work::Cache(CacheWork { root: next.clone(), ..CacheWork::default() });
+        let report = Report::Cache(CacheReport { root: served.clone(), ..CacheReport::default() });
+        let roots = roots_of(&work, Some(&report), &journal).unwrap();
+        assert_eq!(roots, [next, served].map(|root| root.parse().unwrap()));
+    }
 }

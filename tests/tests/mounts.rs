@@ -435,6 +435,51 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
 }
 
 #[test]
+fn listing_of_the_top_directory_continues_in_its_version() {
+    let up = Up::start(1, &["a"]);
+    let source = up.folder().join("source");
+    fs::create_dir(&source).unwrap();
+    // Many more entries than the C library reads at once.
+    let names: Vec<String> = (0..1000).map(|number| format!("{number:0200}")).collect();
+    names.iter().for_each(|name| fs::write(source.join(name), "").unwrap());
+    up.api.path_dataset("set", &source);
+    let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+    let list =
+        || fs::read_dir(&mount.directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let mut listing = list();
+    let first = listing.next();
+
+    names[..10].iter().chain(&names[990..]).for_each(|name| fs::remove_file(source.join(name)).unwrap());
+    up.api.fluvial(&["dataset", "rescan", "set"]).unwrap();
+    wait_for(DEADLINE, "the new version", || Some(list().count()).filter(|count| *count == 980).ok_or("the old one"));
+
+    assert!(first.into_iter().chain(listing).eq(names.clone()));
+    assert!(list().eq(names[10..990].to_vec()) && !mount.directory.join(&names[999]).exists());
+    up.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
+}
+
+#[test]
+fn mount_of_a_shared_dataset_ends_with_that_dataset() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    tree::make(&source, 1, 3, 100);
+    api.path_dataset("set", &source);
+    let ann = Api { kubeconfig: up.folder().join("ann") };
+    api.fluvial(&["user", "create", "ann", "-f", ann.kubeconfig.to_str().unwrap()]).unwrap();
+    api.fluvial(&["dataset", "share", "set", "--with", "ann"]).unwrap();
+    let mount = Mounted::by(&ann, "set", "a", up.folder().join("mount"));
+    assert_eq!(tree::difference(&source, &mount.directory), "");
+
+    api.fluvial(&["delete", "dataset", "set"]).unwrap();
+    api.path_dataset("set", &source);
+
+    assert!(ann.fluvial(&["dataset", "ls", "set"]).unwrap_err().contains("forbidden"));
+    // Garbage collection may have deleted the DatasetMount already.
+    wait_for_mount_status(api, "the mount to end", |status| status.is_null() || status["phase"] == "Failed");
+    wait_for_mount_processes_to_exit(up.folder());
+}
+
+#[test]
 fn mount_is_restored_after_both_process_and_agent_die() {
     let mut federation = Federation::start(1, &["m"]);
     let source = federation.folder().join("source");

@@ -417,14 +417,17 @@ impl DatasetFs {
     }
 
     /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
-    /// plus the next entry's pre-order index, relative to the directory's.
+    /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the version,
+    /// so that a listing of the root continues in the version that it began in.
     fn list(
         &self,
         ino: INodeNo,
         offset: u64,
         mut add: impl FnMut(u64, u64, &OsStr, &FileAttr) -> bool,
     ) -> Result<(), Errno> {
-        let (inode, block) = self.directory(ino)?;
+        let (version, offset) = (offset >> PREORDER_BITS, offset & ((1 << PREORDER_BITS) - 1));
+        let is_continued_root = ino.0 == ROOT && version != 0;
+        let (inode, block) = self.directory(if is_continued_root { INodeNo(version << PREORDER_BITS) } else { ino })?;
         let own = self.attributes(ino.0, &inode.place.item);
         if offset == 0 && add(ino.0, 1, OsStr::new("."), &own) {
             return Ok(());
@@ -437,7 +440,7 @@ impl DatasetFs {
         }
         let from = inode.preorder + offset.max(2) - 1;
         let listed = inode.tree.entries(&block, inode.preorder, from, &mut |preorder, entry| {
-            let after = preorder + weight(&entry.item) - inode.preorder + 1;
+            let after = number(inode.version, preorder + weight(&entry.item) - inode.preorder + 1);
             let child = number(inode.version, preorder);
             let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &entry.item));
             if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -623,8 +626,12 @@ impl Filesystem for DatasetFs {
     }
 
     fn readdirplus(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectoryPlus) {
+        let current = self.shared.versions.current().map(|(version, _)| u64::from(version));
         let listed = self.list(ino, offset, |child, after, name, attributes| {
-            reply.add(INodeNo(child), after, name, &TTL, attributes, Generation(0))
+            // The root's names must lead to the current version.
+            let is_outdated = ino.0 == ROOT && Some(child >> PREORDER_BITS) != current;
+            let ttl = if is_outdated { Duration::ZERO } else { TTL };
+            reply.add(INodeNo(child), after, name, &ttl, attributes, Generation(0))
         });
         match listed {
             Ok(()) => reply.ok(),
