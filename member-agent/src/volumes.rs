@@ -84,6 +84,9 @@ pub struct VolumeStatus {
     pub problem: String,
 }
 
+/// The extension of a directory in which [`Volumes::stage_successor`] mounts a dataset.
+const SUCCESSOR: &str = "read-only";
+
 /// A dataset at a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Volume {
@@ -101,6 +104,11 @@ struct Volume {
 impl Volume {
     fn dataset(&self) -> String {
         format!("{}/{}", self.dataset.namespace, self.dataset.name)
+    }
+
+    /// Whether the driver made it beside a staged volume, so that the kubelet will not unstage it.
+    fn is_extra(&self) -> bool {
+        self.writable || self.directory.extension().is_some_and(|extension| extension == SUCCESSOR)
     }
 
     /// The source name in mount tables, which also identifies the volume's bind mounts.
@@ -205,6 +213,25 @@ impl Volumes {
         self.until_loaded(&dataset, until).await
     }
 
+    /// The dataset that has taken over the name of the deleted one staged at a directory, if any.
+    #[must_use]
+    pub fn successor(&self, directory: &Path) -> Option<DatasetKey> {
+        let directory = mounts::named(directory).ok()?;
+        let staged = self.shared.staged().get(&directory)?.volume.dataset.clone();
+        self.shared.ledger.cached_dataset(&staged.namespace, &staged.name).filter(|current| current.uid != staged.uid)
+    }
+
+    /// Mounts a [successor](Self::successor) read-only under `folder`, and returns the path. The kubelet does not stage a
+    /// volume again while pods on its node use it.
+    ///
+    /// # Errors
+    /// As [`Volumes::stage`].
+    pub async fn stage_successor(&self, dataset: &DatasetKey, folder: &Path) -> Result<PathBuf, Error> {
+        let directory = folder.join(format!("{}.{SUCCESSOR}", dataset.uid));
+        self.stage((&dataset.namespace, &dataset.name), &directory).await?;
+        Ok(directory)
+    }
+
     /// Mounts a dataset's sources under `folder`, writable by every pod that can reach them, and returns the path.
     /// `None` if pods cannot write to the dataset.
     ///
@@ -272,7 +299,7 @@ impl Volumes {
         Err(Error::NotMounted { dataset: shown, problem })
     }
 
-    /// Unstages the volume at a directory, if any. Unstaging a dataset's last volume also removes its writable mount.
+    /// Unstages the volume at a directory, if any. Unstaging a dataset's last volume also removes its extra mounts.
     ///
     /// # Errors
     /// If unmounting or persisting fails.
@@ -285,19 +312,21 @@ impl Volumes {
         let of_it: Vec<Volume> = {
             let staged = self.shared.staged();
             let others = staged.values().map(|staged| &staged.volume);
-            others.filter(|other| other.dataset == volume.dataset && other.mount != volume.mount).cloned().collect()
+            others.filter(|other| other.dataset() == volume.dataset() && other.mount != volume.mount).cloned().collect()
         };
-        if of_it.iter().all(|other| other.writable) {
-            for writable in of_it {
-                self.remove_mount(&writable).await?;
+        if of_it.iter().all(Volume::is_extra) {
+            for extra in of_it {
+                self.remove_mount(&extra).await?;
                 // Remove the mount point and its parent, unless another dataset still uses the parent.
-                for made in writable.directory.ancestors().take(2) {
+                for made in extra.directory.ancestors().take(2) {
                     let _ = std::fs::remove_dir(made);
                 }
-                // The last writes may not have been reported, so change the token.
-                self.shared.written.send_modify(|written| {
-                    written.entry(writable.dataset.cache_id()).or_default().push('.');
-                });
+                if extra.writable {
+                    // The last writes may not have been reported, so change the token.
+                    self.shared.written.send_modify(|written| {
+                        written.entry(extra.dataset.cache_id()).or_default().push('.');
+                    });
+                }
             }
         }
         self.remove_mount(&volume).await?;

@@ -125,7 +125,7 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
         volume_capability,
         readonly: true,
     };
-    node.node_publish_volume(publish).await.unwrap();
+    node.node_publish_volume(publish.clone()).await.unwrap();
     let read = || fs::read(target.join("file")).unwrap() == contents;
     assert!(read());
 
@@ -133,6 +133,23 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
     assert_eq!(processes.len(), 1);
     kill(processes[0]);
     assert!(read(), "after the mount process was killed");
+
+    federation.api.kubectl(&["delete", "dataset", "set"]).unwrap();
+    fs::write(folder.join("source/new"), "").unwrap();
+    federation.api.path_dataset("set", &folder.join("source"));
+    federation.api.wait_until("cachelocation", "set.a", "/status/cachedFiles", |files| *files == 2);
+    let second = folder.join("pods/two/mount");
+    let for_second = NodePublishVolumeRequest { target_path: second.display().to_string(), ..publish.clone() };
+    node.node_publish_volume(for_second.clone()).await.unwrap();
+    node.node_publish_volume(publish).await.expect("a restarted kubelet publishes again");
+    assert_eq!(
+        [&target, &second].map(|pod| pod.join("new").exists()),
+        [false, true],
+        "only the new pod has the new dataset"
+    );
+    let unpublish = NodeUnpublishVolumeRequest { volume_id: volume_id.clone(), target_path: for_second.target_path };
+    node.node_unpublish_volume(unpublish).await.unwrap();
+
     federation.api.kubectl(&["delete", "placement", "near"]).unwrap();
     wait_for(DEADLINE, "the hub to unassign the dataset from the cluster", || {
         match federation.api.get("cachelocation", "set.a") {

@@ -25,7 +25,7 @@ use crate::volumes::{Error, Volumes};
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) volumes: Volumes,
-    /// Directory for writable mounts.
+    /// Directory for the mounts that the kubelet does not stage, such as writable ones.
     pub(super) writable: PathBuf,
 }
 
@@ -152,6 +152,14 @@ impl node_server::Node for Node {
         if let Some(dataset) = dataset(volume).filter(|_| writes(&request)) {
             let writable = self.volumes.stage_writable(dataset, &self.writable).await;
             staged = writable.map_err(|error| refused(&error))?.unwrap_or(staged);
+        }
+        if let Some(successor) = self.volumes.successor(&staged) {
+            // A running pod keeps the dataset that it started with.
+            let published = target.clone();
+            if blocking(move || own_mount(&published)).await?.is_some() {
+                return Ok(Response::new(NodePublishVolumeResponse {}));
+            }
+            staged = self.volumes.stage_successor(&successor, &self.writable).await.map_err(|error| refused(&error))?;
         }
         blocking(move || Ok(publish(&staged, &target))).await??;
         Ok(Response::new(NodePublishVolumeResponse {}))
