@@ -30,14 +30,20 @@ pub(super) struct Origin {
     /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
     backend: Mutex<Arc<dyn StorageBackend>>,
     path: RelativePath,
-    /// The source version to read, if the source may change under a reader.
+    /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
     /// The source version is unknown, and is checked during the file's single read.
     unseen: bool,
+    /// Set if the file has a digest but may change before that is checked. Its version is looked up on the first read from
+    /// a backend, so that peers can supply the file without the source.
+    pinned: Option<Mutex<Option<Pinned>>>,
 }
 
+/// A file's version at one backend.
+type Pinned = (Arc<dyn StorageBackend>, Tag);
+
 impl Origin {
-    /// Finds a file's source and, unless its digest is protection enough, its version there.
+    /// Finds a file's source and, if it has no digest, its version there.
     pub(super) async fn find(
         context: &Arc<FetchContext>,
         dataset: &str,
@@ -49,30 +55,58 @@ impl Origin {
         let path = RelativePath::parse(&file.path).map_err(|_| missing())?;
         let (mount, below) = sources.find(&path).ok_or_else(missing)?;
         let (context, backend) = (Arc::downgrade(context), Mutex::new(mount.backend.clone()));
-        let mut origin =
-            Self { dataset: dataset.to_owned(), of, file, context, backend, path: below, tag: None, unseen: false };
-        let has_digest = origin.file.digest.is_some();
-        // A file of one part is verified before anybody reads it.
-        if has_digest && (!sources.may_change || origin.file.bytes <= PART_BYTES) {
+        let mut origin = Self {
+            dataset: dataset.to_owned(),
+            of,
+            file,
+            context,
+            backend,
+            path: below,
+            tag: None,
+            unseen: false,
+            pinned: None,
+        };
+        if origin.file.digest.is_some() {
+            // A file of one part is verified before anybody reads it.
+            origin.pinned = (sources.may_change && origin.file.bytes > PART_BYTES).then(Mutex::default);
             return Ok(origin);
         }
-        let listed = match origin.file.listed.take().filter(|_| !has_digest) {
+        let listed = match origin.file.listed.take() {
             Some(listed) => listed,
             None if origin.file.bytes <= PART_BYTES => {
                 origin.unseen = true;
                 return Ok(origin);
             }
-            None => match mount.backend.stat(&origin.path).await {
-                Ok(Found { entry: Entry::File(found), tag, .. }) => {
-                    ListedFile { path: path.to_string(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 }
-                }
-                Ok(_) | Err(TransferError::NotFound { .. }) => return Err(origin.differs("it is gone")),
-                Err(error) => return Err(origin.of_source(error)),
-            },
+            None => origin.stat(mount.backend.as_ref()).await?,
         };
         origin.check(listed.bytes, listed.mtime_ns)?;
         origin.tag = Some(Tag(listed.tag));
         Ok(origin)
+    }
+
+    async fn stat(&self, backend: &dyn StorageBackend) -> Result<ListedFile, EngineError> {
+        match backend.stat(&self.path).await {
+            Ok(Found { entry: Entry::File(found), tag, .. }) => {
+                Ok(ListedFile { path: self.file.path.clone(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 })
+            }
+            Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
+            Err(error) => Err(self.of_source(error)),
+        }
+    }
+
+    /// The version to read from a backend; `None` if any will do.
+    async fn tag_at(&self, backend: &Arc<dyn StorageBackend>) -> Result<Option<Tag>, EngineError> {
+        let Some(pinned) = &self.pinned else { return Ok(self.tag.clone()) };
+        let lock = || pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = lock().clone().filter(|(at, _)| Arc::ptr_eq(at, backend));
+        if let Some((_, tag)) = known {
+            return Ok(Some(tag));
+        }
+        let found = self.stat(backend.as_ref()).await?;
+        self.check(found.bytes, found.mtime_ns)?;
+        let tag = Tag(found.tag);
+        *lock() = Some((backend.clone(), tag.clone()));
+        Ok(Some(tag))
     }
 
     /// Checks the source file's size and time against the manifest.
@@ -121,21 +155,26 @@ impl Origin {
 
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let backend = self.backend().clone();
-        let read = self.read_from(backend.as_ref(), offset, length).await;
+        let read = self.read_from(&backend, offset, length).await;
         if !matches!(read, Err(EngineError::Source { .. })) {
             return read;
         }
         let Some(current) = self.current_backend().await.filter(|current| !Arc::ptr_eq(current, &backend)) else {
             return read;
         };
-        let Ok(data) = self.read_from(current.as_ref(), offset, length).await else { return read };
+        let Ok(data) = self.read_from(&current, offset, length).await else { return read };
         *self.backend() = current;
         Ok(data)
     }
 
-    async fn read_from(&self, backend: &dyn StorageBackend, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+    async fn read_from(
+        &self,
+        backend: &Arc<dyn StorageBackend>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, EngineError> {
         if !self.unseen {
-            let read = backend.read(&self.path, self.tag.as_ref(), offset, length).await;
+            let read = backend.read(&self.path, self.tag_at(backend).await?.as_ref(), offset, length).await;
             return read.map_err(|error| self.of_source(error));
         }
         match backend.fetch(&self.path, self.file.bytes).await {
