@@ -204,6 +204,8 @@ def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(folder, monkey
     monkeypatch.setattr(Version, "entries", fail_in_one_directory)
     with pytest.raises(OSError, match="does not answer"):
         fs.glob(folder.url("**"))
+    assert "default/folder/large" in fs.glob(folder.url("**"), on_error="omit")
+    assert [top for top, _, _ in fs.walk(folder.url(""), maxdepth=1)] == ["default/folder"]
 
 
 def test_a_file_that_vanishes_from_a_mount_is_left_out_of_its_listing(tmp_path):

@@ -106,9 +106,17 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def walk(
         self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **kwargs: Any
-    ) -> Any:
-        """Unlike fsspec's default, a directory that cannot be listed is an error, also for `glob`, `find` and `get`."""
-        return super().walk(path, maxdepth, topdown, on_error=on_error or _raise_unless_missing, **kwargs)
+    ) -> Iterator[tuple[str, Any, Any]]:
+        """A directory that cannot be listed is an error, also for `glob` and `find`, unless `on_error="omit"`."""
+        # One level at a time: fsspec drops `on_error` when it descends.
+        level = 1 if maxdepth is None else min(maxdepth, 1)
+        for top, directories, files in super().walk(path, level, on_error=on_error or _raise_unless_missing, **kwargs):
+            if topdown:
+                yield top, directories, files
+            for name in directories if maxdepth != 1 else ():
+                yield from self.walk(posixpath.join(top, name), maxdepth and maxdepth - 1, topdown, on_error, **kwargs)
+            if not topdown:
+                yield top, directories, files
 
     def ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Any]:
         """The namespaces, the datasets of a namespace, or the entries of a directory."""
