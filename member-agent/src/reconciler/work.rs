@@ -47,6 +47,8 @@ pub(crate) use self::reads::CachedAt;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum retry backoff.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Maximum backoff of a cache that has failed.
+const MAX_CACHE_POLL_DELAY: Duration = Duration::from_hours(1);
 /// Maximum attempts of a migration or backup whose source keeps changing.
 const CHANGED_ATTEMPTS: u32 = 3;
 
@@ -56,6 +58,7 @@ impl WorkContext {
         let mut pause = INITIAL_RETRY_DELAY;
         let mut changed_attempts = 0;
         let mut reported = None;
+        let mut failing_since = None;
         loop {
             let started = tokio::time::Instant::now();
             let attempt = Box::pin(self.attempt(id, generation, &cancel));
@@ -83,6 +86,13 @@ impl WorkContext {
             if polling {
                 // Back off in proportion to how long the failed attempt took.
                 pause = pause.max(started.elapsed() * 10);
+                if matches!(work, Some(Work::Cache(_))) {
+                    // An attempt lists the source and requests every missing file, which stores charge for.
+                    pause = pause.max(
+                        (failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed() / 10)
+                            .min(MAX_CACHE_POLL_DELAY),
+                    );
+                }
             }
             // Which of a cache's files fails first varies, and its name is in the message.
             let is_repeated = |last: Problem| match work {
