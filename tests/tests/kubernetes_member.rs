@@ -115,11 +115,14 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     };
     shows(&member, "default/set#team/view");
     member.cluster.wait_until("dataset", "set", "/status/datasetRef", |by| *by == json!(["team/view"]));
-    // A restart of the agent leaves the reference's claim alone.
+    // A new pod of the agent, whose ledger is empty, leaves the reference's claim alone.
     let claim = "--output=jsonpath={.metadata.uid} {.metadata.deletionTimestamp}";
     let claim = |member: &Member| member.cluster.kubectl(&["get", "pvc", "view", "--namespace=team", claim]).unwrap();
     let before = claim(&member);
     member.agent.take().unwrap().kill();
+    for file in ["ledger.db", "ledger.db-wal"] {
+        fs::remove_file(member.federation.member_dir("k").join(file)).unwrap();
+    }
     member
         .cluster
         .kubectl(&[

@@ -15,7 +15,9 @@ use kube::runtime::controller::Action;
 
 use crate::agent::NamespacedName;
 use crate::context::{Context, DatasetReference, RETRY, check_again, now, read};
-use crate::dataset::{self, Binding, ENGINE_NOT_READY, HUB_AWAY, HUB_BUSY, SERVED, SOURCE_UNREADABLE, readiness};
+use crate::dataset::{
+    self, Binding, ENGINE_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, SERVED, SOURCE_UNREADABLE, readiness,
+};
 use crate::error::Error;
 use crate::informer::reference;
 
@@ -78,16 +80,19 @@ fn source_status<'a>(
     status.ok_or_else(|| not_bound(of))
 }
 
-/// Whether a reference is Bound to the source that its spec names now.
-fn is_bound(dataset: &Dataset) -> bool {
+/// Whether a reference has a claim for the source that its spec names now.
+fn is_served(dataset: &Dataset) -> bool {
     let current = dataset.status.as_ref().filter(|status| status.observed_generation == dataset.metadata.generation);
-    current.is_some_and(|status| status.phase == DatasetPhase::Bound)
+    current.is_some_and(dataset::has_cache)
 }
 
-/// Whether a source only waits to be registered with the hub, as after a restart of the agent.
+/// Whether a source only waits for the hub to register it or to assign its cache again, as after a restart of the agent.
 fn awaits_hub(source: &Dataset, is_registered: bool) -> bool {
     let Some(status) = source.status.as_ref().filter(|_| refers_to(source).is_none()) else { return false };
-    [HUB_AWAY, HUB_BUSY].contains(&dataset::reason(status)) || (!is_registered && dataset::has_cache(status))
+    let is_listed_again = dataset::reason(status) == LISTING && status.root.is_some();
+    [HUB_AWAY, HUB_BUSY].contains(&dataset::reason(status))
+        || is_listed_again
+        || (!is_registered && dataset::has_cache(status))
 }
 
 fn not_bound((namespace, name): &NamespacedName) -> Refused {
@@ -149,7 +154,7 @@ impl Context {
         };
         let source = source.map(|source| read(&source)).transpose()?;
         if let (Ok(of), Some(source)) = (&of, &source)
-            && is_bound(dataset)
+            && is_served(dataset)
             && is_shared(source, &meta.namespace)
             && awaits_hub(source, self.hub_name_of(&of.0, &of.1).is_some())
         {
