@@ -306,6 +306,9 @@ pub struct ProcessWork {
     /// Stop it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
+    /// It has run in a pod, and must not be created again. The agent of such a cluster loses its ledger with its own pod.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_started: bool,
 }
 
 /// A mounted dataset: its mount point, and the path at which a process sees all or part of it.

@@ -91,7 +91,8 @@ fn finish(
     message: &str,
 ) -> Plan {
     status.operation.finish(phase, reason, message, inputs.now);
-    let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), work.clone()));
+    let ended = |work: &ProcessWork| ProcessWork { has_started: work.directory.is_empty(), ..work.clone() };
+    let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), ended(work)));
     Plan { status, mounts: Vec::new(), assignment }
 }
 
@@ -204,6 +205,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         retries: spec.retries(),
         timeout_seconds: spec.timeout_seconds,
         cancel: false,
+        has_started: false,
         directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
         others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
     };
@@ -280,7 +282,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
         "Cancelling".clone_into(&mut status.operation.reason);
     }
     let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs.operation, cluster) };
-    let work = ProcessWork { cancel: work.cancel || stop, ..work.clone() };
+    let has_started = work.has_started || (work.directory.is_empty() && report.phase == ProcessPhase::Running);
+    let work = ProcessWork { cancel: work.cancel || stop, has_started, ..work.clone() };
     Plan { status, mounts, assignment: Some((cluster.to_owned(), work)) }
 }
 

@@ -188,6 +188,7 @@ mod tests {
             retries: 2,
             timeout_seconds: None,
             cancel: false,
+            has_started: false,
         };
         JobSpec::of(&work, None).map_err(|problem| problem.message)
     }

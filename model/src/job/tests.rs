@@ -118,6 +118,14 @@ fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
     let (cluster, work) = played.assigned.clone().unwrap();
     assert_eq!((cluster.as_str(), work.directory.as_str()), ("pods", ""));
     assert_eq!(played.mount, None);
+
+    let mut has_started_after = |phase| {
+        played.set_report(phase, "");
+        played.step();
+        played.assigned.as_ref().unwrap().1.has_started
+    };
+    let reported = [ProcessPhase::Waiting, ProcessPhase::Running, ProcessPhase::Waiting, ProcessPhase::Done];
+    assert_eq!(reported.map(&mut has_started_after), [false, true, true, true]);
 }
 
 #[test]

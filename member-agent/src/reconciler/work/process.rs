@@ -20,7 +20,8 @@ impl WorkContext {
         let pause = if self.env.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
         let (mut reported, since) = (self.last_process(id), Instant::now());
         loop {
-            let has_started = reported.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
+            let has_started = work.has_started
+                || reported.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
             let now = self.reconcile_process(work, has_started, since.elapsed()).await?;
             if !matches!(now.phase, ProcessPhase::Waiting | ProcessPhase::Running) {
                 return Ok(Report::Process(now));
