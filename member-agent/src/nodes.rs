@@ -313,7 +313,7 @@ impl Nodes {
         };
         let mut sharing: Vec<Node> = own.into_iter().chain(self.table().nodes.iter().map(node)).collect();
         if let Some(workers) = &self.shared.workers {
-            workers.mark(&mut sharing);
+            workers.mark(&mut sharing, self.shared.began.elapsed() > RECONNECT_WINDOW);
         }
         sharing.extend(self.table().exporters.values().cloned());
         self.shared.sharing.send_if_modified(|known| {

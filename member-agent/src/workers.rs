@@ -86,13 +86,15 @@ impl Workers {
         self.unmet.subscribe()
     }
 
-    /// Annotates the node list with unmet rules and exclusive reservations.
-    pub fn mark(&self, nodes: &mut [Node]) {
+    /// Annotates the node list with unmet rules and exclusive reservations. Reservations last only once `is_settled`:
+    /// after a restart, the first nodes to reconnect must not keep the datasets of those that follow.
+    pub fn mark(&self, nodes: &mut [Node], is_settled: bool) {
         let unmet = self.unmet.borrow();
         for node in nodes.iter_mut() {
             node.unmet = unmet.get(&node.name).cloned().unwrap_or_default();
         }
-        share::assign_exclusive_nodes(nodes, &self.nodes.borrow(), &self.by_dataset.borrow());
+        let before = self.nodes.borrow();
+        share::assign_exclusive_nodes(nodes, if is_settled { &before } else { &[] }, &self.by_dataset.borrow());
     }
 
     fn requirements_of(&self, uid: &str) -> WorkerRequirements {
@@ -237,13 +239,31 @@ mod tests {
     }
 
     #[test]
+    fn exclusive_nodes_do_not_depend_on_the_order_of_reconnecting() {
+        let reserved = |order: [&str; 3], is_settled| {
+            let list = watch::Sender::default();
+            let workers = Workers::new("agent", list.subscribe());
+            workers.requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
+            for connected in 1..=order.len() {
+                let mut nodes: Vec<Node> = order[..connected].iter().map(|name| node(name)).collect();
+                workers.mark(&mut nodes, is_settled);
+                list.send_replace(nodes);
+            }
+            workers.of("alone").remove(0).name
+        };
+        let orders = [["a", "b", "c"], ["c", "b", "a"]];
+        assert_eq!(reserved(orders[0], false), reserved(orders[1], false));
+        assert_eq!(orders.map(|order| reserved(order, true)), ["a", "c"], "later, a new node takes nothing away");
+    }
+
+    #[test]
     fn node_list_carries_placement_constraints() {
         let workers = Workers::new("a", watch::Sender::default().subscribe());
         workers.requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
         workers.requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
         workers.set_unmet(HashMap::from([("a".to_owned(), BTreeSet::from(["gpu".to_owned()]))]));
         let mut all = ["a", "b", "c"].map(node);
-        workers.mark(&mut all);
+        workers.mark(&mut all, true);
         let other = Workers::new("b", watch::Sender::new(all.to_vec()).subscribe());
         other.requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
         let alone = all.iter().position(|node| node.only.as_deref() == Some("alone")).unwrap();

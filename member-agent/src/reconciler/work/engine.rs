@@ -88,9 +88,17 @@ impl WorkContext {
         self.env.kubernetes.as_ref()?.engine_pods()
     }
 
-    /// Waits until no node reads through the pods of this assignment, if it has any.
+    /// Waits until no node reads through the pods of this assignment, if it has any. The readers of a node whose
+    /// agent disconnects count for [`WORKER_GRACE`].
     pub(super) async fn until_engine_unused(&self, id: &str) {
-        while self.env.nodes.engine_reports(id).iter().any(|node| node.in_use) {
+        let mut last_used = HashMap::new();
+        loop {
+            for node in self.env.nodes.engine_reports(id) {
+                last_used.insert(node.node, node.in_use.then(Instant::now));
+            }
+            if !last_used.values().flatten().any(|at| at.elapsed() < WORKER_GRACE) {
+                return;
+            }
             tokio::time::sleep(MERGE_INTERVAL).await;
         }
     }
