@@ -50,17 +50,11 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let (flow, now) = (inputs.flow, inputs.now);
     let mut status = flow.status.clone().unwrap_or_default();
     status.operation.observed_generation = flow.metadata.generation;
-    let is_new = status.steps.is_empty();
-    if is_new {
+    if status.steps.is_empty() {
         let fresh = |step: &FlowStep| StepStatus { name: step.name.clone(), ..StepStatus::default() };
         status.steps = flow.spec.steps.iter().map(fresh).collect();
     }
-    if flow.spec.attempt > status.attempt {
-        status.attempt = flow.spec.attempt;
-        if !is_new {
-            try_again(flow, &mut status);
-        }
-    }
+    try_again(flow, &mut status);
     let mut next = Plan { status, begin: None, cancel: Vec::new() };
     if next.status.operation.phase.is_final() {
         return next;
@@ -71,6 +65,10 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     next.status.operation.phase = OperationPhase::Executing;
     // A step that ends may start or end others, so repeat until nothing changes.
     while (0..flow.spec.steps.len()).any(|number| advance(inputs, &mut next, number)) {}
+    if try_again(flow, &mut next.status) {
+        // The step that held up the attempt has just ended. The next reconcile starts it.
+        return next;
+    }
     sum_up(inputs, &mut next.status);
     next
 }
@@ -88,8 +86,12 @@ pub fn refuse(status: &mut DataFlowStatus, begin: &StepLaunch, why: &str, for_go
     }
 }
 
-/// Resets the unsuccessful steps and their dependents.
-fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) {
+/// Begins a requested attempt by resetting the unsuccessful steps and their dependents, unless one of them is running.
+/// Returns whether it reset any.
+fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) -> bool {
+    if flow.spec.attempt <= status.attempt {
+        return false;
+    }
     let mut again: Vec<bool> = status
         .steps
         .iter()
@@ -101,6 +103,10 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) {
             again[number] |= step.depends_on.iter().filter_map(depends).any(|before| again[before]);
         }
     }
+    if status.steps.iter().zip(&again).any(|(step, again)| *again && step.phase == StepPhase::Running) {
+        return false;
+    }
+    status.attempt = flow.spec.attempt;
     for (step, _) in status.steps.iter_mut().zip(&again).filter(|(_, again)| **again) {
         *step = StepStatus { name: step.name.clone(), runs: step.runs, ..StepStatus::default() };
     }
@@ -110,6 +116,7 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) {
         let runs = status.operation.runs.take();
         status.operation = OperationStatus { progress, observed_generation, runs, ..OperationStatus::default() };
     }
+    again.contains(&true)
 }
 
 /// Advances one step if possible. Returns whether its phase changed.

@@ -181,3 +181,17 @@ proptest! {
         prop_assert!(played.phase().is_final());
     }
 }
+
+#[test]
+fn retry_waits_for_a_failure_handler_that_is_running() {
+    use StepPhase::{Failed, Pending, Running};
+    let steps = json!([load("a", json!({})), load("mend", json!({ "dependsOn": ["a"], "runWhen": "Failed" }))]);
+    let mut played = Fixture::new(json!({ "steps": steps }));
+    played.run_until_stable();
+    played.ends("flow-a", json!({ "phase": "Failed" }));
+    played.run_until_stable();
+    played.flow.spec.attempt = 1;
+    assert_eq!(played.run_until_stable(), [Failed, Running]);
+    played.ends("flow-mend", done());
+    assert_eq!(played.run_until_stable(), [Running, Pending]);
+}
