@@ -7,7 +7,7 @@
 //! Invariants: each scheduled time and each event is handled once; at most one run starts per second; the final phase
 //! of a cancelled operation never changes.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, Repetition};
 use crate::kinds::{EventKind, OperationPhase, OperationStatus, RunsStatus};
@@ -16,6 +16,9 @@ use crate::kinds::{EventKind, OperationPhase, OperationStatus, RunsStatus};
 pub const RUN_OF: &str = "fluvial.io/run-of";
 /// Maximum concurrent runs of one operation, even with `Allow`.
 const MAX_ACTIVE_RUNS: usize = 100;
+
+/// When the clock goes back by less, the schedule waits for it, so that no run is repeated.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(3);
 
 /// One run.
 #[derive(Debug, Clone, Copy)]
@@ -143,7 +146,9 @@ fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Optio
     let trigger = &inputs.repetition.trigger;
     // Drop runs that were due under a previous schedule or while suspended.
     let trigger_key = if trigger.suspend { String::new() } else { format!("{schedule} {}", trigger.time_zone) };
-    if runs.decided_time.is_none() || runs.trigger_key != trigger_key {
+    // A time that was handled while the clock was far ahead would hold back every run until then.
+    let is_from_future = runs.decided_time.is_some_and(|time| time.duration_since(inputs.now) > MAX_CLOCK_SKEW);
+    if runs.decided_time.is_none() || runs.trigger_key != trigger_key || is_from_future {
         runs.decided_time = Some(if runs.decided_time.is_none() { inputs.created } else { inputs.now });
         runs.next_schedule_time = None;
         runs.trigger_key = trigger_key;

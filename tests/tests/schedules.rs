@@ -82,6 +82,24 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
 }
 
 #[test]
+fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
+    let up = Up::start(1, &["m"]);
+    let api = &up.api;
+    tree::make(&up.folder().join("source"), 42, 1, 10);
+    // Nothing caches it, so each load waits until the next one replaces it.
+    api.path_dataset("tree", &up.folder().join("source"));
+    let load = |name: &str, more: &str| {
+        let head = "apiVersion: data.fluid.io/v1alpha1, kind: DataLoad";
+        api.apply(&format!("{{{head}, metadata: {{name: {name}}}, spec: {{dataset: {{name: tree}}, {more}}}}}"))
+            .unwrap();
+    };
+    let event = "{event: OperationEnded, phase: Cancelled, operation: {kind: DataLoad, name: often}}";
+    load("listener", &format!("policy: OnEvent, trigger: {{events: [{event}]}}"));
+    load("often", "policy: Cron, schedule: '* * * * * *', trigger: {concurrencyPolicy: Replace}");
+    api.wait_until("dataload", "listener", "/status/lastScheduleTime", Value::is_string);
+}
+
+#[test]
 fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
     let up = Up::start(1, &["m"]);
     let api = &up.api;

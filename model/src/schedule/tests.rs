@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use jiff::SignedDuration;
-
 use super::*;
 use crate::kinds::Trigger;
 
@@ -229,4 +227,14 @@ fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     let before = played.status.clone();
     played.reconcile(at(1_000_000_300), &[]);
     assert_eq!(played.status, before);
+}
+
+#[test]
+fn schedule_resumes_after_a_clock_that_was_far_ahead_is_corrected() {
+    let hour = |number: i64| at(999_997_200 + number * 3600 + 30);
+    let mut played = Fixture::new("Cron", "0 * * * *", &Trigger::default());
+    played.reconcile(played.created, &[]);
+    assert!(played.reconcile(hour(720), &[]).is_some());
+    played.end_all(hour(720));
+    assert!(played.reconcile(hour(1), &[]).is_none() && played.reconcile(hour(2), &[]).is_some());
 }

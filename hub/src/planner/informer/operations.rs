@@ -206,6 +206,18 @@ impl Operations {
         keys.filter_map(|key| Some(self.by_key.get(key)?.typed()?.value))
     }
 
+    /// The runs of a recurring operation.
+    pub fn runs_of<'a>(&'a self, kind: &'static str, of: &'a ObjectMeta) -> impl Iterator<Item = &'a dyn AnyOperation> {
+        let first = (of.namespace.clone(), format!("{}-", of.name));
+        self.by_key
+            .range((kind, first.clone())..)
+            .take_while(move |((found, named), _)| {
+                *found == kind && named.0 == first.0 && named.1.starts_with(&first.1)
+            })
+            .map(|(_, cached)| &*cached.object)
+            .filter(|run| run.meta().owner_references.iter().any(|owner| owner.uid == of.uid))
+    }
+
     /// The operations of a kind and namespace whose names start with `prefix`.
     pub fn with_prefix<'a, O: Operation>(
         &'a self,

@@ -154,7 +154,7 @@ async fn events<O: Recurring>(
             EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
             EventKind::CloudEvent => event_count(&context.objects, &operation.meta().namespace, rule).await?,
             EventKind::SourceChanged => version(&context.objects, operation).await?,
-            EventKind::OperationEnded => ended(informer, &operation.meta().namespace, rule).unwrap_or_default(),
+            EventKind::OperationEnded => ended(informer, &operation.meta().namespace, rule, seen).unwrap_or_default(),
         });
     }
     Ok(events)
@@ -205,10 +205,15 @@ fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &
     if is_below { "below".to_owned() } else { String::new() }
 }
 
-/// The uid and finish time of the rule's operation, if it ended in the expected phase.
-fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule) -> Option<String> {
+/// The uid of the rule's operation, and when it or one of its runs last ended in the expected phase; `seen` if that is later.
+fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str) -> Option<String> {
     let meant = rule.operation.as_ref()?;
-    let operation = &informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
-    let status = operation.status().filter(|status| status.phase == rule.phase.unwrap_or(OperationPhase::Complete))?;
-    Some(format!("{} {}", operation.meta().uid, status.finished_time?))
+    let operation = &*informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
+    // A recurring operation's own status shows only its newest run.
+    let all = informer.operations.runs_of(meant.kind.as_str(), operation.meta()).chain([operation]);
+    let expected = all.filter(|it| it.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
+    let last = expected.filter_map(|it| it.status()?.finished_time).max()?;
+    let uid = &operation.meta().uid;
+    let seen_time = seen.strip_prefix(uid).and_then(|time| time.trim_start().parse().ok());
+    Some(format!("{uid} {}", seen_time.map_or(last, |seen| last.max(seen))))
 }
