@@ -270,3 +270,18 @@ fn walk(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
     }
     found
 }
+
+#[test]
+fn set_source_tries_a_new_key_before_it_succeeds() {
+    let minio = Minio::start();
+    minio.create_bucket("data");
+    minio.put_object("data", "set/file", b"1");
+    let up = Up::start(1, &["a"]);
+    up.api.s3_dataset("set", "data/set", &minio);
+    let set_key = |key: &str| {
+        let option = format!("--secret-option=secret_access_key={key}");
+        up.api.fluvial(&["dataset", "set-source", "set", &option, "--wait", "--timeout=60s"])
+    };
+    set_key(&minio.secret_key).unwrap();
+    assert!(set_key("mistyped").unwrap_err().contains("AccessDenied"));
+}

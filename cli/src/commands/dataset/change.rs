@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
 use fluvial_model::meta::LAST_APPLIED;
 use fluvial_model::resource::Resource as _;
@@ -72,8 +73,12 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
             mount.encrypt_options.extend(new_secret.references(false));
         }
     }
-    let (path, patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
+    let (path, mut patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
+    let mut request = String::new();
     if !options.secret.is_empty() {
+        // New values in the same Secret leave the spec as it is, so only a request makes a scan try them.
+        request = jiff::Timestamp::now().to_string();
+        patch["metadata"] = json!({ "annotations": { rescan::REQUESTED: request } });
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
         let mut values = new_secret.stored(client).await?;
@@ -85,7 +90,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
     output::print(&format!("dataset.data.fluid.io/{name} configured"))?;
     if arguments.wait {
-        output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, "").await?))?;
+        output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, &request).await?))?;
     }
     Ok(())
 }
