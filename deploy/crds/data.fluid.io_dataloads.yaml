@@ -956,6 +956,10 @@ spec:
                       type: integer
                       format: int64
                   x-kubernetes-preserve-unknown-fields: true
+              awaitedChanges:
+                type: integer
+                format: int64
+                description: The dataset's `sourceChanges` that the load waits to be scanned before it begins.
               infos:
                 type: object
                 additionalProperties:

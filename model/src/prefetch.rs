@@ -26,6 +26,8 @@ pub struct Inputs<'a> {
     pub dataset: Option<&'a Dataset>,
     /// The names of all clusters.
     pub clusters: &'a BTreeSet<String>,
+    /// See [`rescan::pending_scan`].
+    pub pending_scan: Option<&'a str>,
     /// The version that the caches of the dataset are to hold, by cluster.
     pub caches: &'a BTreeMap<String, String>,
     /// The cache reports, by cluster.
@@ -105,6 +107,12 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             return wait(status, "waiting until the dataset's sources are listed again", (!sent).then_some(request));
         }
     }
+    // Only the changes reported so far count, or a constant writer would hold the load back for ever.
+    if let Some(why) = inputs.pending_scan.filter(|_| !spec.dry_run)
+        && known.listed_changes < *status.awaited_changes.get_or_insert(known.source_changes)
+    {
+        return wait(status, why, None);
+    }
     let holders: Vec<(&String, &String)> =
         inputs.caches.iter().filter(|(cluster, _)| spec.cluster.is_empty() || **cluster == spec.cluster).collect();
     if holders.is_empty() {
@@ -180,6 +188,11 @@ fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
 fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let mut assignments = inputs.assigned.clone();
     for load in &mut status.clusters {
+        let loaded = assignments.get(&load.cluster).map(|work| &work.root);
+        let is_outdated = loaded.zip(inputs.caches.get(&load.cluster)).is_some_and(|(loaded, held)| loaded != held);
+        if load.phase == OperationPhase::Complete && is_outdated {
+            load.phase = OperationPhase::Executing;
+        }
         if load.phase.is_final() {
             // A finished cluster stays assigned until all are done.
             continue;

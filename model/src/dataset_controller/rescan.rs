@@ -98,12 +98,17 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
 /// have changed since. If the sources cannot be scanned, the homes are the newest data that there is.
 #[must_use]
 pub fn awaited_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
-    let has_home = status.homes.iter().any(|home| status.is_current(home));
+    pending_scan(status, clusters).filter(|_| status.homes.iter().any(|home| status.is_current(home)))
+}
+
+/// What an operation would wait for if it needs the reported changes; `None` if there are none, or they cannot be scanned.
+#[must_use]
+pub fn pending_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
     let is_readable =
         status.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True);
     let is_engine_down = status.engines.iter().any(|engine| engine.source && !engine.ready);
     let scanner = clusters.get(status.source_cluster.as_ref()?).filter(|it| it.state() == ClusterState::Ready)?;
-    (has_pending_change(status) && has_home && is_readable && !is_engine_down)
+    (has_pending_change(status) && is_readable && !is_engine_down)
         .then(|| format!("waiting until {} has listed the changes to the dataset's sources", scanner.metadata.name))
 }
 

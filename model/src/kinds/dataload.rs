@@ -138,6 +138,9 @@ pub struct DataLoadStatus {
     pub operation: OperationStatus,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<ClusterLoad>,
+    /// The dataset's `sourceChanges` that the load waits to be scanned before it begins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaited_changes: Option<u64>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub infos: BTreeMap<String, String>,
 }

@@ -55,10 +55,12 @@ fn report(root: &str, phase: LoadPhase, done: u64) -> LoadReport {
 impl World {
     /// Reconciles once and applies the result.
     fn step(&mut self) -> Plan {
+        let known = self.dataset.as_ref().and_then(|dataset| dataset.status.as_ref());
         let next = step(&Inputs {
             operation: &self.operation,
             dataset: self.dataset.as_ref(),
             clusters: &self.clusters,
+            pending_scan: known.filter(|known| known.source_changes > known.listed_changes).map(|_| "a scan"),
             caches: &self.caches,
             cache_reports: &BTreeMap::new(),
             assigned: &self.assigned,
@@ -201,4 +203,29 @@ fn dry_run_lists_clusters_and_assigns_nothing() {
     nowhere.operation.status = None;
     nowhere.dataset = None;
     assert_eq!(nowhere.phase(), (OperationPhase::Failed, "DatasetNotFound".to_owned()));
+}
+
+#[test]
+fn load_waits_for_the_changes_before_it_but_not_for_later_ones() {
+    let mut world = world();
+    let mut phase = |source_changes, listed_changes| {
+        let known = world.dataset.as_mut().unwrap().status.as_mut().unwrap();
+        (known.source_changes, known.listed_changes) = (source_changes, listed_changes);
+        world.phase().0
+    };
+    assert_eq!([phase(1, 0), phase(2, 1)], [OperationPhase::Pending, OperationPhase::Executing]);
+}
+
+#[test]
+fn cluster_that_has_finished_loads_a_new_version_too() {
+    let mut world = world();
+    world.step();
+    world.report("a", report("r1", LoadPhase::Done, 100));
+    world.step();
+    world.caches.values_mut().for_each(|root| "r2".clone_into(root));
+    world.step();
+    world.report("b", report("r2", LoadPhase::Done, 100));
+    assert_eq!(world.phase().0, OperationPhase::Executing);
+    world.report("a", report("r2", LoadPhase::Done, 100));
+    assert_eq!(world.phase().0, OperationPhase::Complete);
 }

@@ -26,10 +26,13 @@ impl Handler for DataLoad {
             assigned.insert(load.cluster.to_owned(), load.work.clone());
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
+        let known = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
+        let pending_scan = known.and_then(|known| rescan::pending_scan(known, &informer.clusters));
         let next = prefetch::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             clusters: &informer.clusters.keys().cloned().collect(),
+            pending_scan: pending_scan.as_deref(),
             caches: &caches,
             cache_reports: &cache_reports,
             assigned: &assigned,
