@@ -168,7 +168,9 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         }
     }
     let all_failed = !reported.is_empty() && !waiting;
-    if known && !all_failed {
+    // Whoever asks for a scan waits for its result, and must not be shown the failure of an earlier one.
+    let is_failure_outdated = is_unreadable(&next.status) && rescan::is_requested_by_user(dataset);
+    if known && !all_failed && !is_failure_outdated {
         // The known version remains valid.
         return;
     }

@@ -648,6 +648,7 @@ fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "restored-2".into());
     assert_eq!(scan(&mut world, "empty", 0), ("r".into(), DatasetPhase::Bound, true), "the hub asked, not a user");
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "now".into());
+    assert!(!is_unreadable(&world.plan().status), "the earlier failure is not the result of this request");
     assert_eq!(scan(&mut world, "empty", 0), ("empty".into(), DatasetPhase::Bound, false));
 }
 
