@@ -188,11 +188,6 @@ fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
 fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let mut assignments = inputs.assigned.clone();
     for load in &mut status.clusters {
-        let loaded = assignments.get(&load.cluster).map(|work| &work.root);
-        let is_outdated = loaded.zip(inputs.caches.get(&load.cluster)).is_some_and(|(loaded, held)| loaded != held);
-        if load.phase == OperationPhase::Complete && is_outdated {
-            load.phase = OperationPhase::Executing;
-        }
         if load.phase.is_final() {
             // A finished cluster stays assigned until all are done.
             continue;

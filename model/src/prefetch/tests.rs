@@ -215,17 +215,3 @@ fn load_waits_for_the_changes_before_it_but_not_for_later_ones() {
     };
     assert_eq!([phase(1, 0), phase(2, 1)], [OperationPhase::Pending, OperationPhase::Executing]);
 }
-
-#[test]
-fn cluster_that_has_finished_loads_a_new_version_too() {
-    let mut world = world();
-    world.step();
-    world.report("a", report("r1", LoadPhase::Done, 100));
-    world.step();
-    world.caches.values_mut().for_each(|root| "r2".clone_into(root));
-    world.step();
-    world.report("b", report("r2", LoadPhase::Done, 100));
-    assert_eq!(world.phase().0, OperationPhase::Executing);
-    world.report("a", report("r2", LoadPhase::Done, 100));
-    assert_eq!(world.phase().0, OperationPhase::Complete);
-}
