@@ -91,7 +91,10 @@ fn finish(
     message: &str,
 ) -> Plan {
     status.operation.finish(phase, reason, message, inputs.now);
-    let ended = |work: &ProcessWork| ProcessWork { has_started: work.directory.is_empty(), ..work.clone() };
+    let ended = |work: &ProcessWork| {
+        let has_started = work.has_started || (work.directory.is_empty() && phase == OperationPhase::Complete);
+        ProcessWork { has_started, ..work.clone() }
+    };
     let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), ended(work)));
     Plan { status, mounts: Vec::new(), assignment }
 }

@@ -18,7 +18,7 @@ pub const RUN_OF: &str = "fluvial.io/run-of";
 const MAX_ACTIVE_RUNS: usize = 100;
 
 /// When the clock goes back by less, the schedule waits for it, so that no run is repeated.
-const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(3);
+pub const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(3);
 
 /// One run.
 #[derive(Debug, Clone, Copy)]

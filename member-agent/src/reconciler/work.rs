@@ -86,7 +86,7 @@ impl WorkContext {
             if polling {
                 // Back off in proportion to how long the failed attempt took.
                 pause = pause.max(started.elapsed() * 10);
-                if matches!(work, Some(Work::Cache(_))) {
+                if matches!(work, Some(Work::Cache(_))) && problem.reason != "NoSpace" {
                     // An attempt lists the source and requests every missing file, which stores charge for.
                     pause = pause.max(
                         (failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed() / 10)

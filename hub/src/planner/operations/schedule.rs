@@ -9,6 +9,7 @@ use fluvial_model::meta::OwnerReference;
 use fluvial_model::report::Report;
 use fluvial_model::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_raft::Consistency;
+use jiff::Timestamp;
 
 use super::handler::Handler;
 use crate::clock::begin;
@@ -154,7 +155,9 @@ async fn events<O: Recurring>(
             EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
             EventKind::CloudEvent => event_count(&context.objects, &operation.meta().namespace, rule).await?,
             EventKind::SourceChanged => version(&context.objects, operation).await?,
-            EventKind::OperationEnded => ended(informer, &operation.meta().namespace, rule, seen).unwrap_or_default(),
+            EventKind::OperationEnded => {
+                ended(informer, &operation.meta().namespace, rule, seen, context.clock.now()).unwrap_or_default()
+            }
         });
     }
     Ok(events)
@@ -206,14 +209,16 @@ fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &
 }
 
 /// The uid of the rule's operation, and when it or one of its runs last ended in the expected phase; `seen` if that is later.
-fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str) -> Option<String> {
+fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str, now: Timestamp) -> Option<String> {
     let meant = rule.operation.as_ref()?;
     let operation = &*informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
     // A recurring operation's own status shows only its newest run.
     let all = informer.operations.runs_of(meant.kind.as_str(), operation.meta()).chain([operation]);
     let expected = all.filter(|it| it.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
-    let last = expected.filter_map(|it| it.status()?.finished_time).max()?;
+    // A time from a clock that was far ahead would hide every later end.
+    let is_plausible = |time: &Timestamp| time.duration_since(now) <= schedule::MAX_CLOCK_SKEW;
+    let last = expected.filter_map(|it| it.status()?.finished_time).filter(is_plausible).max()?;
     let uid = &operation.meta().uid;
-    let seen_time = seen.strip_prefix(uid).and_then(|time| time.trim_start().parse().ok());
+    let seen_time = seen.strip_prefix(uid).and_then(|time| time.trim_start().parse().ok()).filter(is_plausible);
     Some(format!("{uid} {}", seen_time.map_or(last, |seen| last.max(seen))))
 }
