@@ -7,7 +7,7 @@ use std::process::Command;
 use bytes::Bytes;
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::{File, RelativePath};
-use fluvial_transfer::{TransferError, copy};
+use fluvial_transfer::{TransferError, copy, discard};
 use nix::unistd::{Uid, setfsuid};
 use tokio_util::sync::CancellationToken;
 
@@ -120,4 +120,15 @@ async fn scans_leave_no_listing_behind() {
     let files: Vec<_> =
         describe(blocks.directory()).into_keys().filter(|it| blocks.directory().join(it).is_file()).collect();
     assert!(files.len() == 1 && blocks.has(&root.block()), "{files:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn discarded_copy_of_an_empty_tree_leaves_no_directory() {
+    let bench = Bench::new();
+    fs::create_dir(bench.path("source")).unwrap();
+    let target = local(&bench.path("target"));
+    copy(job("1", local(&bench.path("source")), target.clone()), bench.context()).await.unwrap();
+    assert!(bench.path("target").is_dir());
+    discard("1", &target, &bench.journal()).await.unwrap();
+    assert!(!bench.path("target").exists());
 }

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::round::{listing_file, remove_listings};
-use crate::backend::local::blocking;
+use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::{Detail, StorageBackend, TargetState};
 use crate::journal::Stage;
 use crate::listing::{Listing, OpenMount, Rows};
@@ -47,6 +47,10 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
     }
     let backend = target.open_target()?;
     let state = backend.target_state().await?;
+    if state == TargetState::Absent && matches!(stage, Stage::Done(_)) && backend.is::<LocalBackend>() {
+        // The copy of an empty tree is an empty directory, which counts as absent.
+        target.open()?.remove(&RelativePath::root()).await?;
+    }
     if state != TargetState::Visible {
         // Once the partial tree is gone, a repeated call could take a failed rename for a successful one.
         journal.set_stage(job, &Stage::Copying)?;
