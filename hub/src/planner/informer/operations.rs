@@ -103,7 +103,7 @@ pub(in crate::planner) struct CachedOperation {
 }
 
 impl CachedOperation {
-    fn typed<O: Operation>(&self) -> Option<Revisioned<&O>> {
+    pub fn typed<O: Operation>(&self) -> Option<Revisioned<&O>> {
         let object: &dyn Any = &*self.object;
         Some(Revisioned { value: object.downcast_ref()?, revision: self.revision })
     }
@@ -206,28 +206,26 @@ impl Operations {
         keys.filter_map(|key| Some(self.by_key.get(key)?.typed()?.value))
     }
 
-    /// The runs of a recurring operation.
-    pub fn runs_of<'a>(&'a self, kind: &'static str, of: &'a ObjectMeta) -> impl Iterator<Item = &'a dyn AnyOperation> {
-        let first = (of.namespace.clone(), format!("{}-", of.name));
+    /// The runs of a recurring operation, the oldest first.
+    pub fn runs_of<'a>(&'a self, kind: &'static str, of: &'a ObjectMeta) -> impl Iterator<Item = &'a CachedOperation> {
+        let is_owned =
+            |run: &&CachedOperation| run.object.meta().owner_references.iter().any(|owner| owner.uid == of.uid);
+        self.named_like_runs(kind, &of.namespace, &of.name).filter(is_owned)
+    }
+
+    /// The operations that are named like runs of this one.
+    pub fn named_like_runs<'a>(
+        &'a self,
+        kind: &'static str,
+        namespace: &str,
+        name: &str,
+    ) -> impl Iterator<Item = &'a CachedOperation> + use<'a> {
+        let first = (namespace.to_owned(), format!("{name}-"));
         self.by_key
             .range((kind, first.clone())..)
             .take_while(move |((found, named), _)| {
                 *found == kind && named.0 == first.0 && named.1.starts_with(&first.1)
             })
-            .map(|(_, cached)| &*cached.object)
-            .filter(|run| run.meta().owner_references.iter().any(|owner| owner.uid == of.uid))
-    }
-
-    /// The operations of a kind and namespace whose names start with `prefix`.
-    pub fn with_prefix<'a, O: Operation>(
-        &'a self,
-        namespace: &str,
-        prefix: &str,
-    ) -> impl Iterator<Item = Revisioned<&'a O>> + use<'a, O> {
-        let first = (namespace.to_owned(), prefix.to_owned());
-        self.by_key
-            .range((O::INFO.kind, first.clone())..)
-            .take_while(move |((_, named), _)| named.0 == first.0 && named.1.starts_with(&first.1))
-            .map_while(|(_, cached)| cached.typed())
+            .map(|(_, cached)| cached)
     }
 }

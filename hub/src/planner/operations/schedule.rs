@@ -46,8 +46,7 @@ pub(super) async fn reconcile<O: Handler>(
         change.commit(context).await?;
         return Ok(());
     }
-    let mut own = runs_of::<O>(informer, &meta.namespace, &meta.name);
-    own.retain(|run| run.value.meta().owner_references.iter().any(|owner| owner.uid == meta.uid));
+    let own: Vec<_> = informer.operations.runs_of(O::INFO.kind, &meta).filter_map(|run| run.typed::<O>()).collect();
     let runs = own.iter().map(|at| Run { name: &at.value.meta().name, status: at.value.operation_status() });
     let runs: Vec<Run<'_>> = runs.collect();
     let fresh = Default::default();
@@ -93,7 +92,8 @@ pub(super) async fn cancel_runs<O: Handler>(
     gone: &NamespacedName,
 ) -> Result<(), ObjectError> {
     let mut change = Change::default();
-    for at in runs_of::<O>(informer, &gone.0, &gone.1) {
+    let named = informer.operations.named_like_runs(O::INFO.kind, &gone.0, &gone.1);
+    for at in named.filter_map(|run| run.typed::<O>()).collect::<Vec<_>>() {
         let is_owned = at.value.meta().owner_references.iter().any(|owner| owner.name == gone.1);
         if is_owned && !at.value.phase().is_final() {
             change.cancel(context, at.value, at.revision)?;
@@ -101,11 +101,6 @@ pub(super) async fn cancel_runs<O: Handler>(
     }
     change.commit(context).await?;
     Ok(())
-}
-
-/// The operations that are named like runs of this one.
-fn runs_of<'a, O: Handler>(informer: &'a InformerCache, namespace: &str, name: &str) -> Vec<Revisioned<&'a O>> {
-    informer.operations.with_prefix(namespace, &format!("{name}-")).collect()
 }
 
 /// Adds the creation of a run to `change`, or returns why it cannot start now.
@@ -213,7 +208,8 @@ fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str
     let meant = rule.operation.as_ref()?;
     let operation = &*informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
     // A recurring operation's own status shows only its newest run.
-    let all = informer.operations.runs_of(meant.kind.as_str(), operation.meta()).chain([operation]);
+    let all =
+        informer.operations.runs_of(meant.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
     let expected = all.filter(|it| it.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
     // A time from a clock that was far ahead would hide every later end.
     let is_plausible = |time: &Timestamp| time.duration_since(now) <= schedule::MAX_CLOCK_SKEW;
