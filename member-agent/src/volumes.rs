@@ -213,7 +213,8 @@ impl Volumes {
         self.until_loaded(&dataset, until).await
     }
 
-    /// The dataset that has taken over the name of the deleted one staged at a directory, if any.
+    /// The dataset that has taken over the name of the deleted one staged at a directory, if any. Blocks on the file
+    /// system.
     #[must_use]
     pub fn successor(&self, directory: &Path) -> Option<DatasetKey> {
         let directory = mounts::named(directory).ok()?;

@@ -153,7 +153,8 @@ impl node_server::Node for Node {
             let writable = self.volumes.stage_writable(dataset, &self.writable).await;
             staged = writable.map_err(|error| refused(&error))?.unwrap_or(staged);
         }
-        if let Some(successor) = self.volumes.successor(&staged) {
+        let (volumes, directory) = (self.volumes.clone(), staged.clone());
+        if let Some(successor) = blocking(move || Ok(volumes.successor(&directory))).await? {
             // A running pod keeps the dataset that it started with.
             let published = target.clone();
             if blocking(move || own_mount(&published)).await?.is_some() {
