@@ -24,7 +24,7 @@ use crate::clock::Clock;
 use crate::objects::{Objects, visit_all};
 use crate::status::ApiError;
 
-/// For this long, whoever presents an expired token is told that it has expired.
+/// For this long, a request with an expired token gets the error "expired" instead of "unknown".
 const KEEP_EXPIRED_TOKENS: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// Counts from one garbage collection pass.

@@ -242,8 +242,8 @@ impl Repository {
         }
     }
 
-    /// Applies retention to `only` that dataset, or else to each, and deletes unreferenced data. Snapshots that Fluvial did not write are kept.
-    /// Returns the number of snapshots removed.
+    /// Applies retention to `only` that dataset, or else to each, and deletes unreferenced data. Snapshots that Fluvial
+    /// did not write are kept. Returns the number of snapshots removed.
     ///
     /// # Errors
     /// [`BackupError::Locked`] if the repository is in use.

@@ -88,10 +88,8 @@ impl WorkContext {
                 pause = pause.max(started.elapsed() * 10);
                 if matches!(work, Some(Work::Cache(_))) && problem.reason != "NoSpace" {
                     // An attempt lists the source and requests every missing file, which stores charge for.
-                    pause = pause.max(
-                        (failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed() / 10)
-                            .min(MAX_CACHE_POLL_DELAY),
-                    );
+                    let failing_for = failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed();
+                    pause = pause.max((failing_for / 10).min(MAX_CACHE_POLL_DELAY));
                 }
             }
             // Which of a cache's files fails first varies, and its name is in the message.

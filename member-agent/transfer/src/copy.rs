@@ -95,8 +95,8 @@ async fn run(
             {
                 return Ok(report);
             }
-            // The target was removed, or is now on another server.
-            if state != TargetState::Visible {
+            // The target is now on another server. One that is absent is reset below.
+            if state == TargetState::Partial {
                 ctx.journal.set_stage(&job.id, &Stage::Copying)?;
             }
         }

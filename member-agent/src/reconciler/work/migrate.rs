@@ -79,7 +79,7 @@ impl WorkContext {
             TransferError::CredentialsRefused { .. } => true,
             TransferError::Denied { backend, .. } | TransferError::Refused { backend, .. } => {
                 let uri = &work.target.uri;
-                *backend == uri.to_string() || (uri.is_local() && Path::new(backend) == Path::new("/").join(uri.path()))
+                *backend == uri.to_string() || (uri.is_local() && Path::new(backend) == Path::new(uri.path()))
             }
             _ => false,
         };
