@@ -16,6 +16,7 @@
 //! | [`authority`] | the CA: generate, load, issue |
 //! | [`token`] | join tokens and their pure validation |
 //! | [`user_token`] | bearer tokens of users |
+//! | [`kubeconfig`] | a user's credentials as a kubeconfig |
 //! | [`renewal`] | when a leaf is due for renewal |
 //! | [`revocation`] | the deny list, checked at every handshake, call and push |
 //! | [`bundle`] | one side's credentials: chain, key, roots |
@@ -40,6 +41,7 @@ pub mod csr;
 pub mod files;
 pub mod identity;
 pub mod keys;
+pub mod kubeconfig;
 pub mod listen;
 pub mod pin;
 pub mod reload;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_member_agent::engines::{Config, Installation};
 use fluvial_model::engines::{ENGINES, Template};
 
-use crate::documents;
+use fluvial_client::documents;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct EngineOptions {

@@ -29,7 +29,7 @@ use secrecy::SecretString;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::{client, objects};
+use fluvial_client::{client, objects};
 
 /// The timeout for hubs to become ready: log replay, an election and a margin.
 const HUBS_READY: Duration = Duration::from_secs(60);

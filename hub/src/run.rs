@@ -45,7 +45,7 @@ use tonic::service::Routes;
 
 pub use fluvial_raft::Failure;
 pub use join_fleet::{JoinOptions, join};
-pub use kubeconfig::{admin_kubeconfig, by_certificate, kubeconfig};
+pub use kubeconfig::admin_kubeconfig;
 pub use setup::{InitOptions, InitReport, init};
 pub use store::HubStore;
 

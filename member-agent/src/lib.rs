@@ -39,7 +39,6 @@
 //! Deliberately absent: placement decisions (the hub).
 
 pub mod blocks;
-mod boot;
 pub mod connect;
 mod control_group;
 pub mod csi;

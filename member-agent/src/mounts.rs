@@ -363,29 +363,11 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
     let owned = directory.to_owned();
     let resolve = move || {
         owned.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        named(&owned)
+        device::mount_point(&owned)
     };
     let resolved = fluvial_seams::spawn_blocking(resolve).await;
     let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
-}
-
-/// Resolves symlinks to get the path as it appears in the mount table.
-///
-/// # Errors
-/// If the parent is missing or inaccessible.
-pub fn named(directory: &Path) -> io::Result<PathBuf> {
-    let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the directory path has no final component"));
-    };
-    let resolved = parent.canonicalize()?.join(name);
-    // Check the mount table first: a mount point is not a symlink, and `stat` on one blocks on its process.
-    if device::mounted_at(&resolved)?.is_none()
-        && std::fs::symlink_metadata(&resolved).is_ok_and(|found| found.is_symlink())
-    {
-        return resolved.canonicalize();
-    }
-    Ok(resolved)
 }
 
 /// Whether `source` is mounted at `directory`. False if the mount table is unreadable.

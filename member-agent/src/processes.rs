@@ -30,7 +30,7 @@ use nix::unistd::User;
 use self::job_spec::JobSpec;
 pub use self::supervise::supervise;
 use self::supervise::{ALIVE, ENDED, GROUPS, LOG, ORDERS, PAUSE, STOP, Stop, group, runs, write};
-use crate::{control_group, mounts};
+use crate::control_group;
 
 /// Parent of the job directories, in the data directory.
 const FOLDER: &str = "processes";
@@ -201,7 +201,7 @@ fn mount_points(work: &ProcessWork) -> impl Iterator<Item = &Path> {
 
 /// Whether there is a mount at `directory`, other than one whose process is gone.
 fn is_mounted(directory: &Path) -> bool {
-    let listed = mounts::named(directory).and_then(|directory| device::mounted_at(&directory));
+    let listed = device::mount_point(directory).and_then(|directory| device::mounted_at(&directory));
     matches!(listed, Ok(Some(_))) && statvfs(directory).err() != Some(Errno::ENOTCONN)
 }
 

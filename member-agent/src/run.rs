@@ -533,7 +533,7 @@ impl Profile {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             instance: self.agent.instance.clone(),
             process: self.process.clone(),
-            machine: host::machine(),
+            machine: fluvial_mount::machine::id(),
             engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).chain(in_pods).collect(),
             has_engine_data: self.engines.has_data(),
             nodes,

@@ -217,7 +217,7 @@ impl Volumes {
     /// system.
     #[must_use]
     pub fn successor(&self, directory: &Path) -> Option<DatasetKey> {
-        let directory = mounts::named(directory).ok()?;
+        let directory = fluvial_mount::device::mount_point(directory).ok()?;
         let staged = self.shared.staged().get(&directory)?.volume.dataset.clone();
         self.shared.ledger.cached_dataset(&staged.namespace, &staged.name).filter(|current| current.uid != staged.uid)
     }

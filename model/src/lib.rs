@@ -8,6 +8,7 @@
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 
 pub mod access;
+pub mod age;
 pub mod audit;
 pub mod backup;
 pub mod bandwidth;

@@ -99,8 +99,14 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "a hub reaches its agents over the wire only, never through member-agent",
     },
     AllowedDependencies {
+        from: "fluvial-client",
+        to: &["fluvial-model", "fluvial-certs", "fluvial-mount", "fluvial-operator", "fluvial-seams"],
+        why: "clients use the hub's API, and a change to the hub or the agent must not recompile them",
+    },
+    AllowedDependencies {
         from: "fluvial",
         to: &[
+            "fluvial-client",
             "fluvial-model",
             "fluvial-proto",
             "fluvial-raft",

@@ -1,29 +1,22 @@
-//! `fluvial hub`: init, join, run, list and remove hubs; key rotation and snapshots.
+//! `fluvial hub`: creates and runs hubs, and saves and restores snapshots. The other subcommands are in [`hubs`].
 
-mod api;
-pub(crate) mod keys;
 pub(crate) mod snapshot;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_certs::TrustDomain;
+use fluvial_client::args::{duration, join_token};
+use fluvial_client::client::write_private;
+use fluvial_client::commands::hubs;
+use fluvial_client::signals::shutdown_signal;
 use fluvial_hub::run::{self, HubConfig, InitOptions, JoinOptions, LogLimits, RunningHub};
-use http::Method;
-use kube::Client;
 use secrecy::SecretString;
-use serde_json::Value;
-use tokio::time::Instant;
 
-use self::api::{HUBS, POLL_INTERVAL};
 use super::hub_store::{StoreArgs, password};
-use super::shutdown_signal;
-use crate::args::{duration, join_token};
-use crate::client::{self, Failure, JSON, write_private};
-use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -77,31 +70,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         log: Log,
     },
-    /// List the hubs of the fleet.
-    #[command(visible_alias = "list")]
-    Members {
-        #[arg(short, long, value_enum, default_value_t)]
-        output: output::Form,
-    },
-    /// Show the hubs' shared keys and the progress of rotations.
-    Keys {
-        #[arg(short, long, value_enum, default_value_t)]
-        output: output::Form,
-    },
-    /// Rotate a shared key without downtime.
-    Rotate(keys::Rotate),
+    #[command(flatten)]
+    Client(hubs::Command),
     /// Back up and restore the hubs' state.
     #[command(subcommand)]
     Snapshot(snapshot::Command),
-    /// Remove a hub permanently and revoke its certificates.
-    #[command(alias = "leave", visible_alias = "delete")]
-    Remove {
-        /// Its id or name, as `members` shows them.
-        id: String,
-        /// How long to wait for the removal. A removal that has not begun by then is cancelled.
-        #[arg(long, default_value = "60s", value_parser = duration)]
-        timeout: Duration,
-    },
 }
 
 /// Raft log limits, for hubs with little disk and for tests. All hubs of a federation should use the same values.
@@ -151,62 +124,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Run { data_dir, certificate_lifetime, certificate_grace_period, log, store } => {
             serve(data_dir, certificate_lifetime, certificate_grace_period, log, store).await
         }
-        Command::Members { output } => {
-            let client = client::connect(kubeconfig).await?;
-            let items = members(&client).await?;
-            match output {
-                output::Form::Table => output::print(&table(&items)),
-                form => output::value(&Value::Array(items), form),
-            }
-        }
-        Command::Keys { output } => keys::list(&client::connect(kubeconfig).await?, output).await,
-        Command::Rotate(arguments) => keys::rotate(&client::connect(kubeconfig).await?, &arguments).await,
+        Command::Client(command) => hubs::run(kubeconfig, command).await,
         Command::Snapshot(command) => snapshot::run(kubeconfig, command).await,
-        Command::Remove { id, timeout } => {
-            let client = client::connect(kubeconfig).await?;
-            let number = id.trim_start_matches("hub-").parse::<u64>();
-            let number = number.ok().with_context(|| {
-                format!("ID \"{}\": must be a hub's id or name, such as 2 or hub-2", output::plain(&id))
-            })?;
-            remove(&client, number, timeout).await?;
-            output::print(&format!("hub {number} was removed from the fleet"))
-        }
-    }
-}
-
-pub(super) async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
-    let mut list = client::get(client, HUBS, JSON).await?;
-    match list.get_mut("items").map(Value::take) {
-        Some(Value::Array(items)) => Ok(items),
-        _ => Ok(Vec::new()),
-    }
-}
-
-fn table(items: &[Value]) -> String {
-    let fields = ["id", "name", "address", "role", "leader"];
-    let row = |item: &Value| fields.iter().map(|field| item.get(field).map(output::cell).unwrap_or_default()).collect();
-    output::table(&fields.map(str::to_uppercase), items.iter().map(row).collect(), &[0])
-}
-
-/// Removes a hub from the fleet and waits until it is gone.
-async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
-    client::write(client, Method::DELETE, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs()), None).await?;
-    // Two more seconds for a removal that began at the last moment.
-    let deadline = Instant::now() + within + Duration::from_secs(2);
-    loop {
-        match members(client).await {
-            Ok(hubs) if !hubs.iter().any(|hub| hub.get("id").and_then(Value::as_u64) == Some(id)) => return Ok(()),
-            Ok(_) => {}
-            Err(failure) if failure.is_transient() => {}
-            Err(failure) => return Err(failure.into()),
-        }
-        if Instant::now() >= deadline {
-            bail!(
-                "hub {id} is still in the fleet after {within:?}, and its removal is cancelled unless it has already \
-                 begun (see `fluvial hub members`). A majority of the remaining hubs must be running"
-            );
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

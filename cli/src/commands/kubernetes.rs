@@ -25,7 +25,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE")]
     cluster_kubeconfig: Option<PathBuf>,
     /// Listen address of the admission webhook that schedules pods near their data.
-    #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
+    #[arg(long, value_name = "IP:PORT", value_parser = fluvial_client::args::listen_address)]
     webhook: Option<SocketAddr>,
     /// The address that the API server calls. Default: the --webhook address.
     #[arg(long, value_name = "HOST:PORT", requires = "webhook")]

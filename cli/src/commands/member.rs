@@ -14,16 +14,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
+use fluvial_client::args::duration;
+use fluvial_client::output;
+use fluvial_client::signals::shutdown_signal;
 use fluvial_member_agent::platform::host::TierConfig;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
 use secrecy::SecretString;
 
 use self::parse::bytes;
 pub(super) use self::parse::{label, tier};
-use super::{kubernetes, shutdown_signal};
-use crate::args::duration;
+use super::kubernetes;
 use crate::engines::EngineOptions;
-use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -73,10 +74,10 @@ pub(crate) enum Command {
         #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = label)]
         node_labels: Vec<(String, String)>,
         /// Listen address for this cluster's nodes, and for other agents that relay reads through this one.
-        #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
+        #[arg(long, value_name = "IP:PORT", value_parser = fluvial_client::args::listen_address)]
         listen: Option<SocketAddr>,
         /// The HOST:PORT that others connect to. Default: the --listen address.
-        #[arg(long, value_name = "HOST:PORT", requires = "listen", value_parser = crate::args::advertised_address)]
+        #[arg(long, value_name = "HOST:PORT", requires = "listen", value_parser = fluvial_client::args::advertised_address)]
         advertise: Option<String>,
         /// The user, by name or ID, that jobs run as on this machine.
         #[arg(long, value_name = "USER", value_parser = user, default_value = "65534")]
@@ -251,8 +252,9 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use fluvial_member_agent::platform::host::Watermarks;
+
+    use super::*;
 
     #[test]
     fn a_socket_is_a_path_with_or_without_its_scheme() {

@@ -5,6 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
+use fluvial_client::args::join_token;
+use fluvial_client::client::{self, MERGE_PATCH};
+use fluvial_client::kinds::in_path;
+use fluvial_client::signals::shutdown_signal;
+use fluvial_client::{objects, output};
 use fluvial_member_agent::engines::Launcher;
 use fluvial_member_agent::join::{Joins, PodConfig, join_as_pod};
 use fluvial_member_agent::platform::host::TierConfig;
@@ -20,11 +25,6 @@ use serde_json::json;
 
 use super::member::metrics::MetricsOptions;
 use super::member::{Volumes, label, memory, serve, tier};
-use super::shutdown_signal;
-use crate::args::join_token;
-use crate::client::{self, MERGE_PATCH};
-use crate::kinds::in_path;
-use crate::{objects, output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -74,10 +74,10 @@ pub(crate) enum Command {
         #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = label)]
         node_labels: Vec<(String, String)>,
         /// Listen here for the other nodes of the cluster, to share the cache with them.
-        #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
+        #[arg(long, value_name = "IP:PORT", value_parser = fluvial_client::args::listen_address)]
         listen: Option<SocketAddr>,
         /// The HOST:PORT that others connect to. Default: the --listen address.
-        #[arg(long, value_name = "HOST:PORT", requires = "listen", value_parser = crate::args::advertised_address)]
+        #[arg(long, value_name = "HOST:PORT", requires = "listen", value_parser = fluvial_client::args::advertised_address)]
         advertise: Option<String>,
         /// Leave cache engines to pods of the cluster's agent, which listen on this address of the node.
         #[arg(long, value_name = "IP", requires = "pod_identity")]
@@ -121,10 +121,10 @@ pub(crate) enum Command {
         #[arg(long)]
         data_dir: PathBuf,
         /// The address to listen on.
-        #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
+        #[arg(long, value_name = "IP:PORT", value_parser = fluvial_client::args::listen_address)]
         listen: SocketAddr,
         /// The address that the nodes connect to.
-        #[arg(long, value_name = "HOST:PORT", value_parser = crate::args::advertised_address)]
+        #[arg(long, value_name = "HOST:PORT", value_parser = fluvial_client::args::advertised_address)]
         advertise: String,
     },
     /// Exit with 0 if a dataset is mounted on a directory.

@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use fluvial_client::args::duration;
+use fluvial_client::signals::shutdown_signal;
+use fluvial_client::{client, output};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -19,11 +22,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::Instant;
 
 use super::member::metrics::MetricsOptions;
-use super::shutdown_signal;
-use crate::args::duration;
 use crate::engines::EngineOptions;
 use crate::local::{Federation, FederationConfig};
-use crate::{client, output};
 
 const PID_FILE: &str = "up.pid";
 const LOG_FILE: &str = "up.log";

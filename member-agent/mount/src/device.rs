@@ -206,6 +206,22 @@ pub fn mounted_at(directory: &Path) -> io::Result<Option<MountLine>> {
     Ok(mounted_below(directory)?.into_iter().rfind(|line| line.directory == directory))
 }
 
+/// Resolves symlinks to get the path as it appears in the mount table.
+///
+/// # Errors
+/// If the parent is missing or inaccessible.
+pub fn mount_point(directory: &Path) -> io::Result<PathBuf> {
+    let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the directory path has no final component"));
+    };
+    let resolved = parent.canonicalize()?.join(name);
+    // Check the mount table first: a mount point is not a symlink, and `stat` on one blocks on its process.
+    if mounted_at(&resolved)?.is_none() && std::fs::symlink_metadata(&resolved).is_ok_and(|found| found.is_symlink()) {
+        return resolved.canonicalize();
+    }
+    Ok(resolved)
+}
+
 /// The mounts at or below a directory, the oldest first.
 ///
 /// # Errors

@@ -17,6 +17,7 @@
 //! | `raw` | mount | the two `unsafe` calls |
 //! | [`process`] | mount | the process as a whole |
 //! | [`lock_file`] | both | lock files: which mounts have a live process |
+//! | [`machine`] | agent, CLI | identifies the machine and its view of mounts |
 //! | [`client`] | mount | asks the agent for contents |
 //! | [`wire`] | both | the messages between the two, with attached file descriptors |
 //! | [`serve`] | agent | answers from the engine |
@@ -32,6 +33,7 @@ pub mod files;
 pub mod fs;
 mod interrupt;
 pub mod lock_file;
+pub mod machine;
 mod opens;
 mod passthrough;
 pub mod process;

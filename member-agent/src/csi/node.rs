@@ -19,7 +19,6 @@ use nix::sys::statvfs::{Statvfs, statvfs};
 use tonic::{Request, Response, Status};
 
 use super::request::{check, dataset, required};
-use crate::mounts;
 use crate::volumes::{Error, Volumes};
 
 pub(super) struct Node {
@@ -57,7 +56,7 @@ async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send
 
 /// Returns the mount at a directory, if any.
 fn mounted(directory: &Path) -> io::Result<Option<MountLine>> {
-    match mounts::named(directory) {
+    match device::mount_point(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         named => device::mounted_at(&named?),
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use fluvial_model::engines::log::last_line;
 use fluvial_model::engines::{Component, Role};
+use fluvial_mount::machine::boot_id;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::time::Instant;
 
 use super::directory::EngineDirectory;
-use crate::boot::boot_id;
 
 /// The time between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -99,15 +99,6 @@ fn free(dir: &Path) -> io::Result<u64> {
     Ok(found.blocks_available().saturating_mul(found.fragment_size()))
 }
 
-/// Identifies this machine and its view of mounts, by boot id and mount namespace. Empty if neither is available.
-#[must_use]
-pub fn machine() -> String {
-    let boot = crate::boot::boot_id();
-    let mounts = std::fs::read_link("/proc/self/ns/mnt").unwrap_or_default();
-    let text = format!("{} {}", boot.trim(), mounts.display());
-    if text.trim().is_empty() { String::new() } else { text }
-}
-
 /// The name of this machine.
 ///
 /// # Errors

@@ -22,11 +22,11 @@ use kube::Client;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 
-use super::api::HUBS;
-use crate::args::duration;
-use crate::client::{self, Call, Failure, JSON, write_private};
-use crate::commands::options::secret_value;
-use crate::output;
+use fluvial_client::args::duration;
+use fluvial_client::client::{self, Call, Failure, JSON, write_private};
+use fluvial_client::commands::hubs::HUBS;
+use fluvial_client::commands::options::secret_value;
+use fluvial_client::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -39,7 +39,7 @@ impl Options {
         let layer = layer(&program)?;
         let file = File::create(&self.file).with_context(|| format!("making {}", self.file.display()))?;
         archive(&name, &layer, file).with_context(|| format!("writing {}", self.file.display()))?;
-        crate::output::print(&format!("{name} is in {}", self.file.display()))
+        fluvial_client::output::print(&format!("{name} is in {}", self.file.display()))
     }
 }
 

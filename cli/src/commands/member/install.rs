@@ -102,7 +102,7 @@ pub(super) async fn join(
     if let Some(asked) = cluster.filter(|asked| *asked != name) {
         bail!("the token is for cluster \"{name}\", not \"{asked}\": the cluster has joined under the token's name");
     }
-    crate::output::print(&format!("cluster \"{name}\" has joined"))
+    fluvial_client::output::print(&format!("cluster \"{name}\" has joined"))
 }
 
 /// The namespace of Fluid's controller, if there is one.

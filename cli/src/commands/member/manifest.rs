@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::json;
 
-use crate::args::join_token;
+use fluvial_client::args::join_token;
 
 /// The chart's templates. CRDs are generated from the kinds instead.
 const TEMPLATES: [&str; 4] = [

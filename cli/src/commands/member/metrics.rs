@@ -9,7 +9,7 @@ use fluvial_member_agent::metrics::endpoint::Config;
 #[derive(Debug, Args)]
 pub(crate) struct MetricsOptions {
     /// Serve Prometheus metrics at /metrics on this address, over plain HTTP.
-    #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
+    #[arg(long, value_name = "IP:PORT", value_parser = fluvial_client::args::listen_address)]
     metrics_listen: Option<SocketAddr>,
     /// A file with the bearer token that scrapers must send. Required unless --metrics-listen is a loopback address.
     #[arg(long, value_name = "FILE", requires = "metrics_listen")]

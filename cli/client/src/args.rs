@@ -1,0 +1,157 @@
+//! Arguments that several commands read: durations, sizes, pairs and namespaces.
+
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::time::Duration;
+
+use clap::Args;
+use kube::Client;
+
+/// The `--namespace` argument.
+#[derive(Debug, Clone, Args)]
+pub struct Namespace {
+    /// The namespace. Default: the kubeconfig's.
+    #[arg(short, long)]
+    pub namespace: Option<String>,
+}
+
+impl Namespace {
+    pub(crate) fn of<'a>(&'a self, client: &'a Client) -> &'a str {
+        self.namespace.as_deref().unwrap_or_else(|| client.default_namespace())
+    }
+}
+
+/// Parses a duration such as `90`, `90s`, `15m` or `1h` into seconds.
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
+    let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
+    let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
+    let (number, factor) = unit.unwrap_or((text, 1));
+    let wrong =
+        || format!("invalid duration \"{text}\": write a number of at least 1 followed by s, m, h or d, such as 15m");
+    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
+}
+
+/// See [`seconds`].
+pub fn duration(text: &str) -> Result<Duration, String> {
+    // A hundred years, so that computing a deadline cannot overflow.
+    const MAX_SECONDS: u64 = 100 * 365 * 86_400;
+    let seconds = seconds(text)?;
+    if seconds > MAX_SECONDS {
+        Err(format!("\"{text}\" is too long: at most {MAX_SECONDS}s"))
+    } else {
+        Ok(Duration::from_secs(seconds))
+    }
+}
+
+/// Parses a positive size such as `1048576`, `512Mi`, `20Gi` or `5G` into bytes.
+pub(crate) fn bytes(text: &str) -> Result<u64, String> {
+    let units = [
+        ("Ki", 1 << 10),
+        ("Mi", 1 << 20),
+        ("Gi", 1 << 30),
+        ("Ti", 1 << 40),
+        ("Pi", 1 << 50),
+        ("k", 1_000),
+        ("M", 1_000_000),
+        ("G", 1_000_000_000),
+        ("T", 1_000_000_000_000),
+        ("P", 1_000_000_000_000_000),
+    ];
+    let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
+    let (number, factor) = unit.unwrap_or((text, 1_u64));
+    let wrong =
+        || format!("invalid size \"{text}\": write a whole number of bytes with Ki, Mi, Gi, k, M or G, such as 20Gi");
+    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
+}
+
+/// Extracts a join token, given alone or inside the command that `fluvial token create` prints. Invalid input is passed
+/// through, because an argument error would echo a possible secret.
+pub fn join_token(text: &str) -> Result<String, Infallible> {
+    let words = text.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+    let mut tokens = words.filter(|word| word.starts_with("fluvial."));
+    Ok(match (tokens.next(), tokens.next()) {
+        (Some(token), None) => token.to_owned(),
+        _ => text.to_owned(),
+    })
+}
+
+/// `KEY=VALUE`. The value is not repeated in the error: it may be a secret.
+pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("expected KEY=VALUE".to_owned()),
+    }
+}
+
+/// An address to listen on. `[::]` stands for every address, so on a machine without IPv6 it becomes `0.0.0.0`.
+pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
+    let mut address: SocketAddr = text.parse().map_err(|_| "must be IP:PORT, such as 10.0.0.1:7462 or [::]:7462")?;
+    if address.ip() == Ipv6Addr::UNSPECIFIED && TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_err() {
+        address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+    }
+    Ok(address)
+}
+
+/// `HOST:PORT`. An IPv6 address may lack its brackets, which a pod's `$(POD_IP):PORT` cannot supply.
+pub fn advertised_address(text: &str) -> Result<String, Infallible> {
+    let bare = text.rsplit_once(':').filter(|(host, _)| host.parse::<Ipv6Addr>().is_ok());
+    Ok(bare.map_or_else(|| text.to_owned(), |(host, port)| format!("[{host}]:{port}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_advertised_ipv6_address_gets_its_brackets() {
+        assert_eq!(advertised_address("fd00::1:7462").unwrap(), "[fd00::1]:7462");
+        for complete in ["[fd00::1]:7462", "10.0.0.1:7462", "node:7462"] {
+            assert_eq!(advertised_address(complete).unwrap(), complete);
+        }
+    }
+
+    #[test]
+    fn durations_are_read_with_their_unit() {
+        for (text, expected) in [("90", 90), ("90s", 90), ("15m", 900), ("2h", 7200), ("1d", 86_400)] {
+            assert_eq!(seconds(text), Ok(expected));
+        }
+        for text in ["", "m", "-1m", "0", "1.5h", "1w", "99999999999999999999h"] {
+            assert!(seconds(text).is_err(), "{text}");
+        }
+        assert!(duration("999999999d").is_err());
+    }
+
+    #[test]
+    fn sizes_are_read_with_their_unit() {
+        for (text, expected) in [("7", 7), ("512Mi", 512 << 20), ("20Gi", 20 << 30), ("5G", 5_000_000_000)] {
+            assert_eq!(bytes(text), Ok(expected));
+        }
+        for text in ["", "0", "Gi", "1.5Gi", "-1", "99999999Pi"] {
+            assert!(bytes(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn token_is_extracted_from_the_printed_command() {
+        for text in [
+            "fluvial.a.b",
+            " fluvial.a.b\n",
+            "fluvial member join --hub https://h:1 --token fluvial.a.b --data-dir DIR\n",
+            "fluvial member join --token 'fluvial.a.b'",
+        ] {
+            assert_eq!(join_token(text).as_deref(), Ok("fluvial.a.b"), "{text}");
+        }
+        for other in ["", "other", "fluvial.a fluvial.b"] {
+            assert_eq!(join_token(other).as_deref(), Ok(other));
+        }
+    }
+
+    #[test]
+    fn pairs_split_at_the_first_equals_sign() {
+        assert_eq!(pair("a=b=c"), Ok(("a".into(), "b=c".into())));
+        assert_eq!(pair("a="), Ok(("a".into(), String::new())));
+        for bad in ["", "a", "=b"] {
+            assert!(pair(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! The client for the hub's API, configured from the kubeconfig: requests, retries and error messages.
+//!
+//! Invariants: a write is retried only if the hub reports that nothing was changed; every request has a timeout; errors
+//! never include the request body.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use kube::client::{Body, ClientBuilder};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::core::Status;
+use kube::{Client, Config};
+use secrecy::SecretString;
+use serde_json::Value;
+use thiserror::Error;
+use tokio::time::Instant;
+use tower::BoxError;
+use tower::util::MapErrLayer;
+
+use crate::output;
+
+/// The response timeout: the hub's longest allowed query plus network time.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to retry while the hub is busy or has no leader: a few elections.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest pause between two attempts.
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// The default kubeconfig, relative to the home directory. kubectl's own file and `$KUBECONFIG` are never used.
+pub const DEFAULT_KUBECONFIG: &str = ".config/fluvial/kubeconfig";
+
+pub const JSON: &str = "application/json";
+pub const MERGE_PATCH: &str = "application/merge-patch+json";
+pub(crate) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+
+/// Why an API call failed.
+#[derive(Debug, Error)]
+pub enum Failure {
+    /// The hub returned an error status.
+    #[error("{}", refusal(.0))]
+    Refused(Box<Status>),
+    #[error("{what}: {why}; is it running? To use another hub: fluvial kubeconfig --set-server URL")]
+    Unreachable { what: String, why: String },
+    #[error("the hub did not answer within {RESPONSE_TIMEOUT:?}")]
+    Silent,
+    #[error("the hub's response to {path} cannot be read")]
+    Answer { path: String, source: BoxError },
+}
+
+impl Failure {
+    /// The HTTP status of a refusal.
+    pub(crate) fn code(&self) -> Option<u16> {
+        match self {
+            Self::Refused(status) => Some(status.code),
+            Self::Unreachable { .. } | Self::Silent | Self::Answer { .. } => None,
+        }
+    }
+
+    pub(crate) fn is_not_found(&self) -> bool {
+        self.code() == Some(404)
+    }
+
+    /// Whether the failure may be transient.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Refused(status) => matches!(status.code, 429 | 503 | 504),
+            Self::Unreachable { .. } | Self::Silent => true,
+            Self::Answer { .. } => false,
+        }
+    }
+}
+
+/// Whether a call failed because the user lacks a permission.
+pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Failure>().and_then(Failure::code) == Some(403)
+}
+
+/// Formats the hub's error. Multiple field errors get a line each.
+fn refusal(status: &Status) -> String {
+    let causes = status.details.as_ref().map(|details| details.causes.as_slice()).unwrap_or_default();
+    let fields: Vec<_> = causes.iter().filter(|cause| !cause.field.is_empty()).collect();
+    if fields.len() < 2 {
+        return status.message.clone();
+    }
+    let head = status.message.split_once(" is invalid: ").map_or("the object", |(head, _)| head);
+    let lines: Vec<String> = fields.iter().map(|cause| format!("\n  {}: {}", cause.field, cause.message)).collect();
+    format!("{head} is invalid:{}", lines.concat())
+}
+
+/// The connection as a whole failed, not one call.
+#[derive(Debug, Error)]
+#[error("the hub at {url} cannot be reached")]
+struct Unreachable {
+    url: String,
+    source: BoxError,
+}
+
+/// The kubeconfig to use: the one named, else the user's.
+fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
+    match named.or_else(|| home.map(|home| home.join(DEFAULT_KUBECONFIG))) {
+        Some(path) if path.exists() => Ok(path),
+        Some(path) => bail!(
+            "there is no kubeconfig at {}: pass --kubeconfig, or start a local fleet with `fluvial up --detach`",
+            path.display()
+        ),
+        None => bail!("the home directory is unknown: pass --kubeconfig"),
+    }
+}
+
+/// The path of the kubeconfig that [`connect`] would use.
+///
+/// # Errors
+/// If there is none.
+pub fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
+    settings(named, std::env::var_os("HOME").map(PathBuf::from))
+}
+
+/// Connects to the hub that the kubeconfig names.
+///
+/// # Errors
+/// If there is none, or it cannot be used.
+pub async fn connect(named: Option<PathBuf>) -> Result<Client> {
+    connect_to(named, None).await
+}
+
+/// Like [`connect`], but to `server` instead of the hub that the kubeconfig names.
+///
+/// # Errors
+/// Also if the server is not a hub: a Kubernetes API server would accept most of our calls, deletions included.
+pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> Result<Client> {
+    let path = kubeconfig(named)?;
+    let shown = || format!("reading {}", path.display());
+    let file = Kubeconfig::read_from(&path).with_context(shown)?;
+    let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(shown)?;
+    if let Some(server) = server {
+        config.cluster_url = server.parse().with_context(|| format!("\"{server}\" is not a URL"))?;
+    }
+    // The built-in retry would repeat calls with unknown outcomes; [`call`] knows which are safe to retry.
+    config.default_retry = false;
+    fluvial_operator::choose_proxy(&mut config);
+    let url = config.cluster_url.to_string().trim_end_matches('/').to_owned();
+    let layer = MapErrLayer::new(move |source: BoxError| Unreachable { url: url.clone(), source });
+    let server = config.cluster_url.clone();
+    let client = ClientBuilder::try_from(config).context("setting up the connection")?.with_layer(&layer).build();
+    let version = get(&client, "/version", JSON).await?;
+    if !version["gitVersion"].as_str().is_some_and(|version| version.contains("+fluvial")) {
+        bail!(
+            "{} points at {server}, which is not a Fluvial hub (version {}): use the kubeconfig that `fluvial up`, \
+             `fluvial hub init` or `fluvial user create` wrote",
+            path.display(),
+            version["gitVersion"]
+        );
+    }
+    Ok(client)
+}
+
+/// The root cause of an error.
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
+fn failed(path: &str, error: kube::Error) -> Failure {
+    match error {
+        kube::Error::Service(error) => {
+            Failure::Unreachable { what: error.to_string(), why: root_cause(error.as_ref()) }
+        }
+        error => Failure::Answer { path: path.to_owned(), source: error.into() },
+    }
+}
+
+/// Sends one request without retries. The response body is not read yet.
+async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Response<Body>, Failure> {
+    let path = request.uri().path().to_owned();
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request.map(Body::from))).await;
+    let answer = answer.map_err(|_| Failure::Silent)?.map_err(|error| failed(&path, error))?;
+    if answer.status().is_success() {
+        return Ok(answer);
+    }
+    let code = answer.status();
+    let text = collect(&path, answer).await?;
+    Err(Failure::Refused(Box::new(read_status(code, &text))))
+}
+
+/// Parses an error response, which may not be a `Status` if it comes from a proxy.
+fn read_status(code: StatusCode, text: &[u8]) -> Status {
+    match serde_json::from_slice::<Status>(text) {
+        Ok(status) if !status.message.is_empty() => status.with_code(code.as_u16()),
+        _ => Status::failure(&format!("the hub answered {code}"), "").with_code(code.as_u16()),
+    }
+}
+
+async fn collect(path: &str, answer: Response<Body>) -> Result<Vec<u8>, Failure> {
+    let body = tokio::time::timeout(RESPONSE_TIMEOUT, answer.into_body().collect_bytes()).await;
+    let body = body.map_err(|_| Failure::Silent)?;
+    body.map(Into::into).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
+}
+
+/// One call: its body with a media type, and the media type to accept.
+#[derive(Debug, Clone)]
+pub struct Call<'a> {
+    pub method: Method,
+    pub path: &'a str,
+    pub content: Option<(&'static str, Vec<u8>)>,
+    pub accept: &'static str,
+}
+
+impl Call<'_> {
+    fn request(&self) -> Result<Request<Vec<u8>>, Failure> {
+        let mut request = Request::builder().method(self.method.clone()).uri(self.path).header(ACCEPT, self.accept);
+        let mut body = Vec::new();
+        if let Some((media, bytes)) = &self.content {
+            request = request.header(CONTENT_TYPE, *media);
+            body.clone_from(bytes);
+        }
+        request.body(body).map_err(|error| Failure::Answer { path: self.path.to_owned(), source: error.into() })
+    }
+
+    /// The delay before a retry, if a retry is safe: always for reads, and for writes that changed nothing.
+    fn pause(&self, failure: &Failure, attempt: u32) -> Option<Duration> {
+        let Failure::Refused(status) = failure else { return None };
+        let again = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
+        let retry_after = status.details.as_ref().map_or(0, |details| u64::from(details.retry_after_seconds));
+        let pause = Duration::from_millis(100 << attempt.min(5)).max(Duration::from_secs(retry_after));
+        again.then(|| pause.min(MAX_PAUSE))
+    }
+}
+
+/// Makes a call with retries, and returns the response with its body unread.
+///
+/// # Errors
+/// See [`Failure`].
+pub async fn open(client: &Client, call: Call<'_>) -> Result<Response<Body>, Failure> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut attempt = 0;
+    loop {
+        let failure = match send(client, call.request()?).await {
+            Ok(answer) => return Ok(answer),
+            Err(failure) => failure,
+        };
+        match call.pause(&failure, attempt) {
+            Some(pause) if Instant::now() + pause < deadline => tokio::time::sleep(pause).await,
+            _ => return Err(failure),
+        }
+        attempt += 1;
+    }
+}
+
+/// Makes a call and reads its answer.
+///
+/// # Errors
+/// See [`Failure`].
+pub(crate) async fn bytes(client: &Client, call: Call<'_>) -> Result<Vec<u8>, Failure> {
+    let path = call.path;
+    let answer = open(client, call).await?;
+    collect(path, answer).await
+}
+
+/// Reads JSON; `accept` is [`JSON`] or [`TABLE`].
+///
+/// # Errors
+/// See [`Failure`].
+pub(crate) async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Value, Failure> {
+    let text = bytes(client, Call { method: Method::GET, path, content: None, accept }).await?;
+    serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
+}
+
+/// Sends JSON of a media type, prints the hub's warnings, and reads JSON.
+///
+/// # Errors
+/// See [`Failure`].
+pub async fn write(
+    client: &Client,
+    method: Method,
+    path: &str,
+    content: Option<(&'static str, &Value)>,
+) -> Result<Value, Failure> {
+    let content = content.map(|(media, body)| (media, body.to_string().into_bytes()));
+    let answer = open(client, Call { method, path, content, accept: JSON }).await?;
+    print_warnings(answer.headers());
+    let text = collect(path, answer).await?;
+    serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
+}
+
+/// Prints each warning once, even if a command sends an object several times, as in a dry run before the write.
+fn print_warnings(headers: &HeaderMap) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    for header in headers.get_all(WARNING) {
+        let header = String::from_utf8_lossy(header.as_bytes());
+        // The text is quoted and escaped like a JSON string.
+        let text = header.strip_prefix("299 - ").and_then(|quoted| serde_json::from_str::<String>(quoted).ok());
+        let text = text.as_deref().unwrap_or(&header);
+        if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned()) {
+            eprintln!("warning: {}", output::plain(text));
+        }
+    }
+}
+
+/// Posts a JSON body and returns the response text.
+///
+/// # Errors
+/// With the hub's error message.
+pub async fn post(client: &Client, path: &str, body: &Value) -> Result<String> {
+    let content = Some((JSON, serde_json::to_vec(body).context("writing the request")?));
+    let text = bytes(client, Call { method: Method::POST, path, content, accept: "*/*" }).await?;
+    String::from_utf8(text).context("reading the hub's response")
+}
+
+/// The query parameter that makes the hub refuse an operation whose dataset, Storage or repository does not exist.
+pub(crate) const REQUIRE_REFERENCES: (&str, &str) = ("requireReferences", "true");
+
+/// A path with a query string.
+pub(crate) fn with_query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let mut query = url::form_urlencoded::Serializer::new(String::new());
+    query.extend_pairs(pairs);
+    match query.finish() {
+        query if query.is_empty() => path.to_owned(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+/// Writes a file that only its owner may read, because it contains a key.
+///
+/// # Errors
+/// If it cannot be written.
+pub fn write_private(path: &Path, text: &str) -> Result<()> {
+    if let Some(folder) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
+        std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
+    }
+    fluvial_certs::files::write_secret(path, &SecretString::from(text))
+        .with_context(|| format!("writing {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn explicit_kubeconfig_overrides_the_default() {
+        let folder = std::env::temp_dir().join(format!("fluvial-settings-{}", std::process::id()));
+        let own = folder.join(".config/fluvial/kubeconfig");
+        std::fs::create_dir_all(own.parent().unwrap()).unwrap();
+        let named = folder.join("named");
+        std::fs::write(&own, "").unwrap();
+        std::fs::write(&named, "").unwrap();
+        assert_eq!(settings(Some(named.clone()), Some(folder.clone())).unwrap(), named);
+        assert_eq!(settings(None, Some(folder.clone())).unwrap(), own);
+        assert!(settings(Some(folder.join("absent")), Some(folder.clone())).is_err());
+        assert!(settings(None, None).is_err());
+        std::fs::remove_dir_all(folder).unwrap();
+    }
+
+    fn refused(status: Value) -> Failure {
+        Failure::Refused(serde_json::from_value(status).unwrap())
+    }
+
+    #[test]
+    fn multiple_field_errors_get_a_line_each() {
+        let cause = |field: &str, message: &str| json!({ "field": field, "message": message });
+        let status = |causes: Value| json!({ "code": 422, "message": "Storage.fluvial.io \"s\" is invalid: all of it", "details": { "causes": causes } });
+        let one = refused(status(json!([cause("spec.uri", "no")])));
+        assert_eq!(one.to_string(), "Storage.fluvial.io \"s\" is invalid: all of it");
+        let two = refused(status(json!([cause("spec.uri", "no"), cause("spec.cluster", "none")])));
+        assert_eq!(two.to_string(), "Storage.fluvial.io \"s\" is invalid:\n  spec.uri: no\n  spec.cluster: none");
+    }
+
+    #[test]
+    fn a_write_of_unknown_outcome_is_not_sent_again() {
+        let call = |method| Call { method, path: "/", content: None, accept: JSON };
+        let failure = |code: u16| refused(json!({ "code": code, "message": "m" }));
+        assert_eq!(call(Method::POST).pause(&failure(504), 0), None);
+        assert_eq!(call(Method::POST).pause(&failure(503), 0), Some(Duration::from_millis(100)));
+        assert_eq!(call(Method::GET).pause(&failure(504), 0), Some(Duration::from_millis(100)));
+        assert_eq!(call(Method::GET).pause(&failure(404), 0), None);
+        assert_eq!(call(Method::GET).pause(&failure(429), 30), Some(MAX_PAUSE));
+    }
+
+    #[test]
+    fn non_status_response_is_reported_by_its_http_code() {
+        let status = read_status(StatusCode::BAD_GATEWAY, b"<html>");
+        assert_eq!((status.code, status.message.as_str()), (502, "the hub answered 502 Bad Gateway"));
+    }
+
+    #[test]
+    fn query_values_are_escaped() {
+        assert_eq!(with_query("/a", [("path", "x y/ü&"), ("n", "1")]), "/a?path=x+y%2F%C3%BC%26&n=1");
+        assert_eq!(with_query("/a", []), "/a");
+    }
+}

@@ -1,0 +1,162 @@
+//! The client's commands, and the function that runs each.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{ArgMatches, FromArgMatches, Subcommand};
+use futures::future::LocalBoxFuture;
+
+use crate::commands::{
+    apply, audit, backup, cluster, completion, dataset, delete, describe, edit, flow, get, hook, kubeconfig, load,
+    migrate, mount, namespace, op, placement, process, query, repository, schedule, status, storage, token, user,
+    watch,
+};
+use crate::nouns;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show hubs, clusters, the largest datasets, what is running, and what failed and why.
+    // Listed after the binary's `up` and `down`.
+    #[command(display_order = 2)]
+    Status(status::Arguments),
+    /// Manage join tokens.
+    #[command(subcommand)]
+    Token(token::Command),
+    /// Manage users and their credentials.
+    #[command(subcommand)]
+    User(user::Command),
+    /// Manage namespaces.
+    #[command(subcommand)]
+    Namespace(namespace::Command),
+    /// List, label, drain and remove member clusters.
+    #[command(subcommand)]
+    Cluster(cluster::Command),
+    /// Create, browse, copy and share datasets.
+    #[command(subcommand)]
+    Dataset(dataset::Command),
+    /// Manage webhooks for bucket notifications and events.
+    #[command(subcommand)]
+    Hook(hook::Command),
+    /// Manage the buckets and directories that hold copies of datasets.
+    #[command(subcommand)]
+    Storage(storage::Command),
+    /// Choose which datasets are cached in which clusters.
+    #[command(subcommand)]
+    Placement(placement::Command),
+    /// Copy or move a dataset into a Storage.
+    Migrate(migrate::Arguments),
+    /// Prefetch a dataset into its caches.
+    Load(load::Arguments),
+    /// Back up a dataset into a repository.
+    Backup(backup::Backup),
+    /// Restore a backup into a Storage or a directory.
+    Restore(backup::Restore),
+    /// Manage backup repositories.
+    #[command(subcommand)]
+    Repository(repository::Command),
+    /// Mount a dataset on a directory.
+    Mount(mount::Mount),
+    /// Unmount a dataset.
+    Unmount(mount::Unmount),
+    /// Run a job or script next to a dataset.
+    Process(process::Arguments),
+    /// Run and inspect workflows of dependent operations.
+    #[command(subcommand)]
+    Flow(flow::Command),
+    /// Inspect and control migrations, loads, backups and other operations.
+    #[command(subcommand)]
+    Op(op::Command),
+    /// Explain where jobs should run.
+    #[command(subcommand)]
+    Schedule(schedule::Command),
+    /// Query the catalog with SQL.
+    Query(query::Arguments),
+    /// Show or verify the audit log.
+    Audit(audit::Arguments),
+    /// List objects, or show one.
+    Get(get::Arguments),
+    /// Show an object in detail, with its events.
+    Describe(describe::Arguments),
+    /// Create or update objects from manifests.
+    Apply(apply::Arguments),
+    /// Edit an object in $EDITOR.
+    Edit(edit::Arguments),
+    /// Set or remove labels of an object.
+    Label(edit::Label),
+    /// Delete an object.
+    Delete(delete::Arguments),
+    /// Print a line for each change.
+    Watch(watch::Arguments),
+    /// Print, copy or repoint the current kubeconfig.
+    Kubeconfig(kubeconfig::Arguments),
+    /// Run kubectl against the hub, whatever kubectl's own configuration says.
+    Kubectl(kubeconfig::Kubectl),
+    /// Print a shell's completion script.
+    Completion(completion::Arguments),
+    #[command(hide = true)]
+    CompleteNames(completion::Names),
+}
+
+impl Command {
+    /// The generic command, if the user called one of the verbs that [`nouns::add_verbs`] added.
+    ///
+    /// # Errors
+    /// If its arguments are invalid.
+    pub fn from_noun_and_verb(matches: &ArgMatches) -> Result<Option<Self>, clap::Error> {
+        Ok(Some(match nouns::generic(matches) {
+            Some(("get", verb)) => Self::Get(FromArgMatches::from_arg_matches(verb)?),
+            Some(("describe", verb)) => Self::Describe(FromArgMatches::from_arg_matches(verb)?),
+            Some(("edit", verb)) => Self::Edit(FromArgMatches::from_arg_matches(verb)?),
+            Some(("label", verb)) => Self::Label(FromArgMatches::from_arg_matches(verb)?),
+            Some(("delete", verb)) => Self::Delete(FromArgMatches::from_arg_matches(verb)?),
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Runs the command. `command_line` builds the binary's whole command line, for shell completion.
+    ///
+    /// The future is boxed so that it is compiled in this crate and not in the caller's.
+    pub fn run(
+        self,
+        kubeconfig: Option<PathBuf>,
+        command_line: fn() -> clap::Command,
+    ) -> LocalBoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            match self {
+                Self::Status(arguments) => status::run(kubeconfig, arguments).await,
+                Self::Namespace(command) => namespace::run(kubeconfig, command).await,
+                Self::Edit(arguments) => edit::run(kubeconfig, arguments).await,
+                Self::Label(arguments) => edit::label(kubeconfig, arguments).await,
+                Self::Token(command) => token::run(kubeconfig, command).await,
+                Self::User(command) => user::run(kubeconfig, command).await,
+                Self::Cluster(command) => cluster::run(kubeconfig, command).await,
+                Self::Dataset(command) => dataset::run(kubeconfig, command).await,
+                Self::Hook(command) => hook::run(kubeconfig, command).await,
+                Self::Storage(command) => storage::run(kubeconfig, command).await,
+                Self::Placement(command) => placement::run(kubeconfig, command).await,
+                Self::Migrate(arguments) => migrate::run(kubeconfig, arguments).await,
+                Self::Load(arguments) => load::run(kubeconfig, arguments).await,
+                Self::Backup(arguments) => backup::run(kubeconfig, arguments).await,
+                Self::Restore(arguments) => backup::restore(kubeconfig, arguments).await,
+                Self::Repository(command) => repository::run(kubeconfig, command).await,
+                Self::Mount(arguments) => mount::run(kubeconfig, arguments).await,
+                Self::Unmount(arguments) => mount::unmount(kubeconfig, arguments).await,
+                Self::Process(arguments) => process::run(kubeconfig, arguments).await,
+                Self::Flow(command) => flow::run(kubeconfig, command).await,
+                Self::Op(command) => op::run(kubeconfig, command).await,
+                Self::Schedule(command) => schedule::run(kubeconfig, command).await,
+                Self::Query(arguments) => query::run(kubeconfig, arguments).await,
+                Self::Audit(arguments) => audit::run(kubeconfig, arguments).await,
+                Self::Get(arguments) => get::run(kubeconfig, arguments).await,
+                Self::Describe(arguments) => describe::run(kubeconfig, arguments).await,
+                Self::Apply(arguments) => apply::run(kubeconfig, arguments).await,
+                Self::Delete(arguments) => delete::run(kubeconfig, arguments).await,
+                Self::Watch(arguments) => watch::run(kubeconfig, arguments).await,
+                Self::Kubeconfig(arguments) => kubeconfig::run(kubeconfig, arguments).await,
+                Self::Kubectl(arguments) => kubeconfig::kubectl(kubeconfig, arguments).await,
+                Self::Completion(arguments) => completion::run(arguments, command_line()),
+                Self::CompleteNames(words) => completion::names(kubeconfig, words, command_line()).await,
+            }
+        })
+    }
+}

@@ -1,0 +1,35 @@
+//! One file for each family of commands.
+
+pub(crate) mod apply;
+pub(crate) mod audit;
+pub(crate) mod backup;
+pub(crate) mod cluster;
+pub(crate) mod completion;
+pub(crate) mod dataset;
+pub(crate) mod delete;
+pub(crate) mod describe;
+pub(crate) mod edit;
+pub(crate) mod flow;
+pub(crate) mod get;
+pub(crate) mod hook;
+pub mod hubs;
+pub(crate) mod kubeconfig;
+pub(crate) mod load;
+mod logs;
+pub(crate) mod migrate;
+pub(crate) mod mount;
+pub(crate) mod namespace;
+pub(crate) mod op;
+pub(crate) mod operation;
+pub mod options;
+pub(crate) mod placement;
+pub(crate) mod process;
+pub(crate) mod progress;
+pub(crate) mod query;
+pub(crate) mod repository;
+pub(crate) mod schedule;
+pub(crate) mod status;
+pub(crate) mod storage;
+pub(crate) mod token;
+pub(crate) mod user;
+pub(crate) mod watch;

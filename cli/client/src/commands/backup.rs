@@ -1,0 +1,136 @@
+//! `fluvial backup`, `fluvial restore`: create and restore dataset snapshots.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use fluvial_model::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
+use fluvial_model::resource::Resource;
+use kube::Client;
+
+use super::operation;
+use crate::client;
+use crate::kinds::in_path;
+
+#[derive(Debug, Args)]
+pub struct Backup {
+    dataset: String,
+    /// The BackupRepository.
+    #[arg(long)]
+    repository: String,
+    /// Check the repository's structure afterwards.
+    #[arg(long)]
+    check: bool,
+    /// Only show which cluster would run the backup, and where it would write.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    schedule: operation::ScheduleArgs,
+    #[command(flatten)]
+    start: operation::StartArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct Restore {
+    /// The dataset to restore into; it is created if it does not exist.
+    dataset: String,
+    /// The BackupRepository.
+    #[arg(long)]
+    repository: String,
+    /// A snapshot ID or a prefix of one. Default: the dataset's newest snapshot.
+    #[arg(long)]
+    snapshot: Option<String>,
+    /// Restore the newest snapshot of this other dataset.
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    from: Option<String>,
+    /// The Storage that receives the restored copy.
+    #[arg(long, value_name = "STORAGE", required_unless_present = "directory", conflicts_with = "directory")]
+    to: Option<String>,
+    /// Restore into this empty or new directory on a member instead; Fluvial does not track it.
+    #[arg(long, requires = "cluster")]
+    directory: Option<PathBuf>,
+    /// The member that has the directory.
+    #[arg(long, requires = "directory")]
+    cluster: Option<String>,
+    /// A file or directory to restore; everything if none is given.
+    #[arg(long = "path", value_name = "PATH")]
+    paths: Vec<String>,
+    /// Parallel streams; 16 if not given.
+    #[arg(long)]
+    parallelism: Option<u32>,
+    /// Only show which cluster would restore it, and where to.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    schedule: operation::ScheduleArgs,
+    #[command(flatten)]
+    start: operation::StartArgs,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let Backup { dataset, repository, check, dry_run, schedule, start } = arguments;
+    let (policy, schedule, trigger) = schedule.fields();
+    let spec = DataBackupSpec {
+        dataset: dataset.clone(),
+        repository,
+        check,
+        priority: start.priority,
+        dry_run,
+        policy,
+        schedule,
+        trigger,
+        ..DataBackupSpec::default()
+    };
+    let start = operation::StartArgs { wait: start.wait || dry_run, ..start };
+    let operation = DataBackup::new(start.namespace.of(&client), "", spec);
+    create(&client, operation, &dataset, &start).await
+}
+
+pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let directory = match (arguments.directory, arguments.cluster) {
+        (Some(directory), Some(cluster)) => {
+            let path = std::path::absolute(&directory).context("reading the directory")?;
+            let Some(path) = path.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
+            Some(MemberDirectory { cluster, path: path.to_owned() })
+        }
+        _ => None,
+    };
+    let (policy, schedule, trigger) = arguments.schedule.fields();
+    let spec = DataRestoreSpec {
+        dataset: arguments.dataset.clone(),
+        repository: arguments.repository,
+        snapshot: arguments.snapshot.unwrap_or_default(),
+        from_dataset: arguments.from.unwrap_or_default(),
+        paths: arguments.paths,
+        storage: arguments.to.unwrap_or_default(),
+        directory,
+        parallelism: arguments.parallelism,
+        dry_run: arguments.dry_run,
+        priority: arguments.start.priority,
+        policy,
+        schedule,
+        trigger,
+        ..DataRestoreSpec::default()
+    };
+    let start = operation::StartArgs { wait: arguments.start.wait || arguments.dry_run, ..arguments.start };
+    let operation = DataRestore::new(start.namespace.of(&client), "", spec);
+    create(&client, operation, &arguments.dataset, &start).await
+}
+
+/// Creates an operation, and waits for it if requested.
+async fn create<R: Resource>(
+    client: &Client,
+    mut request: R,
+    dataset: &str,
+    start: &operation::StartArgs,
+) -> Result<()> {
+    let namespace = in_path("namespace", start.namespace.of(client))?.to_owned();
+    match &start.name {
+        Some(name) => request.meta_mut().name.clone_from(name),
+        None => request.meta_mut().generate_name = format!("{dataset}-"),
+    }
+    let (name, created) = operation::make(client, &request).await?;
+    operation::report_created(client, (&R::INFO, &namespace, &name), &created, start).await
+}

@@ -1,0 +1,142 @@
+//! `fluvial cluster`: list, drain and remove member clusters.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use clap::{Args, Subcommand};
+use fluvial_model::kinds::{CacheLocation, Cluster, Storage};
+use fluvial_model::resource::Resource;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+use super::delete::copies::{CopyOptions, Target};
+use super::delete::{gone, remove as delete};
+use super::get::{self, Form, ObjectFilter};
+use crate::args::duration;
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::kinds::in_path;
+use crate::{objects, output};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the clusters.
+    List {
+        /// Only clusters with these labels.
+        #[arg(short = 'l', long)]
+        selector: Option<String>,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Form,
+    },
+    /// Show one cluster.
+    Get {
+        name: String,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Form,
+    },
+    /// Stop assigning work to a cluster and move its caches elsewhere.
+    Drain {
+        name: String,
+        /// Put the cluster back into service.
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Remove a cluster, delete its caches and revoke its certificates.
+    Remove(Remove),
+}
+
+#[derive(Debug, Args)]
+pub struct Remove {
+    name: String,
+    /// Return without waiting for the removal.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// Wait until it is gone; this is the default.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "60s", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    copies: CopyOptions,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    match command {
+        Command::List { selector, output } => {
+            let which = ObjectFilter { labels: selector.as_deref(), ..ObjectFilter::default() };
+            get::one_kind(&client, "clusters", which, output).await
+        }
+        Command::Get { name, output } => {
+            get::one_kind(&client, "clusters", ObjectFilter { name: Some(&name), ..ObjectFilter::default() }, output)
+                .await
+        }
+        Command::Drain { name, undo } => {
+            let patch = json!({ "spec": { "drain": !undo } });
+            client::write(&client, Method::PATCH, &path(&name)?, Some((MERGE_PATCH, &patch))).await?;
+            if undo {
+                return output::print(&format!("cluster \"{name}\" accepts work again"));
+            }
+            output::print(&format!(
+                "cluster \"{name}\" takes no new work and its caches move elsewhere; homes in its storages stay. \
+                 To use it again: fluvial cluster drain {name} --undo"
+            ))
+        }
+        Command::Remove(arguments) => {
+            let target =
+                Target { kind: "cluster", namespace: "", name: &arguments.name, path: &path(&arguments.name)? };
+            arguments.copies.apply(&client, target, arguments.timeout).await?;
+            let within = (!arguments.no_wait).then_some(arguments.timeout);
+            remove(&client, &arguments.name, within, &mut |line| eprintln!("{line}")).await?;
+            let done = if arguments.no_wait { "is being removed" } else { "is removed: its certificates are revoked" };
+            output::print(&format!("cluster \"{}\" {done}", arguments.name))
+        }
+    }
+}
+
+fn path(name: &str) -> Result<String> {
+    Ok(objects::path(&Cluster::INFO, "", Some(in_path("cluster", name)?)))
+}
+
+async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
+    let all = client::get(client, path, JSON).await?;
+    let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
+    items.map(R::from_value).collect::<Result<Vec<_>, _>>().context("reading the hub's response")
+}
+
+/// Removes a cluster, and waits for that if `within` is set. Reports what is cleaned up and what remains through
+/// `on_progress`.
+///
+/// # Errors
+/// If an API call fails, or on timeout, in which case the removal continues.
+pub(crate) async fn remove(
+    client: &Client,
+    name: &str,
+    within: Option<Duration>,
+    on_progress: &mut impl FnMut(&str),
+) -> Result<()> {
+    let path = path(name)?;
+    let all =
+        format!("/apis/{}/{}/{}", CacheLocation::INFO.group, CacheLocation::INFO.version, CacheLocation::INFO.plural);
+    let caches: Vec<CacheLocation> = list(client, &all).await?;
+    let caches: Vec<_> = caches.into_iter().filter(|location| location.spec.cluster == name).collect();
+    let storages: Vec<Storage> = list(client, &objects::path(&Storage::INFO, "", None)).await?;
+    let storages: Vec<String> =
+        storages.into_iter().filter(|s| s.spec.cluster == name).map(|s| s.metadata.name).collect();
+    let left = delete(client, &path).await?;
+    if !caches.is_empty() {
+        let bytes = caches.iter().filter_map(|cache| cache.status.as_ref()).map(|status| status.cached_bytes).sum();
+        let many = output::count(caches.len() as u64, "cache", "caches");
+        on_progress(&format!("removing {many} in \"{name}\" ({})", output::bytes(bytes)));
+    }
+    if !storages.is_empty() {
+        on_progress(&format!(
+            "warning: storages that belong to \"{name}\" are kept, with their data: {}",
+            storages.join(", ")
+        ));
+    }
+    let (Some(left), Some(within)) = (left, within) else { return Ok(()) };
+    gone(client, &path, &left, within).await.with_context(|| format!("cluster \"{name}\""))
+}

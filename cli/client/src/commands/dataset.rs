@@ -1,0 +1,237 @@
+//! `fluvial dataset`: create and inspect datasets.
+
+mod change;
+mod common;
+mod copy;
+mod mounts;
+mod s3;
+mod share;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use fluvial_model::dataset_controller::rescan;
+use fluvial_model::engines::FREE_REQUESTED;
+use fluvial_model::kinds::{Dataset, DatasetSpec, Mount};
+use fluvial_model::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde_json::json;
+
+use self::common::{options_secret, wait_for_scan};
+pub(crate) use self::common::{path, scanned, totals};
+pub(crate) use self::mounts::location_uri;
+use super::options::{self, Options, SplitOptions};
+use crate::args::{Namespace, duration, pair};
+use crate::client::{self, MERGE_PATCH};
+use crate::kinds::in_path;
+use crate::{objects, output};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a dataset from one or more sources.
+    Create(Create),
+    /// List a directory of a dataset.
+    Ls(tree::Ls),
+    /// Write a file of a dataset to stdout.
+    Cat(tree::Cat),
+    /// Show what differs between two versions, or between two datasets.
+    Diff(tree::Diff),
+    /// List the sources again and record a new version if they changed.
+    Rescan(Rescan),
+    /// Empty the caches of a dataset's external engines. They restart, and Vineyard loses its objects.
+    Free {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+    /// Copy a file or directory of a dataset to this machine.
+    Cp(copy::Arguments),
+    /// Print the S3 endpoint and temporary keys with which DuckDB, Polars, Spark or boto3 read a dataset.
+    S3(s3::Arguments),
+    /// Let users or groups read a dataset and mount it read-only. Without --with or --with-group, show who may.
+    Share(share::Arguments),
+    /// Revoke what `share` granted.
+    Unshare(share::Arguments),
+    /// Replace the sources of a dataset, their options, or their credentials.
+    SetSource(change::SetSource),
+    /// Give a dataset another name. Its placements, shares and credentials move with it.
+    Rename(change::Rename),
+}
+
+#[derive(Debug, Args)]
+pub struct Rescan {
+    name: String,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Do not wait for the scan.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// The default; accepted because other commands need it.
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    name: String,
+    /// A source: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder. =/PATH
+    /// sets its path in the dataset. By default a single source is the root, and several appear under their last path
+    /// components.
+    #[arg(long = "mount", value_name = "URI[=PATH]", required = true)]
+    mounts: Vec<String>,
+    #[command(flatten)]
+    options: Options,
+    /// How it may be mounted. Default: ReadOnlyMany.
+    #[arg(long = "access-mode", value_name = "MODE", value_parser = ["ReadOnlyMany", "ReadWriteOnce", "ReadWriteMany"])]
+    access_modes: Vec<String>,
+    /// A label of the dataset.
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = pair)]
+    labels: Vec<(String, String)>,
+    /// Rescan the sources at this interval, such as 10m.
+    #[arg(long, value_name = "DURATION")]
+    rescan_every: Option<String>,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Wait until the sources are listed, and print the totals.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    print: output::CreateOutput,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    match command {
+        Command::Create(arguments) => {
+            let mounts = mounts::read(&arguments.mounts)?;
+            let request = CreateParams {
+                name: arguments.name,
+                mounts,
+                labels: arguments.labels.into_iter().collect(),
+                rescan_every: arguments.rescan_every,
+                access_modes: arguments.access_modes,
+                options: arguments.options.sorted()?,
+            };
+            let client = client::connect(kubeconfig).await?;
+            let namespace = arguments.namespace.of(&client);
+            let made = create(&client, namespace, request).await?;
+            let name = &made.metadata.name;
+            let created = format!("dataset.data.fluid.io/{name} created");
+            if !arguments.wait {
+                return arguments.print.print(&created, &made);
+            }
+            if !arguments.print.is_object() {
+                output::print(&created)?;
+            }
+            let scanned = wait_for_scan(&client, namespace, name, arguments.timeout, "").await?;
+            let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
+            arguments.print.print(&totals(name, &scanned), &made)
+        }
+        Command::Ls(arguments) => tree::ls(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Cat(arguments) => tree::cat(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Diff(arguments) => tree::diff(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Free { name, namespace } => free(&client::connect(kubeconfig).await?, &namespace, &name).await,
+        Command::Cp(arguments) => copy::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::S3(arguments) => s3::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Share(arguments) => share::share(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Unshare(arguments) => share::unshare(&client::connect(kubeconfig).await?, arguments).await,
+        Command::SetSource(arguments) => change::set_source(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Rename(arguments) => change::rename(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Rescan(arguments) => rescan(&client::connect(kubeconfig).await?, arguments).await,
+    }
+}
+
+/// Requests a scan, and waits for it unless `--no-wait` is given.
+async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
+    let Rescan { name, namespace, no_wait, timeout, .. } = arguments;
+    let namespace = namespace.of(client);
+    let request = jiff::Timestamp::now().to_string();
+    let patch = json!({ "metadata": { "annotations": { rescan::REQUESTED: request } } });
+    let before = client::write(client, Method::PATCH, &path(namespace, &name)?, Some((MERGE_PATCH, &patch))).await?;
+    if no_wait {
+        return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
+    }
+    let before = Dataset::from_value(&before).context("reading the hub's response")?.status.unwrap_or_default();
+    let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
+    let changed = if before.root == after.root { "; nothing changed" } else { "; a new version" };
+    output::print(&format!("{}{changed}", totals(&name, &after)))
+}
+
+async fn free(client: &Client, namespace: &Namespace, name: &str) -> Result<()> {
+    let namespace = namespace.of(client);
+    let patch = json!({ "metadata": { "annotations": { FREE_REQUESTED: jiff::Timestamp::now().to_string() } } });
+    let dataset = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+    if dataset["status"]["engines"].is_null() {
+        bail!(
+            "no external engine serves dataset \"{name}\"; the native cache is freed when nothing places or mounts it"
+        );
+    }
+    output::print(&format!("dataset.data.fluid.io/{name}: its engines restart with empty caches"))
+}
+
+/// The parameters of a new dataset.
+#[derive(Debug, Default)]
+pub(crate) struct CreateParams {
+    pub name: String,
+    /// The sources and their paths in the dataset.
+    pub mounts: Vec<Mount>,
+    pub labels: BTreeMap<String, String>,
+    /// The interval for periodic scans.
+    pub rescan_every: Option<String>,
+    /// The access modes for mounts.
+    pub access_modes: Vec<String>,
+    /// Applied to every non-local mount, or to all mounts if all are local.
+    pub options: SplitOptions,
+}
+
+/// Creates a dataset and the Secret for its secret options.
+///
+/// # Errors
+/// If the hub rejects the request, in which case neither is created.
+pub(crate) async fn create(client: &Client, namespace: &str, request: CreateParams) -> Result<Dataset> {
+    let CreateParams { name, mut mounts, labels, rescan_every, access_modes, options } = request;
+    let secret = options_secret(namespace, &name, options.secret);
+    let local = |mount: &Mount| mount.mount_point.starts_with("file://");
+    let all = mounts.iter().all(local);
+    for mount in mounts.iter_mut().filter(|mount| all || !local(mount)) {
+        mount.options.clone_from(&options.plain);
+        mount.encrypt_options = secret.references(false);
+    }
+    let mut dataset = Dataset::new(namespace, &name, DatasetSpec { mounts, access_modes, ..DatasetSpec::default() });
+    dataset.metadata.labels = labels;
+    dataset.metadata.annotations.extend(rescan_every.map(|every| (rescan::EVERY.to_owned(), every)));
+    let object = dataset.to_value().context("writing the dataset as JSON")?;
+    in_path("namespace", namespace)?;
+    let path = objects::path(&Dataset::INFO, namespace, None);
+    let created = options::create_with(client, &path, &object, &secret).await?;
+    Dataset::from_value(&created).context("reading the hub's response")
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::kinds::DatasetStatus;
+
+    use super::*;
+
+    #[test]
+    fn totals_are_one_line() {
+        let status = DatasetStatus {
+            files: 2,
+            directories: 1,
+            total_bytes: 3 << 20,
+            source_cluster: Some("a".to_owned()),
+            ..DatasetStatus::default()
+        };
+        assert_eq!(totals("d", &status), "d: 2 files, 1 directory, 3.00 MiB (3145728 bytes), listed by a");
+    }
+}

@@ -1,0 +1,183 @@
+//! `fluvial dataset set-source|rename`: changes that would otherwise take several steps.
+//!
+//! Invariant: a rename deletes the old dataset last, so an interrupted one loses nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use fluvial_model::dataset_controller::rescan;
+use fluvial_model::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
+use fluvial_model::meta::LAST_APPLIED;
+use fluvial_model::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde_json::json;
+
+use super::common::{options_secret, path, totals, wait_for_scan};
+use super::mounts;
+use super::share::Shares;
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::commands::options::{self, Options};
+use crate::commands::{delete, operation};
+use crate::kinds::in_path;
+use crate::{objects, output};
+
+#[derive(Debug, Args)]
+pub struct SetSource {
+    name: String,
+    /// The new sources, as for `dataset create`. Each keeps the options of the old source at its path if the scheme is
+    /// the same.
+    #[arg(long = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options"])]
+    mounts: Vec<String>,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Wait until the new sources are listed, and print the totals.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct Rename {
+    name: String,
+    new_name: String,
+    #[command(flatten)]
+    namespace: Namespace,
+}
+
+fn scheme(mount: &Mount) -> &str {
+    mount.mount_point.split_once("://").map_or("", |(scheme, _)| scheme)
+}
+
+pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<()> {
+    let (namespace, name) = (in_path("namespace", arguments.namespace.of(client))?, &arguments.name);
+    let options = arguments.options.sorted()?;
+    let old = objects::require::<Dataset>(client, namespace, name).await?.spec.mounts;
+    let mut mounts = if arguments.mounts.is_empty() { old.clone() } else { mounts::read(&arguments.mounts)? };
+    let new_secret = options_secret(namespace, name, options.secret.clone());
+    let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
+    for mount in &mut mounts {
+        if let Some(old) = old.iter().find(|old| old.tree_path() == mount.tree_path() && scheme(old) == scheme(mount)) {
+            *mount = Mount { mount_point: mount.mount_point.clone(), ..old.clone() };
+        }
+        if all_local || scheme(mount) != "file" {
+            mount.options.extend(options.plain.clone());
+            mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));
+            mount.encrypt_options.extend(new_secret.references(false));
+        }
+    }
+    let (path, mut patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
+    let mut request = String::new();
+    if !options.secret.is_empty() {
+        // New values in the same Secret leave the spec as it is, so only a request makes a scan try them.
+        request = jiff::Timestamp::now().to_string();
+        patch["metadata"] = json!({ "annotations": { rescan::REQUESTED: request } });
+        let trial = client::with_query(&path, [("dryRun", "All")]);
+        let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
+        let mut values = new_secret.stored(client).await?;
+        values.extend(options.secret);
+        let secret = options_secret(namespace, name, values);
+        secret.store(client).await?;
+        secret.set_owner(client, &dataset).await?;
+    }
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    output::print(&format!("dataset.data.fluid.io/{name} configured"))?;
+    if arguments.wait {
+        output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, &request).await?))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }: Rename) -> Result<()> {
+    let namespace = in_path("namespace", namespace.of(client))?;
+    let old: Dataset = objects::require(client, namespace, &name).await?;
+    check_unused(client, &old).await.with_context(|| format!("dataset \"{name}\" cannot be renamed"))?;
+    let mut new = Dataset::new(namespace, in_path("dataset", &new_name)?, old.spec.clone());
+    new.metadata.labels.clone_from(&old.metadata.labels);
+    new.metadata.annotations.clone_from(&old.metadata.annotations);
+    new.metadata.annotations.remove(LAST_APPLIED);
+    let old_secret = options_secret(namespace, &name, BTreeMap::new());
+    let values = old_secret.stored(client).await?;
+    let secret = options_secret(namespace, &new_name, values.clone());
+    let of_mounts = new.spec.mounts.iter_mut().flat_map(|mount| &mut mount.encrypt_options);
+    for option in of_mounts.chain(&mut new.spec.shared_encrypt_options) {
+        let reference = &mut option.value_from.secret_key_ref;
+        if reference.name == old_secret.name() && values.contains_key(&reference.key) {
+            secret.name().clone_into(&mut reference.name);
+        }
+    }
+    let object = new.to_value().context("writing the dataset as JSON")?;
+    let created =
+        options::create_with(client, &objects::path(&Dataset::INFO, namespace, None), &object, &secret).await?;
+    let new = Dataset::from_value(&created).context("reading the hub's response")?;
+    replace(client, &old, &new)
+        .await
+        .with_context(|| format!("\"{new_name}\" was created, but \"{name}\" still exists"))?;
+    output::print(&format!("dataset.data.fluid.io/{name} renamed to {new_name}"))
+}
+
+/// Fails if something is tied to the dataset that cannot follow it to another name.
+async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
+    let (namespace, name) = (&dataset.metadata.namespace, dataset.metadata.name.as_str());
+    if let Some(cluster) = fluvial_model::registration::cluster_of(dataset) {
+        bail!("it is defined in the Kubernetes cluster \"{cluster}\"");
+    }
+    for mount in objects::list::<DatasetMount>(client, namespace).await? {
+        ensure!(
+            mount.spec.dataset != name,
+            "it is mounted: run `fluvial unmount {} -n {namespace}` first",
+            mount.metadata.name
+        );
+    }
+    for info in OPERATIONS {
+        let list = client::get(client, &objects::path(info, namespace, None), JSON).await?;
+        for item in
+            list["items"].as_array().into_iter().flatten().filter(|item| item["status"]["finishedTime"].is_null())
+        {
+            let mut steps = item["spec"]["steps"].as_array().into_iter().flatten().chain([item]);
+            let uses = steps.any(|step| operation::dataset_of(step) == Some(name));
+            ensure!(!uses, "operation {} uses it: wait for it or delete it", item["metadata"]["name"]);
+        }
+    }
+    Ok(())
+}
+
+/// Moves shares, placements and copies to the new dataset, and deletes the old one.
+async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
+    let (namespace, name) = (&old.metadata.namespace, &old.metadata.name);
+    match Shares::read(client, old).await {
+        Ok(shares) if shares.subjects.is_empty() => {}
+        Ok(shares) => {
+            let mut moved = Shares::read(client, new).await?;
+            moved.subjects = shares.subjects;
+            moved.save(client).await?;
+        }
+        Err(error) if client::is_forbidden(&error) => {
+            eprintln!("warning: you may not read its shares, so they are not carried over")
+        }
+        Err(error) => return Err(error),
+    }
+    for placement in objects::list::<Placement>(client, namespace).await? {
+        let mut names = placement.spec.datasets.names;
+        if names.contains(name) {
+            names.retain(|other| other != name && *other != new.metadata.name);
+            names.push(new.metadata.name.clone());
+            let path = objects::path(&Placement::INFO, namespace, Some(&placement.metadata.name));
+            let patch = json!({ "spec": { "datasets": { "names": names } } });
+            client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+        }
+    }
+    if old.status.as_ref().is_some_and(|status| !status.homes.is_empty()) {
+        let copies = format!("{}/copies", path(namespace, name)?);
+        let transfer = client::with_query(&copies, [("to", new.metadata.name.as_str())]);
+        client::write(client, Method::POST, &transfer, None).await.context("transferring its copies")?;
+    }
+    delete::remove(client, &path(namespace, name)?).await.map(drop)
+}

@@ -1,0 +1,117 @@
+//! `fluvial dataset s3`: prints the settings with which S3 clients read a dataset from the nearest agent.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, ValueEnum};
+use fluvial_mount::machine;
+use http::Method;
+use kube::Client;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::args::{Namespace, duration};
+use crate::{client, output};
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    name: String,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// The member to read from. Default: one on this machine, else the one that has most of the dataset cached.
+    #[arg(long)]
+    cluster: Option<String>,
+    /// How long the keys are valid; at most a week, and no longer than your own credentials.
+    #[arg(long, default_value = "12h", value_parser = duration)]
+    ttl: Duration,
+    /// The form of the settings.
+    #[arg(long, value_enum, default_value = "env")]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    /// Shell variables, for `eval`.
+    Env,
+    /// A CREATE SECRET statement.
+    Duckdb,
+    /// Lines of spark-defaults.conf.
+    Spark,
+    /// One object, for scripts.
+    Json,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Access {
+    region: String,
+    expires_at: jiff::Timestamp,
+    items: Vec<Endpoint>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Endpoint {
+    cluster: String,
+    url: String,
+    socket: Option<String>,
+    cached: bool,
+    access_key_id: String,
+    secret_access_key: String,
+}
+
+pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    let Arguments { name, namespace, cluster, ttl, format } = arguments;
+    let namespace = namespace.of(client);
+    let (machine, ttl) = (machine::id(), ttl.as_secs().to_string());
+    let query =
+        [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
+    let path = client::with_query(&format!("{}/access", super::common::path(namespace, &name)?), query);
+    let answer = client::write(client, Method::POST, &path, None).await?;
+    let Access { region, expires_at, items } = serde_json::from_value(answer).context("reading the hub's response")?;
+    let Some(endpoint) = items.first() else {
+        let named = cluster.map(|cluster| format!(" \"{cluster}\"")).unwrap_or_default();
+        bail!(
+            "no connected member{named} can read dataset \"{name}\" and has an S3 endpoint for this machine: start one with \
+             `fluvial member run --s3-listen IP:PORT`, or set s3Url in its chart"
+        );
+    };
+    let Endpoint { cluster, url, access_key_id: id, secret_access_key: secret, .. } = endpoint;
+    // The URL is the member's own claim, and shells and databases evaluate this output.
+    let is_plain = url.chars().all(|letter| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter));
+    let Some((scheme, host)) = url.split_once("://").filter(|_| is_plain) else {
+        bail!("member \"{cluster}\" has the invalid S3 URL {url:?}: correct its --s3-url");
+    };
+    let (tls, uri) = (scheme == "https", format!("s3://{namespace}/{name}/"));
+    let note = format!("{uri} from cluster {cluster}, until {expires_at:.0}");
+    output::print(&match format {
+        Format::Env => format!(
+            "export AWS_ENDPOINT_URL='{url}';\nexport AWS_REGION={region};\nexport AWS_ALLOW_HTTP={};\n\
+             export AWS_ACCESS_KEY_ID={id};\nexport AWS_SECRET_ACCESS_KEY={secret};\nunset AWS_SESSION_TOKEN;\n# {note}",
+            !tls
+        ),
+        Format::Duckdb => format!(
+            "-- {note}\nCREATE OR REPLACE SECRET \"fluvial_{namespace}_{name}\" (\n  \
+             TYPE s3, SCOPE '{uri}', ENDPOINT '{host}', USE_SSL {tls}, URL_STYLE 'path', REGION '{region}',\n  \
+             KEY_ID '{id}',\n  SECRET '{secret}'\n);"
+        ),
+        Format::Spark => {
+            let settings = [
+                ("endpoint", url.as_str()),
+                ("endpoint.region", &region),
+                ("path.style.access", "true"),
+                ("access.key", id),
+                ("secret.key", secret),
+            ];
+            let lines = settings.map(|(key, value)| format!("spark.hadoop.fs.s3a.bucket.{namespace}.{key} {value}"));
+            format!("# {}\n{}", note.replacen("s3:", "s3a:", 1), lines.join("\n"))
+        }
+        Format::Json => {
+            let mut settings = json!(endpoint);
+            settings["uri"] = json!(uri);
+            settings["region"] = json!(region);
+            settings["expiresAt"] = json!(expires_at);
+            format!("{settings:#}")
+        }
+    })
+}

@@ -1,0 +1,142 @@
+//! `fluvial flow`: run and inspect workflows of dependent operations.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Subcommand;
+use fluvial_model::kinds::{DataFlow, DataFlowStatus};
+use fluvial_model::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+use super::{apply, operation};
+use crate::args::{Namespace, duration, pair};
+use crate::client::{self, MERGE_PATCH};
+use crate::kinds::in_path;
+use crate::{documents, objects, output};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Run the DataFlow in a file.
+    Run {
+        /// A YAML or JSON file with one DataFlow, or - for stdin. Other objects in it are applied first.
+        #[arg(short, long, value_name = "FILE")]
+        file: PathBuf,
+        /// Set a parameter of the flow.
+        #[arg(short, long = "parameter", value_name = "NAME=VALUE", value_parser = pair)]
+        parameters: Vec<(String, String)>,
+        /// Only plan each step.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        start: operation::StartArgs,
+    },
+    /// Show the steps of a flow.
+    Get {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
+    /// Rerun the failed steps and those that depend on them.
+    Retry {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        /// Wait until it ends; exit with 0 only if it succeeds.
+        #[arg(long)]
+        wait: bool,
+        /// How long to wait; the operation continues afterwards. Default: 24h.
+        #[arg(long, value_parser = duration)]
+        timeout: Option<Duration>,
+    },
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    match command {
+        Command::Run { file, parameters, dry_run, start } => {
+            let namespace = in_path("namespace", start.namespace.of(&client))?.to_owned();
+            let (mut flow, others) = read(&file)?;
+            for (name, value) in parameters {
+                let Some(known) = flow.spec.parameters.get_mut(&name) else {
+                    let known: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
+                    bail!("the flow has no parameter \"{name}\"; available parameters: {}", known.join(", "));
+                };
+                *known = value;
+            }
+            flow.spec.dry_run |= dry_run;
+            if !others.is_empty() {
+                // Stdout is kept for the flow, which may be printed as JSON.
+                let report = |line: &str| {
+                    eprintln!("{line}");
+                    Ok(())
+                };
+                apply::apply(&client, &namespace, others, flow.spec.dry_run, report).await?;
+            }
+            flow.spec.priority = start.priority.or(flow.spec.priority);
+            flow.metadata.namespace.clone_from(&namespace);
+            if let Some(name) = &start.name {
+                flow.metadata.name.clone_from(name);
+            } else if !flow.metadata.name.is_empty() {
+                // Generate a unique name, so that the same file can be run repeatedly.
+                flow.metadata.generate_name = format!("{}-", std::mem::take(&mut flow.metadata.name));
+            }
+            let (name, created) = operation::make(&client, &flow).await?;
+            operation::report_created(&client, (&DataFlow::INFO, &namespace, &name), &created, &start).await
+        }
+        Command::Get { name, namespace, output } => show(&client, namespace.of(&client), &name, output).await,
+        Command::Retry { name, namespace, wait, timeout } => {
+            let namespace = namespace.of(&client);
+            let flow = find(&client, namespace, &name).await?;
+            let patch = json!({ "spec": { "attempt": flow.spec.attempt + 1 } });
+            let path = operation::path(&DataFlow::INFO, namespace, &name)?;
+            client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+            if !wait {
+                return output::print(&format!("retrying the failed steps of flow \"{name}\""));
+            }
+            operation::wait(&client, (&DataFlow::INFO, namespace, &name), timeout, output::Form::Table).await
+        }
+    }
+}
+
+/// The DataFlow of a file, and the other objects in it.
+fn read(file: &std::path::Path) -> Result<(DataFlow, Vec<(String, Value)>)> {
+    let (flows, others): (Vec<_>, Vec<_>) =
+        documents::load(file)?.into_iter().partition(|(_, object)| object["kind"] == DataFlow::INFO.kind);
+    match flows.as_slice() {
+        [(at, flow)] => Ok((DataFlow::from_value(flow).with_context(|| format!("reading {at}"))?, others)),
+        [] => bail!("{} does not contain a DataFlow: create other objects with `fluvial apply`", file.display()),
+        _ => bail!("{} has {} DataFlows instead of one: start them with `fluvial apply`", file.display(), flows.len()),
+    }
+}
+
+async fn find(client: &Client, namespace: &str, name: &str) -> Result<DataFlow> {
+    let found = objects::get::<DataFlow>(client, in_path("namespace", namespace)?, in_path("flow", name)?).await?;
+    found.with_context(|| format!("there is no flow \"{name}\" in namespace \"{namespace}\""))
+}
+
+async fn show(client: &Client, namespace: &str, name: &str, form: output::Form) -> Result<()> {
+    let flow = find(client, namespace, name).await?;
+    if form != output::Form::Table {
+        return output::value(&serde_json::to_value(&flow).context("writing the flow")?, form);
+    }
+    let DataFlowStatus { operation, steps, .. } = flow.status.unwrap_or_default();
+    let headings = ["STEP", "PHASE", "OPERATION", "RUNS", "MESSAGE"].map(str::to_owned);
+    let line = |step: &fluvial_model::kinds::dataflow::StepStatus| {
+        let phase = serde_json::to_value(step.phase).ok().and_then(|phase| phase.as_str().map(str::to_owned));
+        let operation = step.operation.clone();
+        vec![
+            step.name.clone(),
+            phase.unwrap_or_default(),
+            operation,
+            step.runs.to_string(),
+            output::plain(&step.message),
+        ]
+    };
+    output::print(&output::table(&headings, steps.iter().map(line).collect(), &[3]))?;
+    output::print(&format!("{}: {}", operation.phase.as_str(), operation.message))
+}

@@ -1,0 +1,137 @@
+//! `fluvial hub keys|rotate`: show the keys that all hubs share, and rotate them without downtime.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use fluvial_model::rotation::SharedKey;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::api::{HUBS, POLL_INTERVAL};
+use crate::args::duration;
+use crate::client::{self, JSON};
+use crate::output;
+
+/// Parses the name of a shared key.
+fn named() -> impl TypedValueParser<Value = SharedKey> {
+    let names = PossibleValuesParser::new(SharedKey::ALL.map(SharedKey::as_str));
+    names.try_map(|name| SharedKey::named(&name).ok_or("no such key is shared between hubs"))
+}
+
+#[derive(Debug, Args)]
+pub struct Rotate {
+    /// The certificate authority, or the key that encrypts Secrets.
+    #[arg(value_parser = named())]
+    key: SharedKey,
+    /// Retire the old authority once its machine certificates have expired. Users need new kubeconfigs first.
+    #[arg(long, conflicts_with = "undo")]
+    finish: bool,
+    /// With --finish: retire it immediately. Agents that were offline since the rotation began must join again.
+    #[arg(long, requires = "finish")]
+    now: bool,
+    /// Roll back to the old key.
+    #[arg(long)]
+    undo: bool,
+    /// How long to wait until the new key is in use or, with --finish or for secrets, until the old one is retired.
+    #[arg(long, default_value = "2m", value_parser = duration)]
+    timeout: Duration,
+}
+
+/// The rotation stage to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Until {
+    Used,
+    Over,
+}
+
+async fn state(client: &Client) -> Result<Value> {
+    Ok(client::get(client, &format!("{HUBS}/keys"), JSON).await?)
+}
+
+pub(super) async fn list(client: &Client, form: output::Form) -> Result<()> {
+    let keys = state(client).await?;
+    if form != output::Form::Table {
+        return output::value(&keys, form);
+    }
+    let fields = ["phase", "inUse", "former", "next", "settlesAt"];
+    let mut rows = Vec::new();
+    let mut waiting = Vec::new();
+    for key in SharedKey::ALL {
+        let of = |field: &str| keys.get(key.as_str()).and_then(|state| state.get(field));
+        let cell = |field: &&str| of(field).map(|value| short(&output::cell(value))).unwrap_or_default();
+        rows.push(std::iter::once(key.as_str().to_owned()).chain(fields.iter().map(cell)).collect());
+        let reasons = of("waitingFor").and_then(Value::as_array).into_iter().flatten();
+        waiting.extend(reasons.map(|reason| format!("{}: {}", key.as_str(), output::cell(reason))));
+    }
+    let head = ["key", "phase", "in use", "former", "next", "settles at"].map(str::to_uppercase);
+    output::print(&output::table(&head, rows, &[]))?;
+    if waiting.is_empty() { Ok(()) } else { output::print(&waiting.join("\n")) }
+}
+
+/// The beginning of an id: enough to tell two apart.
+fn short(text: &str) -> String {
+    const DIGITS: usize = 16;
+    let is_id = text.len() > DIGITS && text.bytes().all(|b| b.is_ascii_hexdigit());
+    if is_id { text.chars().take(DIGITS).collect() } else { text.to_owned() }
+}
+
+pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
+    let Rotate { key, finish, now, undo, timeout } = *arguments;
+    let name = key.as_str();
+    let request = match (finish, undo) {
+        (true, _) => json!({ "action": "finish", "now": now }),
+        (_, true) => json!({ "action": "undo" }),
+        _ => json!({ "action": "rotate" }),
+    };
+    client::post(client, &format!("{HUBS}/keys/{name}"), &request).await?;
+    let until = if finish || key == SharedKey::Secrets { Until::Over } else { Until::Used };
+    let last = wait(client, key, until, timeout).await?;
+    output::print(&match (until, last) {
+        (Until::Over, state) => format!("the {name} key in use is {}; the previous key is retired", in_use(&state)),
+        (Until::Used, state) if is_over(&state) => format!("the {name} key in use is {}", in_use(&state)),
+        (Until::Used, state) => format!(
+            "the {name} key in use is {}; the former key is trusted until you confirm that no user needs it any \
+             more: create new kubeconfigs (`fluvial user kubeconfig NAME`), then run `fluvial hub rotate {name} \
+             --finish`",
+            in_use(&state)
+        ),
+    })
+}
+
+fn in_use(state: &Value) -> String {
+    state.get("inUse").map(|id| short(&output::cell(id))).unwrap_or_default()
+}
+
+fn is_over(state: &Value) -> bool {
+    state.get("phase").and_then(Value::as_str) == Some("Steady")
+}
+
+/// Waits until a rotation reaches the stage `until`, and returns its last state.
+async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -> Result<Value> {
+    let deadline = Instant::now() + within;
+    let mut last = Value::Null;
+    loop {
+        // A hub whose certificate changes may not answer at once.
+        if let Ok(keys) = state(client).await {
+            last = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
+            let used = last.get("settlesAt").is_some_and(|at| !at.is_null());
+            if is_over(&last) || (until == Until::Used && used) {
+                return Ok(last);
+            }
+        }
+        if Instant::now() >= deadline {
+            let reasons = last.get("waitingFor").and_then(Value::as_array).into_iter().flatten();
+            let reasons: Vec<_> = reasons.map(output::cell).collect();
+            bail!(
+                "after {within:?}, rotation of the {} key is still waiting: {}; it will continue by itself (see \
+                 `fluvial hub keys`)",
+                key.as_str(),
+                if reasons.is_empty() { "no hub is responding".to_owned() } else { reasons.join("; ") }
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

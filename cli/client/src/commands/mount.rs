@@ -1,0 +1,335 @@
+//! `fluvial mount`, `fluvial unmount`: mount datasets on this machine.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use fluvial_model::kinds::{
+    CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
+    DatasetMountStatus,
+};
+use fluvial_model::manifest::Digest;
+use fluvial_model::resource::Resource as _;
+use fluvial_mount::device::{FS_TYPE, mount_point, mounted_at};
+use fluvial_mount::machine;
+use http::Method;
+use kube::Client;
+use tokio::time::Instant;
+
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON};
+use crate::kinds::in_path;
+use crate::signals::shutdown_signal;
+use crate::wait::{WaitReason, scan_problem};
+use crate::{objects, output};
+
+/// The poll interval for checking that a mount still exists.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The poll interval while unmounting.
+const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
+/// Digits of the hash in a mount's name: enough for the mounts of one dataset.
+const NAME_DIGITS: usize = 8;
+
+#[derive(Debug, Args)]
+pub struct Mount {
+    dataset: String,
+    /// An empty or new directory.
+    directory: PathBuf,
+    /// The member that mounts it. Default: one on this machine, preferably with the dataset cached.
+    #[arg(long)]
+    cluster: Option<String>,
+    /// The node to mount on. Default: the machine of the cluster's agent.
+    #[arg(long, requires = "cluster")]
+    node: Option<String>,
+    /// Mount read-only even if the dataset is writable.
+    #[arg(long)]
+    read_only: bool,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Return once it is mounted. Otherwise the command waits, and unmounts on SIGINT or SIGTERM.
+    #[arg(short, long)]
+    detach: bool,
+    /// How long to wait until it is mounted.
+    #[arg(long, default_value = "2m", value_parser = duration)]
+    timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct Unmount {
+    /// The directory, or the name of the DatasetMount.
+    #[arg(value_name = "DIRECTORY|NAME")]
+    what: String,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// How long to wait until it is gone.
+    #[arg(long, default_value = "1m", value_parser = duration)]
+    timeout: Duration,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result<()> {
+    let mut stop = std::pin::pin!(shutdown_signal()?);
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
+    let Some(shown) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
+    objects::check_exists::<Dataset>(&client, &namespace, &arguments.dataset).await?;
+    let here = match local_clusters(&client, &namespace, &arguments.dataset, States::Ready).await {
+        Err(_) if arguments.cluster.is_some() => Vec::new(),
+        here => here?,
+    };
+    let cluster = match arguments.cluster {
+        Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
+        None => best_cluster(&client, &namespace, &arguments.dataset, here.clone()).await?,
+    };
+    if here.contains(&cluster) && arguments.node.is_none() {
+        check_directory(&directory)?;
+    }
+    if let Some(problem) = scan_problem(&client, &namespace, &arguments.dataset).await {
+        eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
+    }
+    let (dataset, read_only, node) = (arguments.dataset, arguments.read_only, arguments.node.unwrap_or_default());
+    let spec = DatasetMountSpec { dataset, cluster, directory: shown.to_owned(), node, read_only };
+    let name = name_of(&spec);
+    let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
+        // A shared dataset may only be mounted read-only.
+        Err(error) if client::is_forbidden(&error) && !spec.read_only => {
+            create(&client, &namespace, &name, &DatasetMountSpec { read_only: true, ..spec.clone() }).await?;
+            true
+        }
+        created => created.map(|()| false)?,
+    };
+    let mounted = tokio::select! {
+        mounted = until_mounted(&client, &namespace, &name, arguments.timeout) => mounted,
+        () = &mut stop => Err(anyhow::anyhow!("stopped before it was mounted")),
+    };
+    let status = match mounted {
+        Ok(status) => status,
+        Err(error) => {
+            delete(&client, &namespace, &name).await?;
+            return Err(error);
+        }
+    };
+    let remark = if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
+    output::print(&format!("{} is mounted at {shown} by {}: {}{remark}", spec.dataset, spec.cluster, status.mode))?;
+    if is_forced_read_only {
+        eprintln!("it is read-only: you are not allowed to write to this dataset");
+    } else if !spec.read_only && !status.read_only_reason.is_empty() {
+        eprintln!("it is read-only: {}", output::plain(&status.read_only_reason));
+    }
+    if arguments.detach {
+        return Ok(());
+    }
+    loop {
+        tokio::select! {
+            () = &mut stop => {
+                delete(&client, &namespace, &name).await?;
+                return until_gone(&directory, arguments.timeout).await;
+            }
+            () = tokio::time::sleep(POLL_INTERVAL) => {
+                // Ignore errors: the mount keeps working while the hub is unavailable.
+                if let Ok(None) = objects::get::<DatasetMount>(&client, &namespace, &name).await {
+                    output::print(&format!("{} was unmounted from {shown}", spec.dataset))?;
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    let directory = std::path::absolute(&arguments.what).context("reading the directory")?;
+    let mounts = match objects::list::<DatasetMount>(&client, &namespace).await {
+        Err(error) if client::is_forbidden(&error) => {
+            own_mounts(&client, &namespace, &arguments.what, &directory).await?
+        }
+        mounts => mounts?,
+    };
+    let mut found = None;
+    for mount in mounts {
+        let named = mount.metadata.name == arguments.what;
+        if !named && Path::new(&mount.spec.directory) != directory {
+            continue;
+        }
+        let here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
+        let local = here.contains(&mount.spec.cluster);
+        if named || local {
+            found = Some((mount, local));
+        }
+    }
+    let Some((mount, local)) = found else {
+        bail!(
+            "nothing is mounted at \"{}\", and no DatasetMount of namespace {namespace} has this name",
+            arguments.what
+        )
+    };
+    delete(&client, &namespace, &mount.metadata.name).await?;
+    // A failed mount has nothing mounted, and the directory may belong to another mount.
+    let failed = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Failed);
+    if local && !failed {
+        until_gone(Path::new(&mount.spec.directory), arguments.timeout).await?;
+    }
+    output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
+}
+
+/// A deterministic name for a dataset's mount at one directory of one machine.
+fn name_of(spec: &DatasetMountSpec) -> String {
+    let node = if spec.node.is_empty() { String::new() } else { format!("\0{}", spec.node) };
+    let text = format!("{}\0{}{node}", spec.cluster, spec.directory);
+    let hash = Digest::of(text.as_bytes()).to_string();
+    format!("{}-{}", spec.dataset, &hash[..NAME_DIGITS])
+}
+
+/// Finds mounts by name or directory, for a user who may not list mounts. The mount table names the dataset.
+async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
+    let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
+    let line = mounted_at(&resolved).context("reading the mount table")?.filter(|line| line.fs_type == FS_TYPE);
+    let mut names = Vec::new();
+    // The source is `NAMESPACE/DATASET@UID`.
+    if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
+        let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
+        for cluster in local_clusters(client, namespace, dataset, States::Any).await? {
+            let spec = DatasetMountSpec { dataset: dataset.to_owned(), cluster, ..DatasetMountSpec::default() };
+            names.extend(
+                [plain.clone(), format!("{plain}/")]
+                    .map(|directory| name_of(&DatasetMountSpec { directory, ..spec.clone() })),
+            );
+        }
+    } else if in_path("mount", what).is_ok() {
+        names.push(what.to_owned());
+    }
+    let mut found = Vec::new();
+    for name in names {
+        found.extend(objects::get::<DatasetMount>(client, namespace, &name).await?);
+    }
+    Ok(found)
+}
+
+/// Fails early for a directory that this machine's agent would reject.
+fn check_directory(directory: &Path) -> Result<()> {
+    let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
+    if mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
+        return Ok(());
+    }
+    let shown = directory.display();
+    match std::fs::read_dir(directory).map(|mut entries| entries.next()) {
+        Ok(Some(_)) => {
+            bail!("{shown} is not empty, and a mount would hide its files: choose an empty or new directory")
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => bail!("{shown} is not a directory"),
+        _ => Ok(()),
+    }
+}
+
+/// Which clusters to look for. New mounts need a Ready one; existing mounts outlive their agent's session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum States {
+    Ready,
+    Any,
+}
+
+/// The clusters whose agents see the same mounts as this process.
+async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states: States) -> Result<Vec<String>> {
+    let (machine, any_state) = (machine::id(), states == States::Any);
+    let mut here = match objects::list::<Cluster>(client, "").await {
+        // A user who may read the dataset may still look up these cluster names.
+        Err(error) if client::is_forbidden(&error) => {
+            let path = format!("{}/clusters", super::dataset::path(namespace, dataset)?);
+            let query = [("machine", machine.as_str()), ("anyState", if any_state { "true" } else { "false" })];
+            let answer = client::get(client, &client::with_query(&path, query), JSON).await;
+            return serde_json::from_value(answer?["items"].take()).context("reading the hub's response");
+        }
+        clusters => clusters?,
+    };
+    here.retain(|cluster| {
+        cluster.machine() == Some(machine.as_str()) && (any_state || cluster.state() == ClusterState::Ready)
+    });
+    Ok(here.into_iter().map(|cluster| cluster.metadata.name).collect())
+}
+
+/// Of the clusters that can mount here, the one that has most of the dataset cached, or else the first by name.
+async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names: Vec<String>) -> Result<String> {
+    names.sort();
+    let mut best: Option<(u64, String)> = None;
+    for name in names {
+        let location = match objects::get::<CacheLocation>(client, namespace, &format!("{dataset}.{name}")).await {
+            Err(error) if client::is_forbidden(&error) => None,
+            location => location?,
+        };
+        let cached = location.and_then(|location| location.status).map_or(0, |status| status.cached_bytes);
+        if best.as_ref().is_none_or(|(max, _)| cached > *max) {
+            best = Some((cached, name));
+        }
+    }
+    match best {
+        Some((_, name)) => Ok(name),
+        None => bail!(
+            "no member agent runs on this machine: start one with `fluvial member join` and `fluvial member run`, \
+             or use --cluster to name the member to mount on"
+        ),
+    }
+}
+
+async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMountSpec) -> Result<()> {
+    if let Some(known) = objects::get::<DatasetMount>(client, namespace, name).await? {
+        let shared = known.metadata.annotations.contains_key("fluvial.io/mounted-by");
+        let spec = DatasetMountSpec { read_only: spec.read_only || shared, ..spec.clone() };
+        if known.spec == spec && known.metadata.deletion_timestamp.is_none() {
+            return Ok(());
+        }
+        bail!("DatasetMount {name} already exists for another mount: delete it with `fluvial unmount {name}`");
+    }
+    let object =
+        serde_json::to_value(DatasetMount::new(namespace, name, spec.clone())).context("writing it as JSON")?;
+    let path = objects::path(&DatasetMount::INFO, namespace, None);
+    client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    Ok(())
+}
+
+async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    let path = objects::path(&DatasetMount::INFO, namespace, Some(name));
+    match client::write(client, Method::DELETE, &path, None).await {
+        Err(failure) if !failure.is_not_found() => Err(failure.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until the mount is ready, and returns its status.
+async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<DatasetMountStatus> {
+    let (mut last, mut waiting) = (String::new(), WaitReason::new());
+    let waited = objects::until::<DatasetMount, _>(client, namespace, name, limit, "the mount", |mount| {
+        let Some(mount) = mount else { bail!("DatasetMount {name} was deleted") };
+        let status = mount.status.unwrap_or_default();
+        last = status.message.clone();
+        match status.phase {
+            DatasetMountPhase::Mounted => Ok(Some(status)),
+            DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
+            phase => {
+                let lasted = waiting.update(&last);
+                if phase == DatasetMountPhase::Mounting && !last.is_empty() && lasted > GIVE_UP_AFTER {
+                    bail!("it has been failing for {GIVE_UP_AFTER:?}");
+                }
+                Ok(None)
+            }
+        }
+    })
+    .await;
+    if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
+}
+
+/// Waits until no Fluvial file system is mounted at the directory.
+async fn until_gone(directory: &Path, limit: Duration) -> Result<()> {
+    let deadline = Instant::now() + limit;
+    let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
+    while mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
+        if Instant::now() >= deadline {
+            bail!("{} is still mounted after {limit:?}: its agent may be disconnected", directory.display());
+        }
+        tokio::time::sleep(UNMOUNT_POLL_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! `fluvial op`: operations that run or have run.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use fluvial_model::age::age;
+use fluvial_model::kinds::{DataLoad, DataProcess, OPERATIONS};
+use fluvial_model::resource::{KindInfo, Resource as _};
+use http::Method;
+use jiff::Timestamp;
+use kube::Client;
+use serde_json::{Value, json};
+
+use super::get::{self, ObjectFilter};
+use super::{delete, describe, edit, operation, process};
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::kinds::{Kind, Kinds};
+use crate::output;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List operations of all kinds, newest first.
+    List {
+        #[command(flatten)]
+        namespace: Namespace,
+        /// In all namespaces.
+        #[arg(short = 'A', long, conflicts_with = "namespace")]
+        all_namespaces: bool,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: get::Form,
+    },
+    /// Show an operation in detail, with its events.
+    Describe(Target),
+    /// Edit an operation in $EDITOR.
+    Edit(Target),
+    /// Delete an operation or a schedule; one that is running is cancelled.
+    Delete(Target),
+    /// Wait until an operation ends; exit with 0 only if it succeeds.
+    Wait {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        /// How long to wait; the operation continues afterwards. Default: 24h.
+        #[arg(long, value_parser = duration)]
+        timeout: Option<Duration>,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
+    /// Print the output of a job.
+    Logs {
+        name: String,
+        /// Keep printing until the job ends.
+        #[arg(short, long)]
+        follow: bool,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+    /// Pause an operation, keeping its progress.
+    Pause {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+    /// Resume a paused operation.
+    Resume {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+    /// Cancel an operation. A migration's partial copy is removed; loaded files stay cached.
+    Cancel {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Target {
+    name: String,
+    #[command(flatten)]
+    namespace: Namespace,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    match command {
+        Command::List { namespace, all_namespaces, output } => {
+            let which =
+                ObjectFilter { namespace: (!all_namespaces).then(|| namespace.of(&client)), ..ObjectFilter::default() };
+            let known = Kinds::discover(&client).await?;
+            let kinds: Vec<&Kind> = OPERATIONS.iter().map(|info| known.named(info.plural)).collect::<Result<_>>()?;
+            if !matches!(output, get::Form::Table | get::Form::Wide) {
+                return get::show(&client, &kinds, which, output).await;
+            }
+            list(&client, &kinds, which, output == get::Form::Wide).await
+        }
+        Command::Describe(Target { name, namespace }) => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            describe::show(&client, info.plural, namespace, &name).await
+        }
+        Command::Edit(Target { name, namespace }) => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            edit::edit(&client, info.plural, namespace, &name).await
+        }
+        Command::Delete(Target { name, namespace }) => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            let pending = delete::remove(&client, &operation::path(info, namespace, &name)?).await?;
+            output::print(&format!(
+                "operation \"{name}\" {}",
+                if pending.is_some() { "is being deleted" } else { "deleted" }
+            ))
+        }
+        Command::Wait { name, namespace, timeout, output } => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            operation::wait(&client, (info, namespace, &name), timeout, output).await
+        }
+        Command::Logs { name, follow, namespace } => process::logs(&client, namespace.of(&client), &name, follow).await,
+        Command::Pause { name, namespace } => {
+            change(&client, namespace.of(&client), &name, "pause", true).await?;
+            output::print(&format!("operation \"{name}\" is being paused; to continue it: fluvial op resume {name}"))
+        }
+        Command::Resume { name, namespace } => {
+            change(&client, namespace.of(&client), &name, "pause", false).await?;
+            output::print(&format!("operation \"{name}\" is being resumed"))
+        }
+        Command::Cancel { name, namespace } => {
+            let namespace = namespace.of(&client);
+            let info = change(&client, namespace, &name, "cancel", true).await?;
+            let what = match info.kind {
+                kind if kind == DataLoad::INFO.kind => "data already loaded stays cached",
+                kind if kind == DataProcess::INFO.kind => "its process is stopped",
+                _ => "its partial output is removed",
+            };
+            output::print(&format!("operation \"{name}\" is being cancelled: {what}"))
+        }
+    }
+}
+
+/// Prints the operations of all kinds in one table.
+async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: bool) -> Result<()> {
+    let time = |value: &Value| value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
+    let mut rows = Vec::new();
+    for kind in kinds {
+        let list = get::fetch(client, kind, which, JSON).await?;
+        for item in list["items"].as_array().into_iter().flatten() {
+            let (metadata, status) = (&item["metadata"], &item["status"]);
+            let created = time(&metadata["creationTimestamp"]);
+            let bytes = |field: &str| status["progress"][field].as_u64().unwrap_or(0);
+            let mut reason = vec![output::cell(&status["reason"]), output::cell(&status["message"])];
+            reason.retain(|part| !part.is_empty());
+            let row = [
+                output::cell(&metadata["namespace"]),
+                output::cell(&metadata["name"]),
+                kind.singular.trim_start_matches("data").to_owned(),
+                operation::dataset_of(item).map_or_else(|| "-".to_owned(), output::plain),
+                output::plain(status["phase"].as_str().unwrap_or("Pending")),
+                // A job does not report progress.
+                output::percent(
+                    bytes("bytesDone"),
+                    if kind.kind == DataProcess::INFO.kind { 0 } else { bytes("bytesTotal") },
+                ),
+                created.map(|created| age(created, Timestamp::now().max(created))).unwrap_or_default(),
+                reason.join(": "),
+            ];
+            // Creation times are whole seconds; within one, the last change decides.
+            let revision = metadata["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
+            rows.push(((created, revision), row));
+        }
+    }
+    if rows.is_empty() {
+        eprintln!("no operations found");
+        return Ok(());
+    }
+    rows.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
+    let first = usize::from(which.namespace.is_some());
+    let headings = ["NAMESPACE", "NAME", "KIND", "DATASET", "PHASE", "DONE", "AGE", "REASON"].map(str::to_owned);
+    let rows = rows.iter().map(|(_, row)| row[first..].to_vec()).collect();
+    let table = if wide { output::full_table } else { output::table };
+    output::print(&table(&headings[first..], rows, &[]))
+}
+
+/// Sets a boolean field in an operation's spec, and returns the operation's kind.
+///
+/// # Errors
+/// If the API call fails.
+async fn change(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    field: &str,
+    requested: bool,
+) -> Result<&'static KindInfo> {
+    let patch = json!({ "spec": { field: requested } });
+    let info = operation::find(client, namespace, name).await?;
+    client::write(client, Method::PATCH, &operation::path(info, namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+    Ok(info)
+}

@@ -1,0 +1,356 @@
+//! Helpers to create, find and wait for operations of any kind.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use fluvial_model::kinds::{DataProcess, OPERATIONS, OperationPhase, Trigger};
+use fluvial_model::resource::{KindInfo, Resource};
+use http::Method;
+use kube::Client;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::logs;
+use super::progress::{CommonStatus, Progress};
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON};
+use crate::kinds::in_path;
+use crate::wait::scan_problem;
+use crate::{objects, output};
+
+/// The poll interval while waiting for an operation.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The default timeout when waiting for an operation.
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The default timeout for a dry run, which may have to wait for an agent or a scan.
+const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The TTL in seconds of a finished dry run, in case the command fails to delete it.
+pub(crate) const DRY_RUN_TTL_SECONDS: i64 = 600;
+
+/// The arguments common to all commands that start an operation.
+#[derive(Debug, Args)]
+pub struct StartArgs {
+    /// Wait until it ends; exit with 0 only if it succeeds.
+    #[arg(long)]
+    pub wait: bool,
+    /// How long to wait; the operation continues afterwards. Default: 24h.
+    #[arg(long, value_parser = duration)]
+    pub timeout: Option<Duration>,
+    /// The operation's name. Default: generated from the dataset's.
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Priority in the queues of clusters and links; higher goes first. Default: 0.
+    #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
+    pub priority: Option<i32>,
+    #[command(flatten)]
+    pub namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: output::Form,
+}
+
+/// The arguments for recurring operations.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ScheduleArgs {
+    /// Repeat on this cron schedule, such as "*/2 * * * *".
+    #[arg(long, value_name = "CRON", conflicts_with_all = ["wait", "dry_run"])]
+    schedule: Option<String>,
+    /// The time zone of --schedule, such as Europe/Berlin. Default: UTC.
+    #[arg(long, value_name = "ZONE", requires = "schedule")]
+    time_zone: Option<String>,
+}
+
+impl ScheduleArgs {
+    /// The spec fields `policy`, `schedule` and `trigger`.
+    pub(crate) fn fields(&self) -> (String, String, Option<Trigger>) {
+        let Some(schedule) = self.schedule.clone() else { return Default::default() };
+        let zone = self.time_zone.clone();
+        ("Cron".to_owned(), schedule, zone.map(|time_zone| Trigger { time_zone, ..Trigger::default() }))
+    }
+}
+
+/// An operation: its kind, namespace and name.
+pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
+
+/// Creates an operation, and returns its name and the stored object.
+///
+/// # Errors
+/// If the API call fails.
+pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<(String, Value)> {
+    let object = request.to_value().context("writing the operation as JSON")?;
+    let path =
+        client::with_query(&objects::path(&R::INFO, &request.meta().namespace, None), [client::REQUIRE_REFERENCES]);
+    let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    let name = R::from_value(&created).context("reading the hub's response")?.meta().name.clone();
+    Ok((name, created))
+}
+
+/// Waits for a dry run, deletes it, and returns its status.
+///
+/// # Errors
+/// See [`follow`].
+pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Duration>) -> Result<Value> {
+    let (info, namespace, name) = named;
+    let planned = follow(client, named, timeout.unwrap_or(DRY_RUN_TIMEOUT), &mut Progress::silent()).await;
+    let _ = client::write(client, Method::DELETE, &path(info, namespace, name)?, None).await;
+    planned
+}
+
+/// Reports that an operation was created, and waits for it if requested.
+///
+/// # Errors
+/// See [`wait`].
+pub(crate) async fn report_created(
+    client: &Client,
+    named: Named<'_>,
+    created: &Value,
+    start: &StartArgs,
+) -> Result<()> {
+    let (info, namespace, name) = named;
+    let table = start.output == output::Form::Table;
+    if table {
+        output::print(&format!("{}.{}/{name} created", info.singular, info.group))?;
+    }
+    if start.wait {
+        return wait(client, named, start.timeout, start.output).await;
+    }
+    if !table {
+        return output::value(created, start.output);
+    }
+    if created["spec"]["schedule"].as_str().is_some_and(|schedule| !schedule.is_empty()) {
+        eprintln!("see its runs: fluvial op list -n {namespace}");
+    } else {
+        eprintln!("to follow it, run: fluvial op wait {name} -n {namespace}");
+    }
+    Ok(())
+}
+
+/// Finds the kind of the operation with this name.
+///
+/// # Errors
+/// If there is none, or several of different kinds.
+pub(crate) async fn find(client: &Client, namespace: &str, name: &str) -> Result<&'static KindInfo> {
+    let mut found: Vec<&'static KindInfo> = Vec::new();
+    for info in OPERATIONS {
+        match client::get(client, &path(info, namespace, name)?, JSON).await {
+            Ok(_) => found.push(info),
+            Err(failure) if failure.is_not_found() => {}
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+    match found.as_slice() {
+        [one] => Ok(one),
+        [] => bail!("there is no operation \"{name}\" in namespace \"{namespace}\""),
+        several => {
+            let kinds: Vec<&str> = several.iter().map(|info| info.kind).collect();
+            bail!("\"{name}\" is the name of several operations: {}", kinds.join(", "))
+        }
+    }
+}
+
+/// Waits for an operation and shows its progress. Ctrl-C stops waiting but does not cancel it.
+///
+/// # Errors
+/// If the operation ends without completing, or is still running when the wait ends.
+pub(crate) async fn wait(
+    client: &Client,
+    named: Named<'_>,
+    timeout: Option<Duration>,
+    form: output::Form,
+) -> Result<()> {
+    let (info, namespace, name) = named;
+    let (within, is_process) = (timeout.unwrap_or(DAY), info.kind == DataProcess::INFO.kind);
+    let ended = Box::pin(async {
+        if is_process && form == output::Form::Table {
+            follow_with_output(client, named, within).await
+        } else {
+            follow(client, named, within, &mut Progress::stderr()).await
+        }
+    });
+    let status = tokio::select! {
+        status = ended => status?,
+        interrupted = tokio::signal::ctrl_c() => {
+            interrupted.context("listening for Ctrl-C")?;
+            bail!("{}", still_running_message(namespace, name, "interrupted while waiting"));
+        }
+    };
+    let ended = common_status(&status)?;
+    match form {
+        output::Form::Table => output::print(&format!("{}{}", summary(name, &ended), dry_run_plan(&status)))?,
+        form => output::value(&status, form)?,
+    }
+    match complete(name, &ended) {
+        Err(error) if is_process => bail!("{error}; see its output: `fluvial op logs {name} -n {namespace}`"),
+        outcome => outcome,
+    }
+}
+
+/// Follows a process and prints its output meanwhile. Errors in reading the output do not change the outcome.
+async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration) -> Result<Value> {
+    let (info, namespace, name) = named;
+    let (path, mut progress) = (path(info, namespace, name)?, Progress::reasons());
+    let mut printing = Box::pin(logs::follow_from_start(client, &path));
+    let mut following = Box::pin(follow(client, named, within, &mut progress));
+    let (status, printed) = tokio::select! {
+        printed = &mut printing => (following.await?, printed),
+        status = &mut following => {
+            let status = status?;
+            let rest = tokio::time::timeout(client::RESPONSE_TIMEOUT, printing).await;
+            (status, rest.unwrap_or_else(|elapsed| Err(elapsed.into())))
+        }
+    };
+    if let Err(error) = printed {
+        eprintln!("warning: the output may be incomplete: {error:#}");
+    }
+    Ok(status)
+}
+
+/// For the dry run of a backup or restore: lines that say which cluster would write where, and why.
+fn dry_run_plan(status: &Value) -> String {
+    let target = status.get("uri").or_else(|| status.pointer("/infos/BackupLocationPath"));
+    let Some(target) = target.filter(|_| status["reason"] == "DryRun") else { return String::new() };
+    let mut text = format!(
+        "\nCluster:    {}\nTo:         {}\nConsidered:",
+        output::cell(&status["executor"]),
+        output::cell(target)
+    );
+    for reason in status["reasons"].as_array().into_iter().flatten() {
+        text.push_str(&format!("\n  {}", output::cell(reason)));
+    }
+    text
+}
+
+/// The dataset of an operation of any kind; flows have none.
+pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
+    let fields = ["/spec/dataset", "/spec/dataset/name", "/spec/from/dataset/name", "/spec/to/dataset/name"];
+    fields.iter().find_map(|field| operation.pointer(field)?.as_str())
+}
+
+/// Checks that an operation completed.
+///
+/// # Errors
+/// The phase and reason, if it did not.
+pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
+    if status.phase == OperationPhase::Complete {
+        return Ok(());
+    }
+    bail!("operation \"{name}\" is {}: {}: {}", status.phase.as_str(), status.reason, status.message)
+}
+
+fn still_running_message(namespace: &str, name: &str, why: &str) -> String {
+    format!(
+        "operation \"{name}\": {why}; it continues: follow it with `fluvial op wait {name} -n {namespace}`, or stop it with \
+         `fluvial op cancel {name} -n {namespace}`"
+    )
+}
+
+/// Polls an operation until it reaches a final phase, and returns its status. Tolerates hub outages.
+///
+/// # Errors
+/// If it is deleted, or on timeout, in which case it continues.
+pub(crate) async fn follow(
+    client: &Client,
+    named: Named<'_>,
+    within: Duration,
+    progress: &mut Progress,
+) -> Result<Value> {
+    let (info, namespace, name) = named;
+    let path = path(info, namespace, name)?;
+    let deadline = Instant::now() + within;
+    let mut reason = String::new();
+    let ended = loop {
+        match client::get(client, &path, JSON).await {
+            Ok(object) => {
+                let status = current_status(&object);
+                let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
+                if now.phase == OperationPhase::Pending
+                    && !now.message.is_empty()
+                    && let Some(dataset) = dataset_of(&object)
+                    && let Some(problem) = scan_problem(client, namespace, dataset).await
+                {
+                    now.message = format!("{}: {problem}", now.message);
+                }
+                reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
+                progress.show(&now);
+                if now.phase.is_final() {
+                    break Ok(status);
+                }
+            }
+            Err(failure) if failure.is_transient() => progress.show_error(&failure.to_string()),
+            Err(failure) if failure.is_not_found() => {
+                break Err(anyhow::anyhow!("operation \"{name}\" was deleted before it finished"));
+            }
+            Err(failure) => break Err(failure.into()),
+        }
+        if Instant::now() >= deadline {
+            break Err(anyhow::anyhow!(still_running_message(
+                namespace,
+                name,
+                &format!("it has not ended within {within:?}{reason}")
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    progress.end();
+    ended
+}
+
+/// An operation's status, or null while it still describes a flow's previous attempt.
+fn current_status(object: &Value) -> Value {
+    let attempt = |part: &str| object[part]["attempt"].as_u64().unwrap_or(0);
+    if attempt("status") < attempt("spec") { Value::Null } else { object["status"].clone() }
+}
+
+/// The API path of an operation.
+///
+/// # Errors
+/// If no operation can have that name.
+pub(crate) fn path(info: &KindInfo, namespace: &str, name: &str) -> Result<String> {
+    in_path("namespace", namespace)?;
+    Ok(objects::path(info, namespace, Some(in_path("operation", name)?)))
+}
+
+/// How an operation ended, in a line.
+fn summary(name: &str, status: &CommonStatus) -> String {
+    let done = &status.progress;
+    let took = if status.duration.is_empty() { String::new() } else { format!(" in {}", status.duration) };
+    let moved = match done.files_done {
+        0 => String::new(),
+        files => format!(", {}, {}", output::count(files, "file", "files"), output::bytes(done.bytes_done)),
+    };
+    format!("{name}: {}{moved}{took}: {}", status.phase.as_str(), status.message)
+}
+
+fn common_status(status: &Value) -> Result<CommonStatus> {
+    serde_json::from_value(status.clone()).context("reading the hub's response")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_of_a_previous_attempt_is_ignored() {
+        let flow = |spec, status| serde_json::json!({ "spec": { "attempt": spec }, "status": { "attempt": status } });
+        assert_eq!(current_status(&flow(2, 1)), Value::Null);
+        assert_eq!(current_status(&flow(2, 2))["attempt"], 2);
+        assert_eq!(current_status(&serde_json::json!({ "status": { "phase": "Failed" } }))["phase"], "Failed");
+    }
+
+    #[test]
+    fn only_complete_is_a_success() {
+        let status = |phase| CommonStatus {
+            phase,
+            reason: "NoSpace".to_owned(),
+            message: "full".to_owned(),
+            ..CommonStatus::default()
+        };
+        assert!(complete("op", &status(OperationPhase::Complete)).is_ok());
+        assert_eq!(
+            complete("op", &status(OperationPhase::Failed)).unwrap_err().to_string(),
+            "operation \"op\" is Failed: NoSpace: full"
+        );
+        assert!(complete("op", &status(OperationPhase::Cancelled)).is_err());
+    }
+}

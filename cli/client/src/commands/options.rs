@@ -1,0 +1,308 @@
+//! Storage options: plain ones go into the spec, secret ones into a Secret.
+//!
+//! Invariants: secret values never appear in a spec, an error or output; the Secret is owned by the object that uses it
+//! and is deleted with it.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use anyhow::{Context as _, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use clap::error::ErrorKind;
+use fluvial_model::kinds::source::{EncryptOption, EncryptOptionSource, is_secret_option};
+use fluvial_model::kinds::{Secret, SecretKeySelector};
+use fluvial_model::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use secrecy::{ExposeSecret as _, SecretString};
+use serde_json::{Value, json};
+
+use crate::args::pair;
+use crate::client::{self, Failure, JSON, MERGE_PATCH};
+use crate::objects;
+
+/// The label that names the owner of an options Secret: `dataset.NAME` or `storage.NAME`.
+const OWNER_LABEL: &str = "fluvial.io/options-of";
+/// The maximum size of a secret value.
+const MAX_VALUE: u64 = 64 * 1024;
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct Options {
+    /// A backend option, such as `endpoint=https://s3.example.com`. Known credential options are stored in a Secret.
+    #[arg(long = "option", value_name = "KEY=VALUE")]
+    options: Vec<String>,
+    /// An option that goes into a Secret. VALUE may be env:NAME, file:PATH or @PATH.
+    #[arg(long = "secret-option", value_name = "KEY=VALUE")]
+    secret_options: Vec<String>,
+}
+
+/// Options split into plain and secret ones.
+#[derive(Debug, Default)]
+pub(crate) struct SplitOptions {
+    pub plain: BTreeMap<String, String>,
+    pub secret: BTreeMap<String, SecretString>,
+}
+
+impl Options {
+    /// Splits the command line's options into plain and secret ones. A malformed option exits with a usage error that,
+    /// unlike the parser's own, does not echo it.
+    ///
+    /// # Errors
+    /// If a file or variable with a secret cannot be read.
+    pub(crate) fn sorted(&self) -> Result<SplitOptions> {
+        let usage = |option: &str| {
+            let message = format!("{option}: expected KEY=VALUE, each key once\n");
+            clap::Error::raw(ErrorKind::ValueValidation, message).exit()
+        };
+        let Some(plain) = pairs(&self.options) else { usage("--option") };
+        let Some(hidden) = pairs(&self.secret_options) else { usage("--secret-option") };
+        sort(plain, hidden)
+    }
+}
+
+/// Keys and values; none if one is malformed or repeated.
+fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
+    let mut found = BTreeMap::new();
+    for text in texts {
+        let (key, value) = pair(text).ok()?;
+        if found.insert(key, value).is_some() {
+            return None;
+        }
+    }
+    Some(found)
+}
+
+/// Splits already parsed options; see [`Options::sorted`].
+///
+/// # Errors
+/// If a file or variable with a secret cannot be read.
+pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, String>) -> Result<SplitOptions> {
+    let mut sorted = SplitOptions::default();
+    for (key, value) in plain {
+        if is_secret_option(&key) {
+            sorted.secret.insert(key, value.into());
+        } else {
+            sorted.plain.insert(key, value);
+        }
+    }
+    for (key, value) in hidden {
+        if sorted.plain.contains_key(&key) || sorted.secret.contains_key(&key) {
+            bail!("--secret-option {key}: also set with --option");
+        }
+        let value = secret_value(&value).with_context(|| format!("--secret-option {key}"))?;
+        sorted.secret.insert(key, value);
+    }
+    Ok(sorted)
+}
+
+/// The value of a secret: itself, or what `env:NAME`, `file:PATH` or `@PATH` names.
+///
+/// # Errors
+/// If the file or variable cannot be read.
+pub fn secret_value(text: &str) -> Result<SecretString> {
+    if let Some(variable) = text.strip_prefix("env:") {
+        let value = std::env::var(variable).ok().with_context(|| format!("the variable {variable} is not set"))?;
+        return Ok(value.into());
+    }
+    let Some(path) = text.strip_prefix("file:").or_else(|| text.strip_prefix('@')) else { return Ok(text.into()) };
+    let mut value = String::new();
+    let file = std::fs::File::open(path).with_context(|| format!("reading {path}"))?;
+    let size = file.take(MAX_VALUE + 1).read_to_string(&mut value).with_context(|| format!("reading {path}"))?;
+    if size as u64 > MAX_VALUE {
+        bail!("{path} has more than {MAX_VALUE} bytes: use a shorter secret");
+    }
+    // Editors end files with a line feed that is not part of the secret.
+    Ok(value.trim_end_matches(['\n', '\r']).into())
+}
+
+/// A Secret for the options of one object.
+#[derive(Debug)]
+pub(crate) struct OptionsSecret {
+    namespace: String,
+    name: String,
+    owner: String,
+    values: BTreeMap<String, SecretString>,
+}
+
+impl OptionsSecret {
+    /// For `owner`, such as `dataset.NAME`.
+    pub(crate) fn new(namespace: &str, name: String, owner: String, values: BTreeMap<String, SecretString>) -> Self {
+        Self { namespace: namespace.to_owned(), name, owner, values }
+    }
+
+    /// The `encryptOptions` that refer to this Secret's values.
+    pub(crate) fn references(&self, with_namespace: bool) -> Vec<EncryptOption> {
+        let reference = |key: &String| EncryptOption {
+            name: key.clone(),
+            value_from: EncryptOptionSource {
+                secret_key_ref: SecretKeySelector {
+                    name: self.name.clone(),
+                    key: key.clone(),
+                    namespace: if with_namespace { self.namespace.clone() } else { String::new() },
+                    ..SecretKeySelector::default()
+                },
+            },
+        };
+        self.values.keys().map(reference).collect()
+    }
+
+    fn path(&self) -> String {
+        objects::path(&Secret::INFO, &self.namespace, Some(&self.name))
+    }
+
+    /// The values that are stored for this owner; none if there is no such Secret, or if it has another owner.
+    pub(crate) async fn stored(&self, client: &Client) -> Result<BTreeMap<String, SecretString>> {
+        let secret = match client::get(client, &self.path(), JSON).await {
+            Err(failure) if failure.is_not_found() => Value::Null,
+            secret => secret?,
+        };
+        let data = secret["data"].as_object().filter(|_| secret["metadata"]["labels"][OWNER_LABEL] == self.owner);
+        let decode = |(key, value): (&String, &Value)| -> Result<(String, SecretString)> {
+            let text = value.as_str().and_then(|text| String::from_utf8(STANDARD.decode(text).ok()?).ok());
+            Ok((
+                key.clone(),
+                text.with_context(|| format!("key {key} of secret \"{}\" is not text", self.name))?.into(),
+            ))
+        };
+        data.into_iter().flatten().map(decode).collect()
+    }
+
+    /// The name of the Secret.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Creates the Secret, replacing one left by an earlier attempt for the same owner.
+    ///
+    /// # Errors
+    /// If an API call fails, or another owner's Secret has the name.
+    pub(crate) async fn store(&self, client: &Client) -> Result<()> {
+        if self.values.is_empty() {
+            return Ok(());
+        }
+        let data: BTreeMap<&String, String> =
+            self.values.iter().map(|(key, value)| (key, STANDARD.encode(value.expose_secret()))).collect();
+        let secret = json!({
+            "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
+            "metadata": { "name": self.name, "namespace": self.namespace, "labels": { OWNER_LABEL: self.owner } },
+            "data": data,
+        });
+        let collection = objects::path(&Secret::INFO, &self.namespace, None);
+        let create = || client::write(client, Method::POST, &collection, Some((JSON, &secret)));
+        match create().await {
+            Err(Failure::Refused(status)) if status.reason == "AlreadyExists" => {}
+            created => return Ok(created.map(|_| ())?),
+        }
+        let held = client::get(client, &self.path(), JSON).await?;
+        let owner = held.pointer("/metadata/labels").and_then(|labels| labels.get(OWNER_LABEL)).and_then(Value::as_str);
+        if owner != Some(self.owner.as_str()) {
+            bail!(
+                "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",
+                self.name,
+                self.namespace
+            );
+        }
+        client::write(client, Method::DELETE, &self.path(), None).await?;
+        create().await?;
+        Ok(())
+    }
+
+    /// Sets the Secret's owner reference, so that it is deleted with its owner.
+    ///
+    /// # Errors
+    /// If the API call fails.
+    pub(crate) async fn set_owner(&self, client: &Client, owner: &Value) -> Result<()> {
+        if self.values.is_empty() {
+            return Ok(());
+        }
+        let reference = json!({
+            "apiVersion": owner.get("apiVersion"), "kind": owner.get("kind"),
+            "name": owner.pointer("/metadata/name"), "uid": owner.pointer("/metadata/uid"),
+        });
+        let patch = json!({ "metadata": { "ownerReferences": [reference] } });
+        client::write(client, Method::PATCH, &self.path(), Some((MERGE_PATCH, &patch))).await?;
+        Ok(())
+    }
+}
+
+/// Creates an object and the Secret that it refers to. A dry run comes first, so that a mistake leaves neither behind.
+///
+/// # Errors
+/// If the API call fails.
+pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, secret: &OptionsSecret) -> Result<Value> {
+    let trial = client::with_query(path, [("dryRun", "All")]);
+    client::write(client, Method::POST, &trial, Some((JSON, object))).await?;
+    secret.store(client).await?;
+    let created = match client::write(client, Method::POST, path, Some((JSON, object))).await {
+        Ok(created) => created,
+        Err(failure) => {
+            // Keep the Secret if the outcome is unknown, since the object may have been created.
+            if failure.code().is_some_and(|code| code != 504) && !secret.values.is_empty() {
+                let _ = client::write(client, Method::DELETE, &secret.path(), None).await;
+            }
+            return Err(failure.into());
+        }
+    };
+    secret.set_owner(client, &created).await?;
+    Ok(created)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+        pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
+    }
+
+    fn exposed_secrets(secrets: &BTreeMap<String, SecretString>) -> BTreeMap<String, String> {
+        secrets.iter().map(|(k, v)| (k.clone(), v.expose_secret().to_owned())).collect()
+    }
+
+    #[test]
+    fn known_credential_options_go_into_the_secret() {
+        let sorted = sort(map(&[("endpoint", "http://e"), ("secret_access_key", "k")]), map(&[("x", "y=z")])).unwrap();
+        assert_eq!(sorted.plain, map(&[("endpoint", "http://e")]));
+        assert_eq!(exposed_secrets(&sorted.secret), map(&[("secret_access_key", "k"), ("x", "y=z")]));
+        assert!(!format!("{sorted:?}").contains("y=z"));
+    }
+
+    #[test]
+    fn secret_values_come_from_files_and_variables() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("key");
+        std::fs::write(&file, "hunter2\n").unwrap();
+        let value = |text: &str| secret_value(text).map(|value| value.expose_secret().to_owned());
+        assert_eq!(value(&format!("@{}", file.display())).unwrap(), "hunter2");
+        assert_eq!(value(&format!("file:{}", file.display())).unwrap(), "hunter2");
+        assert_eq!(value("env:CARGO_PKG_NAME").unwrap(), env!("CARGO_PKG_NAME"));
+        assert_eq!(value("plain").unwrap(), "plain");
+        assert_eq!(
+            value("env:FLUVIAL_NO_SUCH_VARIABLE").unwrap_err().to_string(),
+            "the variable FLUVIAL_NO_SUCH_VARIABLE is not set"
+        );
+        assert!(value("@/nonexistent").is_err());
+        std::fs::write(&file, "x".repeat(70_000)).unwrap();
+        assert!(value(&format!("@{}", file.display())).is_err());
+    }
+
+    #[test]
+    fn an_option_given_twice_is_refused_without_its_value() {
+        let error = sort(map(&[("a", "hunter2")]), map(&[("a", "hunter3")])).unwrap_err();
+        assert_eq!(error.to_string(), "--secret-option a: also set with --option");
+        assert_eq!(pairs(&["a=1".to_owned(), "a=2".to_owned()]), None);
+        assert_eq!(pairs(&["hunter2".to_owned()]), None);
+    }
+
+    #[test]
+    fn the_spec_refers_to_each_value_and_holds_none() {
+        let sorted = sort(BTreeMap::new(), map(&[("token", "hunter2")])).unwrap();
+        let secret = OptionsSecret::new("default", "s-options".to_owned(), "storage.s".to_owned(), sorted.secret);
+        assert_eq!(
+            serde_json::to_value(secret.references(true)).unwrap(),
+            json!([{ "name": "token", "valueFrom": { "secretKeyRef": { "name": "s-options", "key": "token", "namespace": "default" } } }])
+        );
+    }
+}

@@ -1,0 +1,264 @@
+//! `fluvial placement`: which datasets are cached in which clusters.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use fluvial_model::kinds::{
+    CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
+};
+use fluvial_model::report::CachePhase;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::selector::LabelSelector;
+use http::Method;
+use kube::Client;
+use tokio::time::Instant;
+
+use crate::args::{Namespace, duration};
+use crate::client::{self, Failure, JSON};
+use crate::kinds::in_path;
+use crate::wait::{WaitReason, interruptible, scan_problem};
+use crate::{objects, output};
+
+/// The poll interval while caches fill.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a cache must stay failed to end the wait: its status may be from before the placement.
+const FAILURE_GRACE: Duration = Duration::from_secs(3);
+
+/// Why a placement is not complete.
+enum Incomplete {
+    Waiting(String),
+    /// A cache has failed or is out of space.
+    Failed(String),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a Placement.
+    Create(Create),
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    name: String,
+    /// A dataset to cache; repeat it for more.
+    #[arg(long = "dataset", value_name = "NAME", required_unless_present = "dataset_selector")]
+    datasets: Vec<String>,
+    /// Datasets with these labels, such as tier=hot,team!=a.
+    #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
+    dataset_selector: Option<LabelSelector>,
+    /// A cluster to cache in. Default: all eligible clusters.
+    #[arg(long = "cluster", value_name = "NAME")]
+    clusters: Vec<String>,
+    /// Clusters with these labels, such as fluvial.io/cloud=aws.
+    #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
+    cluster_selector: Option<LabelSelector>,
+    /// How many of the eligible clusters to use. Default: all.
+    #[arg(long)]
+    count: Option<u32>,
+    /// Spread over cloud, region, zone or the values of a label.
+    #[arg(long, value_name = "LABEL")]
+    spread_by: Option<String>,
+    /// A cluster taint to tolerate.
+    #[arg(long = "tolerate", value_name = "TAINT")]
+    tolerations: Vec<String>,
+    /// Only this path of each dataset.
+    #[arg(long = "path")]
+    paths: Vec<String>,
+    /// Replace a cluster that has been Unreachable this long, such as 5m. Default: never.
+    #[arg(long, value_name = "DURATION")]
+    failover_after: Option<String>,
+    /// Never evict.
+    #[arg(long)]
+    pinned: bool,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Wait until all chosen caches are filled.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "1h", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    print: output::CreateOutput,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let Command::Create(arguments) = command;
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    let spec = PlacementSpec {
+        datasets: DatasetChoice { names: arguments.datasets, selector: arguments.dataset_selector },
+        clusters: ClusterChoice {
+            names: arguments.clusters,
+            selector: arguments.cluster_selector,
+            count: arguments.count,
+            spread_by: arguments.spread_by.unwrap_or_default(),
+            tolerations: arguments.tolerations,
+        },
+        paths: arguments.paths,
+        failover_after: arguments.failover_after,
+        pinned: arguments.pinned,
+    };
+    // Without --wait a placement may be meant for datasets and clusters that come later.
+    match check_matches(&client, &namespace, &spec).await {
+        Err(error) if client::is_forbidden(&error) => {}
+        Err(error) if !arguments.wait => eprintln!("warning: {error:#}"),
+        checked => checked.context("the placement was not created")?,
+    }
+    let made = create(&client, &namespace, &arguments.name, spec).await?;
+    let created = format!("placement.fluvial.io/{} created", made.metadata.name);
+    if !arguments.wait {
+        return arguments.print.print(&created, &made);
+    }
+    if !arguments.print.is_object() {
+        output::print(&created)?;
+    }
+    let filling = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
+    let (status, locations) = interruptible(&format!("placement {} -n {namespace}", arguments.name), filling).await?;
+    if arguments.print.is_object() {
+        return arguments.print.print("", &Placement { status: Some(status), ..made });
+    }
+    for (cluster, reason) in &status.reasons {
+        output::print(&format!("  {cluster}: {reason}"))?;
+    }
+    for location in locations {
+        let status = location.status.unwrap_or_default();
+        let (dataset, cluster) = (location.spec.dataset, location.spec.cluster);
+        let files = output::count(status.cached_files, "file", "files");
+        output::print(&format!(
+            "{dataset} in {cluster}: {}, {}, {files}",
+            status.phase,
+            output::bytes(status.cached_bytes)
+        ))?;
+    }
+    Ok(())
+}
+
+/// Fails if the placement names something that does not exist, or if a selector matches nothing.
+async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -> Result<()> {
+    for dataset in &spec.datasets.names {
+        objects::check_exists::<Dataset>(client, namespace, dataset).await?;
+    }
+    if spec.datasets.names.is_empty() && chosen(client, namespace, &spec.datasets).await?.is_empty() {
+        bail!("no dataset matches the selector: label one with `fluvial dataset label NAME KEY=VALUE`");
+    }
+    for cluster in &spec.clusters.names {
+        objects::check_exists::<Cluster>(client, "", cluster).await?;
+    }
+    if let Some(selector) = &spec.clusters.selector
+        && !objects::list::<Cluster>(client, "").await?.iter().any(|cluster| selector.matches(cluster.labels()))
+    {
+        bail!("no cluster matches the selector: label one with `fluvial cluster label NAME KEY=VALUE`");
+    }
+    Ok(())
+}
+
+/// Creates a Placement.
+///
+/// # Errors
+/// If the API call fails.
+pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: PlacementSpec) -> Result<Placement> {
+    let object = Placement::new(namespace, name, spec).to_value().context("writing it as JSON")?;
+    let path = objects::path(&Placement::INFO, namespace, None);
+    let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    Placement::from_value(&created).context("reading the hub's response")
+}
+
+/// Waits until the Placement has selected its clusters and every cache of its datasets in them is Ready.
+///
+/// # Errors
+/// If a cache fails or on timeout; the other caches keep filling.
+pub(crate) async fn filled(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    within: Duration,
+) -> Result<(PlacementStatus, Vec<CacheLocation>)> {
+    let path = objects::path(&Placement::INFO, namespace, Some(in_path("placement", name)?));
+    let deadline = Instant::now() + within;
+    let mut waiting = WaitReason::new();
+    loop {
+        let last = match cache_progress(client, namespace, &path).await {
+            Ok(Ok(done)) => return Ok(done),
+            Ok(Err(Incomplete::Failed(why))) if waiting.update(&why) >= FAILURE_GRACE => {
+                bail!("placement \"{name}\" was created but cannot be completed: {why}")
+            }
+            Ok(Err(Incomplete::Waiting(why) | Incomplete::Failed(why))) => why,
+            Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::is_transient) => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        if Instant::now() >= deadline {
+            bail!(
+                "placement \"{name}\" is not complete after {within:?}: {last}; it is still in progress: look at \
+                 its status with `fluvial describe placement {name} -n {namespace}`"
+            );
+        }
+        waiting.update(&last);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The caches when all are filled, or what is missing.
+async fn cache_progress(
+    client: &Client,
+    namespace: &str,
+    path: &str,
+) -> Result<Result<(PlacementStatus, Vec<CacheLocation>), Incomplete>> {
+    let placement = Placement::from_value(&client::get(client, path, JSON).await?).context("reading the placement")?;
+    let status = placement.status.unwrap_or_default();
+    if status.observed_generation != placement.metadata.generation {
+        return Ok(Err(Incomplete::Waiting("no placement decision yet".to_owned())));
+    }
+    if status.clusters.is_empty() || status.datasets == 0 {
+        let reasons: Vec<String> = status.reasons.iter().map(|(cluster, why)| format!("{cluster}: {why}")).collect();
+        let what = if status.datasets == 0 { "no dataset is selected" } else { "no cluster is selected" };
+        return Ok(Err(Incomplete::Waiting([vec![what.to_owned()], reasons].concat().join("; "))));
+    }
+    let all = objects::list::<CacheLocation>(client, namespace).await?;
+    let chosen = chosen(client, namespace, &placement.spec.datasets).await?;
+    let mut wanted: BTreeMap<(String, String), Option<CacheLocation>> = BTreeMap::new();
+    for dataset in &chosen {
+        wanted.extend(status.clusters.iter().map(|cluster| ((dataset.clone(), cluster.clone()), None)));
+    }
+    for location in all {
+        // Locations are updated shortly after the placement's status.
+        if location.status.as_ref().is_some_and(|status| status.covers(&placement.spec.paths))
+            && let Some(slot) = wanted.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone()))
+        {
+            *slot = Some(location);
+        }
+    }
+    for CacheLocation { spec, status, .. } in wanted.values().flatten() {
+        if let Some(status) = status
+            .as_ref()
+            .filter(|status| matches!(CachePhase::parse(&status.phase), Some(CachePhase::Failed | CachePhase::Partial)))
+        {
+            let why = format!("{} in {} is {}: {}", spec.dataset, spec.cluster, status.phase, status.message);
+            return Ok(Err(Incomplete::Failed(why)));
+        }
+    }
+    let mut ready = Vec::new();
+    for ((dataset, cluster), location) in wanted {
+        let status = location.as_ref().and_then(|location| location.status.clone()).unwrap_or_default();
+        match location {
+            Some(location) if CachePhase::parse(&status.phase) == Some(CachePhase::Ready) => ready.push(location),
+            _ => {
+                let phase = if status.phase.is_empty() { "not begun" } else { status.phase.as_str() };
+                let why = scan_problem(client, namespace, &dataset).await.unwrap_or_else(|| status.message.clone());
+                let why = if why.is_empty() { why } else { format!(": {why}") };
+                return Ok(Err(Incomplete::Waiting(format!("{dataset} in {cluster} is {phase}{why}"))));
+            }
+        }
+    }
+    Ok(Ok((status, ready)))
+}
+
+/// The names of the datasets that are chosen.
+async fn chosen(client: &Client, namespace: &str, choice: &DatasetChoice) -> Result<Vec<String>> {
+    let all = objects::list::<Dataset>(client, namespace).await?;
+    let chosen = all.into_iter().filter(|dataset| fluvial_model::placement::chooses(choice, dataset));
+    Ok(chosen.map(|dataset| dataset.metadata.name).collect())
+}

@@ -1,0 +1,317 @@
+//! `fluvial repository`: where backups are kept.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use fluvial_model::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
+use fluvial_model::kinds::{
+    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
+};
+use fluvial_model::meta::ConditionStatus;
+use fluvial_model::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+use super::dataset::location_uri;
+use super::get::{self, ObjectFilter};
+use super::options::{self, Options, OptionsSecret};
+use crate::args::duration;
+use crate::client::{self, MERGE_PATCH};
+use crate::kinds::in_path;
+use crate::wait::{WaitReason, interruptible};
+use crate::{objects, output};
+
+/// Repositories are cluster-scoped, so their Secrets are kept in this namespace.
+const SECRETS_IN: &str = "default";
+/// How long `snapshots` waits for the listing that follows each backup.
+const CATCH_UP: Duration = Duration::from_secs(30);
+/// The key of the password in the Secret.
+const PASSWORD: &str = "password";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Register a restic repository, initialize it if needed, and check that it opens.
+    Create(Box<Create>),
+    /// List BackupRepositories.
+    List {
+        #[arg(short, long, value_enum, default_value_t)]
+        output: get::Form,
+    },
+    /// List the snapshots in a repository, the newest first.
+    Snapshots {
+        name: String,
+        /// Read the repository again, to see snapshots that others wrote.
+        #[arg(long)]
+        refresh: bool,
+        /// How long to wait for that.
+        #[arg(long, default_value = "10m", value_parser = duration)]
+        timeout: Duration,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
+    /// Check a repository's integrity; exit with 0 only if it is intact.
+    Check {
+        name: String,
+        /// Also read and verify all data.
+        #[arg(long)]
+        read_data: bool,
+        /// How long to wait; the work continues afterwards.
+        #[arg(long, default_value = "24h", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Apply the retention policy and delete unreferenced data.
+    Prune {
+        name: String,
+        /// How long to wait; the work continues afterwards.
+        #[arg(long, default_value = "24h", value_parser = duration)]
+        timeout: Duration,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    name: String,
+    /// The location: s3://bucket/prefix, file:///dir or a local folder.
+    #[arg(long)]
+    uri: String,
+    /// The cluster that accesses it; required for file://.
+    #[arg(long, default_value = "")]
+    cluster: String,
+    /// The repository's password, kept in a Secret: env:NAME, file:PATH or @PATH.
+    #[arg(long, value_name = "VALUE")]
+    password: String,
+    #[command(flatten)]
+    options: Options,
+    /// Keep the last N snapshots of each dataset; the other --keep options work as in restic.
+    #[arg(long, value_name = "N")]
+    keep_last: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_hourly: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_monthly: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_yearly: Option<u32>,
+    /// Keep all snapshots within this time of the newest, such as 30d.
+    #[arg(long, value_name = "DURATION", default_value = "")]
+    keep_within: String,
+    /// Do not wait until it can be used.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// The default; accepted because other commands need it.
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "2m", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    print: output::CreateOutput,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    match command {
+        Command::Create(arguments) => create(&client, *arguments).await,
+        Command::List { output } => get::one_kind(&client, "backuprepositories", ObjectFilter::default(), output).await,
+        Command::Snapshots { name, refresh, timeout, output } => {
+            let status = if refresh {
+                let text = request("");
+                let listed = move |status: &BackupRepositoryStatus, text: &str| status.list_handled.ends_with(text);
+                request_and_wait(&client, &name, LIST_REQUESTED, &text, timeout, listed).await?
+            } else {
+                listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
+            };
+            match output {
+                output::Form::Table => output::print(&table(&status)),
+                form => output::value(&serde_json::to_value(&status.snapshots).context("writing the snapshots")?, form),
+            }
+        }
+        Command::Check { name, read_data, timeout } => {
+            let text = request(if read_data { "data-" } else { "" });
+            let handled = |status: &BackupRepositoryStatus, text: &str| status.check_handled == text;
+            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &text, timeout, handled).await?;
+            let check = status.last_check.unwrap_or_default();
+            if let Some(first) = check.problems.first() {
+                bail!("repository \"{name}\" is damaged: {first}{}", more(&check.problems));
+            }
+            output::print(&format!(
+                "{name}: {}, no problems",
+                output::count(status.snapshot_count, "snapshot", "snapshots")
+            ))
+        }
+        Command::Prune { name, timeout } => {
+            let text = request("");
+            let before = read(&client, &name).await?.status.unwrap_or_default().snapshot_count;
+            let handled = |status: &BackupRepositoryStatus, text: &str| status.prune_handled == text;
+            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &text, timeout, handled).await?;
+            let gone = before.saturating_sub(status.snapshot_count);
+            let left = output::count(status.snapshot_count, "snapshot", "snapshots");
+            output::print(&format!("{name}: {gone} forgotten, {left} left"))
+        }
+    }
+}
+
+async fn create(client: &Client, arguments: Create) -> Result<()> {
+    let retention = Retention {
+        keep_last: arguments.keep_last,
+        keep_hourly: arguments.keep_hourly,
+        keep_daily: arguments.keep_daily,
+        keep_weekly: arguments.keep_weekly,
+        keep_monthly: arguments.keep_monthly,
+        keep_yearly: arguments.keep_yearly,
+        keep_within: arguments.keep_within,
+    };
+    let options = arguments.options.sorted()?;
+    if !arguments.no_wait && !arguments.cluster.is_empty() {
+        objects::check_exists::<Cluster>(client, "", &arguments.cluster).await?;
+    }
+    let password = options::sort(BTreeMap::new(), BTreeMap::from([(PASSWORD.to_owned(), arguments.password)]))?;
+    let mut secret = options.secret;
+    secret.extend(password.secret);
+    let name = &arguments.name;
+    let options_secret =
+        OptionsSecret::new(SECRETS_IN, format!("{name}-repository-options"), format!("repository.{name}"), secret);
+    let (password, encrypt_options): (Vec<_>, Vec<_>) =
+        options_secret.references(true).into_iter().partition(|option| option.name == PASSWORD);
+    let password = password.into_iter().next().context("the repository needs a password")?;
+    let spec = BackupRepositorySpec {
+        uri: location_uri(&arguments.uri).context("--uri")?,
+        cluster: arguments.cluster,
+        options: options.plain,
+        encrypt_options,
+        password_secret_ref: password.value_from.secret_key_ref,
+        create: true,
+        retention: (retention != Retention::default()).then_some(retention),
+    };
+    let object = BackupRepository::new("", name, spec).to_value().context("writing the repository as JSON")?;
+    let created =
+        options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret)
+            .await?;
+    let created = BackupRepository::from_value(&created).context("reading the hub's response")?;
+    if arguments.no_wait {
+        return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &created);
+    }
+    let mut waiting = WaitReason::new();
+    let evaluate = |found: Option<BackupRepository>| {
+        let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
+        let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
+        let Some(ready) = ready else { return Ok(None) };
+        match ready.status {
+            ConditionStatus::True => Ok(Some(status)),
+            ConditionStatus::False if ready.reason != "Locked" => bail!(
+                "repository \"{name}\" was created but cannot be used: {}; check --uri, --option endpoint=URL, \
+                 the keys and the password. To start over: fluvial repository delete {name}",
+                ready.message
+            ),
+            _ => {
+                waiting.update(&ready.message);
+                Ok(None)
+            }
+        }
+    };
+    let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", evaluate));
+    let status = interruptible(&format!("repository {name}"), opened).await?;
+    let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
+    let created = BackupRepository { status: Some(status), ..created };
+    arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &created)
+}
+
+/// A new, unique request ID.
+fn request(prefix: &str) -> String {
+    format!("{prefix}{}", jiff::Timestamp::now())
+}
+
+async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
+    let found = objects::get(client, "", in_path("repository", name)?).await?;
+    found.with_context(|| format!("there is no BackupRepository \"{name}\""))
+}
+
+/// The status, once it includes the last finished backup: an agent lists the repository shortly after each one.
+async fn listed_since_last_backup(client: &Client, name: &str, within: Duration) -> Result<BackupRepositoryStatus> {
+    let known = read(client, name).await?.status.unwrap_or_default();
+    let info = &DataBackup::INFO;
+    let everywhere = format!("/apis/{}/{}/{}", info.group, info.version, info.plural);
+    let backups = match client::get(client, &everywhere, client::JSON).await {
+        Ok(backups) => backups,
+        Err(_) => client::get(client, &objects::path(info, client.default_namespace(), None), client::JSON)
+            .await
+            .unwrap_or_default(),
+    };
+    let ours = backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
+    let written = ours.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
+    let last = written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
+    let caught_up = |found: Option<BackupRepository>| {
+        // A listing is named `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
+        let status = found.and_then(|found| found.status).unwrap_or_default();
+        let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        Ok((covered >= last).then_some(status))
+    };
+    Ok(objects::until(client, "", name, within, "the listing", caught_up).await.unwrap_or_else(|_| {
+        eprintln!(
+            "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
+        );
+        known
+    }))
+}
+
+/// Sets an annotation, and waits until the request is handled.
+async fn request_and_wait(
+    client: &Client,
+    name: &str,
+    annotation: &str,
+    text: &str,
+    within: Duration,
+    handled: impl Fn(&BackupRepositoryStatus, &str) -> bool,
+) -> Result<BackupRepositoryStatus> {
+    let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
+    let patch: Value = json!({ "metadata": { "annotations": { annotation: text } } });
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    let mut waiting = WaitReason::new();
+    let evaluate = |found: Option<BackupRepository>| {
+        let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
+        if let Some(problem) = status.conditions.iter().find(|condition| condition.status != ConditionStatus::True) {
+            waiting.update(&problem.message);
+        }
+        Ok(handled(&status, text).then_some(status))
+    };
+    let done = Box::pin(objects::until(client, "", name, within, "it", evaluate));
+    let status = interruptible(&format!("repository {name}"), done).await?;
+    let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
+    // The caller reports the problems that a check found.
+    if let Some(ready) = ready.filter(|ready| ready.status == ConditionStatus::False && ready.reason != "Damaged") {
+        bail!("repository \"{name}\": {}", ready.message);
+    }
+    Ok(status)
+}
+
+fn more(problems: &[String]) -> String {
+    match problems.len() {
+        0 | 1 => String::new(),
+        n => format!(" (and {} more; see `fluvial describe backuprepository`)", n - 1),
+    }
+}
+
+fn table(status: &BackupRepositoryStatus) -> String {
+    let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
+    let short = |text: &str| text.chars().take(8).collect::<String>();
+    let row = |snapshot: &fluvial_model::kinds::SnapshotInfo| {
+        let what = if snapshot.dataset.is_empty() { snapshot.paths.join(", ") } else { snapshot.dataset.clone() };
+        vec![
+            short(&snapshot.id),
+            snapshot.time.to_string(),
+            output::plain(&what),
+            snapshot.files.to_string(),
+            output::bytes(snapshot.bytes),
+            output::bytes(snapshot.added_bytes),
+            short(&snapshot.root),
+        ]
+    };
+    output::table(&headings, status.snapshots.iter().map(row).collect(), &[3, 4, 5])
+}

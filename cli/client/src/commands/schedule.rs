@@ -1,0 +1,90 @@
+//! `fluvial schedule`: where jobs should run.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use fluvial_model::kinds::{CacheLocation, ClusterChoice, Dataset};
+use fluvial_model::ranking::{self, Candidate, Inputs};
+use fluvial_model::resource::Resource;
+use fluvial_model::selector::LabelSelector;
+use kube::Client;
+
+use crate::args::Namespace;
+use crate::kinds::in_path;
+use crate::{client, objects, output};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Rank the clusters for a job that reads a dataset, with reasons.
+    Explain(Explain),
+}
+
+#[derive(Debug, Args)]
+pub struct Explain {
+    dataset: String,
+    /// Only clusters with these labels, such as gpu=yes.
+    #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
+    cluster_selector: Option<LabelSelector>,
+    /// A cluster taint to tolerate.
+    #[arg(long = "tolerate", value_name = "TAINT")]
+    tolerations: Vec<String>,
+    #[command(flatten)]
+    namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: output::Form,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let Command::Explain(arguments) = command;
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(&client))?;
+    let name = in_path("dataset", &arguments.dataset)?;
+    let Some(dataset) = objects::get::<Dataset>(&client, namespace, name).await? else {
+        bail!("there is no dataset \"{name}\" in namespace \"{namespace}\"");
+    };
+    if dataset.status.as_ref().is_none_or(|status| status.root.is_none()) {
+        bail!("dataset \"{name}\" has not been scanned yet: its size is unknown");
+    }
+    let choice = ClusterChoice {
+        selector: arguments.cluster_selector,
+        tolerations: arguments.tolerations,
+        ..ClusterChoice::default()
+    };
+    let mut caches = objects::list::<CacheLocation>(&client, namespace).await?;
+    caches.retain(|cache| cache.spec.dataset == name);
+    let all = ranking::rank(&Inputs {
+        dataset: &dataset,
+        choice: &choice,
+        clusters: &by_name(&client).await?,
+        storages: &by_name(&client).await?,
+        links: &by_name(&client).await?,
+        caches: &caches,
+    });
+    if arguments.output != output::Form::Table {
+        return output::value(&serde_json::to_value(&all).context("writing the clusters")?, arguments.output);
+    }
+    let headings = ["CLUSTER", "FITS", "CACHED", "MISSING", "SECONDS", "COST", "ROOM", "WHY"].map(str::to_owned);
+    output::print(&output::table(&headings, all.iter().map(line).collect(), &[2, 3, 4, 5, 6]))
+}
+
+/// All objects of a cluster-scoped kind, by name.
+async fn by_name<R: Resource>(client: &Client) -> Result<BTreeMap<String, R>> {
+    let all = objects::list::<R>(client, "").await?;
+    Ok(all.into_iter().map(|object| (object.meta().name.clone(), object)).collect())
+}
+
+fn line(of: &Candidate) -> Vec<String> {
+    let figure = |of: Option<f64>| of.map_or_else(|| "-".to_owned(), |figure| format!("{figure:.2}"));
+    vec![
+        of.cluster.clone(),
+        if of.fits { "yes" } else { "no" }.to_owned(),
+        output::bytes(of.cached_bytes),
+        output::bytes(of.missing_bytes),
+        figure(of.seconds),
+        figure(of.cost),
+        output::bytes(of.room_bytes),
+        output::plain(&of.reasons.join("; ")),
+    ]
+}

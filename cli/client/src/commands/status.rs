@@ -1,0 +1,214 @@
+//! `fluvial status`: the fleet on one screen.
+//!
+//! Almost everything comes from SQL, so the output is bounded for any number of datasets and shows only what the user may list.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use fluvial_model::kinds::BackupRepository;
+use fluvial_model::meta::ConditionStatus;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::query;
+use crate::args::duration;
+use crate::client::{self, Failure, JSON};
+use crate::wait::{WaitReason, scan_problem};
+use crate::{objects, output};
+
+/// Rows shown in each section.
+const MAX_ROWS: usize = 10;
+/// How long another hub may take to answer.
+const HUB_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The key in the JSON output, the title, and the query of each section.
+const SECTIONS: [(&str, &str, &str); 8] = [
+    (
+        "clusters",
+        "Clusters",
+        "select name, state, used_bytes, capacity_bytes, 100.0 * used_bytes / capacity_bytes as full_percent \
+         from clusters order by state = 'Ready', full_percent desc, name",
+    ),
+    (
+        "storages",
+        "Storages",
+        "select name, cluster, homes as copies, used_bytes from storages order by used_bytes desc",
+    ),
+    (
+        "datasets",
+        "Largest datasets",
+        "select namespace, name, total_bytes, files from datasets where root is not null order by total_bytes desc",
+    ),
+    (
+        "running",
+        "Running and waiting operations",
+        "select namespace, name, kind, phase, \
+         case when kind != 'DataProcess' then 100.0 * bytes_done / bytes_total end as done_percent, message as reason \
+         from operations where phase in ('Executing', 'Paused', 'Pending') order by phase, started_at desc",
+    ),
+    (
+        "failed",
+        "Failed operations",
+        "select namespace, name, kind, substr(finished_at, 1, 19) || 'Z' as ended, message as reason from operations \
+         where phase = 'Failed' order by finished_at desc",
+    ),
+    (
+        "engines",
+        "Datasets whose engine is not ready",
+        "select namespace, dataset as name, cluster, engine, message as reason from engines where state != 'Ready' \
+         order by namespace, dataset, cluster",
+    ),
+    (
+        "unlisted",
+        "Datasets whose sources are not listed",
+        "select namespace, name, '' as reason from datasets \
+         where (root is null and engine != 'vineyard') or phase = 'Failed'",
+    ),
+    (
+        "problems",
+        "Other problems",
+        "select namespace, name, 'DatasetMount' as kind, message as reason from mounts \
+           where phase != 'Mounted' and message != '' \
+         union all select namespace, dataset || '.' || cluster, 'CacheLocation', \
+           case phase when 'Partial' then 'the cache has no room for all of it' else 'filling the cache failed' end \
+           from cache_locations where phase in ('Failed', 'Partial') \
+         union all select namespace, name, 'Placement', 'no cluster is chosen: ' || reasons from placements \
+           where clusters = '[]'",
+    ),
+];
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// First wait until every hub answers and has a vote.
+    #[arg(long)]
+    wait: bool,
+    /// With --wait: also wait until there are at least this many hubs.
+    #[arg(long, value_name = "N", requires = "wait")]
+    hubs: Option<usize>,
+    /// How long to wait.
+    #[arg(long, default_value = "2m", value_parser = duration)]
+    timeout: Duration,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: output::Form,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    if arguments.wait {
+        wait_for_hubs(&kubeconfig, arguments.hubs.unwrap_or(0), arguments.timeout).await?;
+    }
+    let client = client::connect(kubeconfig.clone()).await?;
+    let hubs = hubs(&client, &kubeconfig).await?;
+    // Print each section when it is ready: without a quorum, only the hubs can be shown.
+    let mut report = json!({});
+    let mut add = |key: &str, title: &str, rows: Vec<Value>| {
+        let text = if arguments.output == output::Form::Table { section(title, &rows) } else { String::new() };
+        report[key] = rows.into_iter().take(MAX_ROWS).collect();
+        output::print(&text)
+    };
+    add("hubs", "Hubs", hubs)?;
+    for (key, title, sql) in SECTIONS {
+        let sql = format!("{sql} limit {}", MAX_ROWS + 1);
+        let ask = || query::ask(&client, &sql, query::Form::Json, "linearizable");
+        let answer = match ask().await {
+            // Users often run this just after a hub has failed, when a query may time out during the election.
+            Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await?,
+            answer => answer?,
+        };
+        let mut rows: Vec<Value> = serde_json::from_slice(&answer).context("reading the hub's response")?;
+        if key == "unlisted" {
+            for row in &mut rows {
+                let problem =
+                    scan_problem(&client, &output::cell(&row["namespace"]), &output::cell(&row["name"])).await;
+                row["reason"] = json!(problem);
+            }
+        }
+        add(key, title, rows)?;
+    }
+    add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?)?;
+    if arguments.output != output::Form::Table {
+        return output::value(&report, arguments.output);
+    }
+    let idle = [
+        ("datasets", "No dataset is ready."),
+        ("running", "No operation is running."),
+        ("failed", "No operation has failed."),
+    ];
+    let idle: Vec<&str> = idle.iter().filter(|(key, _)| report[key][0].is_null()).map(|(_, text)| *text).collect();
+    output::print(&idle.join(" "))
+}
+
+/// The hubs, and whether each answers from here. Empty for a user who may not list them.
+async fn hubs(client: &Client, kubeconfig: &Option<PathBuf>) -> Result<Vec<Value>> {
+    let list = match client::get(client, "/apis/fluvial.io/v1alpha1/hubs", JSON).await {
+        Err(failure) if failure.code() == Some(403) => Value::Null,
+        list => list?,
+    };
+    let check = async |hub: &Value| {
+        let server = format!("https://{}", output::cell(&hub["address"]));
+        let state = match tokio::time::timeout(HUB_TIMEOUT, client::connect_to(kubeconfig.clone(), Some(&server))).await
+        {
+            Ok(Ok(client)) => {
+                let call = client::Call { method: http::Method::GET, path: "/readyz", content: None, accept: "*/*" };
+                let ready = tokio::time::timeout(HUB_TIMEOUT, client::bytes(&client, call)).await;
+                if matches!(ready, Ok(Ok(_))) { "Ready" } else { "NotReady" }
+            }
+            _ => "Unreachable",
+        };
+        let role = if hub["leader"] == true { json!("leader") } else { hub["role"].clone() };
+        json!({ "name": hub["name"], "state": state, "role": role, "address": hub["address"] })
+    };
+    Ok(futures::future::join_all(list["items"].as_array().into_iter().flatten().map(|hub| Box::pin(check(hub)))).await)
+}
+
+async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Duration) -> Result<()> {
+    let (deadline, mut waiting) = (Instant::now() + timeout, WaitReason::new());
+    loop {
+        let found = async { hubs(&client::connect(kubeconfig.clone()).await?, kubeconfig).await };
+        let reason = match found.await {
+            Ok(hubs) => {
+                let ready = hubs.iter().filter(|hub| hub["state"] == "Ready" && hub["role"] != "learner").count();
+                let wanted = hubs.len().max(count);
+                if ready == wanted {
+                    return Ok(());
+                }
+                format!("{ready} of {wanted} hubs are ready")
+            }
+            Err(error) if error.downcast_ref().is_some_and(Failure::is_transient) => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        ensure!(Instant::now() < deadline, "after {timeout:?}: {reason}");
+        waiting.update(&reason);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {
+    let repositories = match objects::list::<BackupRepository>(client, "").await {
+        Err(error) if client::is_forbidden(&error) => Vec::new(),
+        repositories => repositories?,
+    };
+    let problem = |repository: BackupRepository| {
+        let ready = repository.status?.conditions.into_iter().find(|condition| condition.kind == "Ready")?;
+        (ready.status != ConditionStatus::True)
+            .then(|| json!({ "name": repository.metadata.name, "reason": ready.message }))
+    };
+    Ok(repositories.into_iter().filter_map(problem).collect())
+}
+
+/// A titled table; nothing without rows. The suffixes `_bytes` and `_percent` of a column choose its format.
+fn section(title: &str, rows: &[Value]) -> String {
+    let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
+    let cell = |column: &str, value: &Value| match column.split_once('_') {
+        Some((_, "bytes")) => output::size(value.as_u64().unwrap_or(0)),
+        Some((_, "percent")) => value.as_f64().map_or_else(|| "-".to_owned(), |share| format!("{}%", share.floor())),
+        _ => output::cell(value),
+    };
+    let headings: Vec<String> = first.keys().map(|key| key.split('_').next().unwrap_or(key).to_uppercase()).collect();
+    let cells = rows.iter().take(MAX_ROWS).map(|row| first.keys().map(|key| cell(key, &row[key])).collect());
+    let more = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
+    format!("{title}{more}:\n{}\n", output::table(&headings, cells.collect(), &[]))
+}

@@ -1,0 +1,117 @@
+//! `fluvial storage`: locations for homes, the replicas of record of datasets.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use fluvial_model::kinds::{Storage, StorageSpec};
+use fluvial_model::resource::Resource as _;
+use kube::Client;
+
+use super::dataset::location_uri;
+use super::options::{self, Options, OptionsSecret, SplitOptions};
+use crate::args::bytes;
+use crate::kinds::in_path;
+use crate::{client, objects, output};
+
+/// Storages are cluster-scoped, so their Secrets are kept in this namespace.
+const SECRETS_IN: &str = "default";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a Storage, and check that its cluster can write to it.
+    Create(Box<Create>),
+    /// Check a Storage: its cluster writes and deletes a small test file.
+    Check { name: String },
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    name: String,
+    /// The location: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder.
+    #[arg(long)]
+    uri: String,
+    /// The cluster that it belongs to; for file://, the only one that can access it.
+    #[arg(long)]
+    cluster: String,
+    #[command(flatten)]
+    options: Options,
+    /// The capacity for datasets, such as 20Gi.
+    #[arg(long, value_name = "BYTES", value_parser = bytes)]
+    capacity: Option<u64>,
+    /// The price of keeping a GB for a month.
+    #[arg(long)]
+    price_per_gb_month: Option<f64>,
+    /// Do not check the location and the credentials.
+    #[arg(long)]
+    no_check: bool,
+    #[command(flatten)]
+    print: output::CreateOutput,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let arguments = match command {
+        Command::Create(arguments) => *arguments,
+        Command::Check { name } => {
+            return match check(&client::connect(kubeconfig).await?, &name).await? {
+                None => output::print(&format!("storage \"{name}\" can be written")),
+                Some(problem) => bail!("storage \"{name}\" cannot be written: {problem}"),
+            };
+        }
+    };
+    let spec = StorageSpec {
+        uri: location_uri(&arguments.uri).context("--uri")?,
+        cluster: arguments.cluster,
+        capacity_bytes: arguments.capacity,
+        price_per_gb_month: arguments.price_per_gb_month,
+        ..StorageSpec::default()
+    };
+    let options = arguments.options.sorted()?;
+    let client = client::connect(kubeconfig).await?;
+    let created = create(&client, &arguments.name, spec, options).await?;
+    let name = &arguments.name;
+    if !arguments.no_check {
+        match check(&client, name).await {
+            Ok(None) => {}
+            Ok(Some(problem)) => {
+                let removed = super::delete::remove(&client, &objects::path(&Storage::INFO, "", Some(name))).await;
+                removed
+                    .with_context(|| format!("storage \"{name}\" cannot be written ({problem}); deleting it again"))?;
+                bail!(
+                    "storage \"{name}\" was not created: {problem}; check --uri, --option endpoint=URL and the keys, or \
+                     create it anyway with --no-check"
+                );
+            }
+            Err(error) => eprintln!("warning: not checked: {error:#}; to try again: fluvial storage check {name}"),
+        }
+    }
+    arguments.print.print(&format!("storage.fluvial.io/{name} created"), &created)
+}
+
+/// Why the Storage's agent cannot write to it, if it cannot.
+///
+/// # Errors
+/// If the check could not be made, for example because the agent is not connected.
+async fn check(client: &Client, name: &str) -> Result<Option<String>> {
+    let path = format!("{}/check", objects::path(&Storage::INFO, "", Some(in_path("storage", name)?)));
+    let answer = client::write(client, http::Method::POST, &path, None).await?;
+    let message = output::cell(&answer["message"]);
+    match answer["writable"].as_bool() {
+        Some(writable) => Ok((!writable).then_some(message)),
+        None => bail!("{message}"),
+    }
+}
+
+/// Creates a Storage and the Secret for its secret options.
+///
+/// # Errors
+/// If the hub rejects the request, in which case neither is created.
+pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: SplitOptions) -> Result<Storage> {
+    let secret =
+        OptionsSecret::new(SECRETS_IN, format!("{name}-storage-options"), format!("storage.{name}"), options.secret);
+    let spec = StorageSpec { options: options.plain, encrypt_options: secret.references(true), ..spec };
+    let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
+    let path = objects::path(&Storage::INFO, "", None);
+    let created = options::create_with(client, &path, &storage, &secret).await?;
+    Storage::from_value(&created).context("reading the hub's response")
+}

@@ -1,0 +1,172 @@
+//! The steps of `fluvial demo` after its hubs and members have started, and its S3 endpoint.
+
+mod bucket;
+mod compare;
+mod endpoint;
+mod retry;
+mod show;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use fluvial_model::kinds::{
+    CacheLocation, ClusterChoice, Dataset, DatasetChoice, DatasetStatus, Home, MigrateMode, Mount, PlacementSpec,
+    StorageSpec,
+};
+use futures::future::LocalBoxFuture;
+use kube::Client;
+
+pub use self::endpoint::Endpoint;
+pub use self::show::Show;
+use crate::commands::options::{self, SplitOptions};
+use crate::commands::progress::Progress;
+use crate::commands::{cluster, dataset, migrate, placement, query, storage};
+use crate::{objects, output};
+
+const NAMESPACE: &str = "default";
+pub const ONPREM: &str = "onprem";
+pub const CLOUD: &str = "cloud";
+pub const BUCKET: &str = "datasets";
+const DISK: &str = "onprem-disk";
+const STORE: &str = "cloud-s3";
+const DATASET: &str = "sample";
+const PLACEMENT: &str = "near-the-gpus";
+/// The timeout for steps that depend on the data size: enough for a terabyte at 30 MB/s.
+const DATA_LIMIT: Duration = Duration::from_secs(10 * 3600);
+/// The timeout for the other steps.
+const STEP_LIMIT: Duration = Duration::from_secs(120);
+pub const STEPS: usize = 9;
+
+/// Finishes the step in which [`ONPREM`] and [`CLOUD`] joined, and runs all later ones.
+pub fn steps<'a>(
+    show: &'a mut Show,
+    client: Client,
+    endpoint: &'a Endpoint,
+    source: &'a Path,
+) -> LocalBoxFuture<'a, Result<()>> {
+    Box::pin(perform(show, client, endpoint, source))
+}
+
+async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &Path) -> Result<()> {
+    make_storages(&client, source, endpoint).await?;
+    show.done(&format!("onprem has the store {DISK}, cloud has {STORE} at {}", endpoint.url()))?;
+
+    show.step(&format!("the dataset \"{DATASET}\" is created from {}", source.display()))?;
+    let mount = Mount { mount_point: file_uri(source)?, path: "/".into(), ..Mount::default() };
+    let request = || dataset::CreateParams { name: DATASET.into(), mounts: vec![mount.clone()], ..Default::default() };
+    retry::create(|| dataset::create(&client, NAMESPACE, request())).await?;
+    let listed = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
+    show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short(listed.root.as_deref())))?;
+
+    show.step("a Placement caches it in one cluster that can read it")?;
+    show.done(&place_cache(&client).await?)?;
+
+    show.step(&format!("it migrates to the store {STORE} of the other cloud"))?;
+    let result = move_to_cloud(&client).await?;
+    show.done(&result)?;
+
+    show.step("source and target are compared byte by byte, independently of Fluvial")?;
+    let home = home(&client).await?;
+    let (folder, from) = (endpoint.folder(&home.uri)?, source.to_owned());
+    let same = fluvial_seams::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
+    show.done(&format!("{} files, {}, all the same", same.files, output::bytes(same.bytes)))?;
+
+    show.step("three SQL queries on the catalog")?;
+    for sql in QUERIES {
+        let answer = query::ask(&client, sql, query::Form::Table, "linearizable").await?;
+        let answer = serde_json::from_slice(&answer).context("reading the hub's response")?;
+        show.note(&format!("> {sql}"))?;
+        show.note(&query::table(&answer))?;
+    }
+    show.done("answered from the catalog, linearizable")?;
+
+    show.step("the cluster onprem is removed")?;
+    let mut reported = Vec::new();
+    cluster::remove(&client, ONPREM, Some(STEP_LIMIT), &mut |line: &str| reported.push(line.to_owned())).await?;
+    reported.iter().try_for_each(|line| show.note(line))?;
+    show.done("its cache is emptied and its certificate revoked")?;
+
+    show.step("the dataset is still complete in the cloud")?;
+    let home = self::home(&client).await?;
+    show.done(&format!("{} at {}", output::bytes(home.bytes), home.uri))
+}
+
+const QUERIES: [&str; 3] = [
+    "select name, state, platform, agent_version from clusters order by name",
+    "select 'home' as what, dataset, cluster, bytes, uri as at from homes union all \
+     select 'cache', dataset, cluster, cached_bytes, engine from cache_locations",
+    "select name, phase, from_cluster, to_cluster, files_done, bytes_done, round(bytes_per_second / 1e6, 1) as mb_per_s \
+     from operations",
+];
+
+async fn make_storages(client: &Client, source: &Path, endpoint: &Endpoint) -> Result<()> {
+    // This Storage assigns the source to one cluster. Both agents run on this machine, so either could read it.
+    let disk = StorageSpec { uri: file_uri(source)?, cluster: ONPREM.into(), ..StorageSpec::default() };
+    retry::create(|| storage::create(client, DISK, disk.clone(), SplitOptions::default())).await?;
+    let cloud = StorageSpec { uri: format!("s3://{BUCKET}/homes"), cluster: CLOUD.into(), ..StorageSpec::default() };
+    let (access_key, secret_key) = endpoint.keys();
+    let text = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    let open = BTreeMap::from([("endpoint", &*endpoint.url()), ("region", "us-east-1")].map(text));
+    let hidden = BTreeMap::from([("access_key_id", access_key), ("secret_access_key", secret_key)].map(text));
+    retry::create(async || {
+        storage::create(client, STORE, cloud.clone(), options::sort(open.clone(), hidden.clone())?).await
+    })
+    .await
+}
+
+fn file_uri(folder: &Path) -> Result<String> {
+    let path = folder.to_str().with_context(|| format!("--source {}: must be UTF-8", folder.display()))?;
+    Ok(format!("file://{path}"))
+}
+
+/// Caches the dataset and returns a summary.
+async fn place_cache(client: &Client) -> Result<String> {
+    let spec = PlacementSpec {
+        datasets: DatasetChoice { names: vec![DATASET.into()], selector: None },
+        clusters: ClusterChoice { names: vec![ONPREM.into()], ..ClusterChoice::default() },
+        ..PlacementSpec::default()
+    };
+    retry::create(|| placement::create(client, NAMESPACE, PLACEMENT, spec.clone())).await?;
+    let (_, locations) = placement::filled(client, NAMESPACE, PLACEMENT, DATA_LIMIT).await?;
+    let held = |location: &CacheLocation| {
+        let status = location.status.clone().unwrap_or_default();
+        let media = status.nodes.iter().flat_map(|node| &node.media);
+        let media: Vec<_> = media.map(|m| format!("{} on {}", output::bytes(m.cached_bytes), m.medium)).collect();
+        format!("{}: {} files, {}", location.spec.cluster, status.cached_files, media.join(", "))
+    };
+    Ok(locations.iter().map(held).collect::<Vec<_>>().join("; "))
+}
+
+/// Migrates the dataset, with a progress bar on a terminal, and returns a summary.
+async fn move_to_cloud(client: &Client) -> Result<String> {
+    let name = format!("{DATASET}-to-cloud");
+    let request = migrate::CreateParams {
+        dataset: DATASET.into(),
+        to: STORE.into(),
+        mode: MigrateMode::Copy,
+        name: name.clone(),
+        ..migrate::CreateParams::default()
+    };
+    retry::create(|| migrate::create(client, NAMESPACE, &request)).await?;
+    let status = migrate::follow(client, NAMESPACE, &name, DATA_LIMIT, &mut Progress::stderr()).await?;
+    migrate::complete(&name, &status)?;
+    let route = status.plan.map(|plan| format!("{} by {}", plan.route, plan.executor)).unwrap_or_default();
+    let rate = status.operation.progress.bytes_per_second / 1e6;
+    Ok(format!("{route}, {rate:.1} MB/s, verified at the target"))
+}
+
+/// The home in the cloud, which must be of the dataset's own version.
+async fn home(client: &Client) -> Result<Home> {
+    let dataset = objects::get::<Dataset>(client, NAMESPACE, DATASET).await?.context("the dataset is gone")?;
+    let DatasetStatus { root, homes, .. } = dataset.status.unwrap_or_default();
+    let home =
+        homes.into_iter().find(|home| home.storage == STORE).context("the catalog lists no home in the cloud")?;
+    ensure!(root.as_ref() == Some(&home.root), "the home in the cloud does not match the dataset's version");
+    Ok(home)
+}
+
+fn short(root: Option<&str>) -> &str {
+    root.and_then(|root| root.get(..12)).unwrap_or_default()
+}

@@ -1,0 +1,140 @@
+//! Reads manifests as kubectl does: YAML with merge keys, streams of JSON objects, lists, and directories of files.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail};
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+/// The input size limit: far above the hub's limit per object, to allow files with many objects.
+const MAX_INPUT: u64 = 64 * 1024 * 1024;
+
+/// The objects in a file, in stdin (`-`) or in the manifests of a directory, each with its position for errors.
+pub fn load(path: &Path) -> Result<Vec<(String, Value)>> {
+    if !path.is_dir() {
+        return documents(&path.display().to_string(), &read(path)?);
+    }
+    let entries = std::fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut files: Vec<std::path::PathBuf> = entries.with_context(|| format!("reading {}", path.display()))?;
+    files.retain(|file| {
+        file.is_file() && matches!(file.extension().and_then(|e| e.to_str()), Some("yaml" | "yml" | "json"))
+    });
+    files.sort();
+    Ok(files.iter().map(|file| load(file)).collect::<Result<Vec<_>>>()?.concat())
+}
+
+fn read(file: &Path) -> Result<String> {
+    let shown = || format!("reading {}", file.display());
+    let mut text = String::new();
+    let size = if file.as_os_str() == "-" {
+        std::io::stdin().lock().take(MAX_INPUT + 1).read_to_string(&mut text).context("reading stdin")?
+    } else {
+        std::fs::File::open(file)
+            .with_context(shown)?
+            .take(MAX_INPUT + 1)
+            .read_to_string(&mut text)
+            .with_context(shown)?
+    };
+    if size as u64 > MAX_INPUT {
+        bail!("{} has more than {MAX_INPUT} bytes", file.display());
+    }
+    Ok(text)
+}
+
+/// The objects in a text. Lists are split into their items, and empty documents are skipped.
+fn documents(file: &str, text: &str) -> Result<Vec<(String, Value)>> {
+    let at = |position: usize| format!("{file}, document {}", position + 1);
+    // JSON first: a YAML parser refuses surrogate pairs and concatenated objects.
+    let as_json: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
+    let values = as_json.or_else(|_| {
+        let yaml = serde_yaml_ng::Deserializer::from_str(text).enumerate();
+        yaml.map(|(n, document)| Value::deserialize(document).map(merged).with_context(|| at(n))).collect::<Result<_>>()
+    })?;
+    let mut found = Vec::new();
+    for (position, value) in values.into_iter().enumerate().filter(|(_, value)| !value.is_null()) {
+        let Some(kind) = value["kind"].as_str().and_then(|kind| kind.strip_suffix("List")) else {
+            found.push((at(position), value));
+            continue;
+        };
+        let Some(items) = value["items"].as_array() else { bail!("{}: a List without items", at(position)) };
+        for (n, mut item) in items.iter().cloned().enumerate() {
+            // The items of a `DatasetList` need not repeat their kind.
+            if let Some(fields) = item.as_object_mut().filter(|_| !kind.is_empty()) {
+                fields.entry("apiVersion").or_insert_with(|| value["apiVersion"].clone());
+                fields.entry("kind").or_insert_with(|| json!(kind));
+            }
+            found.push((format!("{}, item {}", at(position), n + 1), item));
+        }
+    }
+    Ok(found)
+}
+
+/// Resolves YAML merge keys (`<<: *anchor`), innermost first. A mapping's own keys win, then the earlier anchors.
+fn merged(value: Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(merged).collect(),
+        Value::Object(fields) => {
+            let mut fields: serde_json::Map<_, _> = fields.into_iter().map(|(key, item)| (key, merged(item))).collect();
+            let sources = match fields.get("<<") {
+                Some(Value::Array(items)) if items.iter().all(Value::is_object) => items.clone(),
+                Some(one @ Value::Object(_)) => vec![one.clone()],
+                _ => return Value::Object(fields),
+            };
+            fields.remove("<<");
+            for (key, item) in sources.iter().filter_map(Value::as_object).flatten() {
+                fields.entry(key).or_insert_with(|| item.clone());
+            }
+            Value::Object(fields)
+        }
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_are_split_numbered_and_lists_taken_apart() {
+        let text = "---\na: 1\n---\n# nothing\n---\nkind: List\nitems: [{b: 2}, {c: 3}]\n";
+        let found = documents("f", text).unwrap();
+        let shown: Vec<(&str, Value)> = found.iter().map(|(at, value)| (at.as_str(), value.clone())).collect();
+        assert_eq!(
+            shown,
+            [
+                ("f, document 1", json!({ "a": 1 })),
+                ("f, document 3, item 1", json!({ "b": 2 })),
+                ("f, document 3, item 2", json!({ "c": 3 })),
+            ]
+        );
+        assert_eq!(documents("f", "{\"a\": [1, null]}").unwrap()[0].1, json!({ "a": [1, null] }));
+        assert!(format!("{:#}", documents("f", "a: 1\n---\n: : [").unwrap_err()).starts_with("f, document 2: "));
+    }
+
+    #[test]
+    fn what_kubectl_reads_is_read() {
+        for (text, expected) in [
+            (r#"{"a": "\ud83d\ude00"} {"b": 2}"#, json!([{ "a": "\u{1f600}" }, { "b": 2 }])),
+            ("{a: 1}", json!([{ "a": 1 }])),
+            (
+                "a: &a {x: 1, z: 1}\nb: &b {<<: *a, x: 2}\nc: {<<: [*b, *a]}",
+                json!([{ "a": { "x": 1, "z": 1 }, "b": { "x": 2, "z": 1 }, "c": { "x": 2, "z": 1 } }]),
+            ),
+            ("{apiVersion: v1, kind: SecretList, items: [{}]}", json!([{ "apiVersion": "v1", "kind": "Secret" }])),
+        ] {
+            let found: Value = documents("f", text).unwrap().into_iter().map(|(_, value)| value).collect();
+            assert_eq!(found, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_directory_gives_its_manifests_in_the_order_of_their_names() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [("b.json", "{\"b\": 1}"), ("a.yaml", "a: 1"), ("README.md", ": [")] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        let found: Value = load(folder.path()).unwrap().into_iter().map(|(_, value)| value).collect();
+        assert_eq!(found, json!([{ "a": 1 }, { "b": 1 }]));
+    }
+}

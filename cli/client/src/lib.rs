@@ -1,0 +1,21 @@
+//! The commands of `fluvial` that are clients of the hub's API, and what all commands share: argument parsers, the API
+//! client and output.
+//!
+//! Start with [`Command`]. The binary adds the commands that run hubs and agents.
+//!
+//! Deliberately absent: the hub and agent crates, so that changing them does not recompile this one.
+
+pub mod args;
+pub mod client;
+mod command;
+pub mod commands;
+pub mod demo;
+pub mod documents;
+pub mod kinds;
+pub mod nouns;
+pub mod objects;
+pub mod output;
+pub mod signals;
+mod wait;
+
+pub use self::command::Command;

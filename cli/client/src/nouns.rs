@@ -1,0 +1,70 @@
+//! The verbs that every noun has: `fluvial storage delete x` is `fluvial delete storage x`.
+//!
+//! Each verb is a copy of the generic command with the kind filled in, so both spellings have the same options.
+
+use clap::{ArgMatches, Command};
+
+/// Each noun, and the resource that it stands for.
+const NOUNS: [(&str, &str); 12] = [
+    ("cluster", "clusters"),
+    ("dataset", "datasets"),
+    ("flow", "dataflows"),
+    ("hook", "sourcehooks"),
+    ("link", "links"),
+    ("mounts", "datasetmounts"),
+    ("namespace", "namespaces"),
+    ("placement", "placements"),
+    ("repository", "backuprepositories"),
+    ("storage", "storages"),
+    ("token", "jointokens"),
+    ("user", "users"),
+];
+
+/// Each verb, and the generic command behind it.
+const VERBS: [(&str, &str); 6] = [
+    ("list", "get"),
+    ("get", "get"),
+    ("describe", "describe"),
+    ("edit", "edit"),
+    ("label", "label"),
+    ("delete", "delete"),
+];
+
+/// The argument by which generic commands take the kind.
+const KIND: &str = "kind";
+
+/// The resource that a noun stands for.
+pub(crate) fn resource(noun: &str) -> Option<&'static str> {
+    NOUNS.iter().find(|(name, _)| *name == noun).map(|(_, resource)| *resource)
+}
+
+/// Gives each noun the verbs that it does not implement itself.
+pub fn add_verbs(mut root: Command) -> Command {
+    for (noun, about) in
+        [("link", "Manage the bandwidth and price of links between clusters"), ("mounts", "List and inspect mounts")]
+    {
+        root = root.subcommand(Command::new(noun).about(about).subcommand_required(true).arg_required_else_help(true));
+    }
+    for (verb, generic) in VERBS {
+        let Some(generic) = root.find_subcommand(generic).cloned() else { continue };
+        for (noun, resource) in NOUNS {
+            // Only the hub writes join tokens.
+            let applies = noun != "token" || !matches!(verb, "edit" | "label");
+            if applies && root.find_subcommand(noun).is_some_and(|noun| noun.find_subcommand(verb).is_none()) {
+                let command = generic
+                    .clone()
+                    .name(verb)
+                    .mut_arg(KIND, |kind| kind.long(KIND).hide(true).required(false).default_value(resource));
+                root = root.mut_subcommand(noun, |noun| noun.subcommand(command));
+            }
+        }
+    }
+    root
+}
+
+/// The generic command and its arguments, if the user called one of the added verbs.
+pub(crate) fn generic(matches: &ArgMatches) -> Option<(&'static str, &ArgMatches)> {
+    let (verb, arguments) = matches.subcommand()?.1.subcommand()?;
+    let (_, generic) = VERBS.iter().find(|(name, _)| *name == verb)?;
+    arguments.ids().any(|id| id == KIND).then_some((*generic, arguments))
+}

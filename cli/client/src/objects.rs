@@ -1,0 +1,111 @@
+//! Objects of the model's kinds, typed, over the hub's API.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use fluvial_model::resource::{KindInfo, Resource, Scope};
+use kube::Client;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use crate::client::{self, JSON};
+use crate::kinds::in_path;
+
+/// The poll interval while waiting for an object.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The API path of all objects of a kind in a namespace, or of one.
+pub fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
+    let root = if info.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", info.group) };
+    let space = match info.scope {
+        Scope::Namespaced => format!("/namespaces/{namespace}"),
+        Scope::Cluster => String::new(),
+    };
+    let name = name.map(|name| format!("/{name}")).unwrap_or_default();
+    format!("{root}/{}{space}/{}{name}", info.version, info.plural)
+}
+
+/// Reads an object; `None` if it does not exist.
+///
+/// # Errors
+/// If the API call fails.
+pub(crate) async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<Option<R>> {
+    match client::get(client, &path(&R::INFO, namespace, Some(name)), JSON).await {
+        Ok(object) => R::from_value(&object).map(Some).context("reading the hub's response"),
+        Err(failure) if failure.is_not_found() => Ok(None),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Lists all objects of a kind in a namespace.
+///
+/// # Errors
+/// If the API call fails.
+pub async fn list<R: Resource>(client: &Client, namespace: &str) -> Result<Vec<R>> {
+    let all = client::get(client, &path(&R::INFO, namespace, None), JSON).await?;
+    let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
+    items.map(R::from_value).collect::<Result<_, _>>().with_context(|| format!("reading the {}", R::INFO.plural))
+}
+
+/// Polls an object until `evaluate` returns a value, for at most `limit`.
+///
+/// # Errors
+/// The error from `evaluate`, or a timeout that names `what`.
+pub async fn until<R: Resource, T>(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    limit: Duration,
+    what: &str,
+    mut evaluate: impl FnMut(Option<R>) -> Result<Option<T>>,
+) -> Result<T> {
+    let deadline = Instant::now() + limit;
+    loop {
+        match get(client, namespace, name).await {
+            Err(error)
+                if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::is_transient) => {}
+            object => {
+                if let Some(found) = evaluate(object?)? {
+                    return Ok(found);
+                }
+            }
+        }
+        if Instant::now() >= deadline {
+            bail!(
+                "{what} is not done after {limit:?}; it is still in progress: check its status with `fluvial get \
+                 {} {name}`",
+                R::INFO.singular
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Reads an object that must exist.
+///
+/// # Errors
+/// If it does not; the error lists some that do.
+pub async fn require<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<R> {
+    if let Some(found) = get(client, namespace, in_path(R::INFO.singular, name)?).await? {
+        return Ok(found);
+    }
+    let place = if namespace.is_empty() { String::new() } else { format!(" in namespace \"{namespace}\"") };
+    let names = names(client, &path(&R::INFO, namespace, None), 10).await.unwrap_or_default();
+    let others = if names.is_empty() { String::new() } else { format!("; there are: {}", names.join(", ")) };
+    bail!("there is no {} \"{name}\"{place}{others}", R::INFO.singular)
+}
+
+/// Fails if an object is known not to exist. A user who may not read it passes.
+pub(crate) async fn check_exists<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    match require::<R>(client, namespace, name).await {
+        Err(error) if !client::is_forbidden(&error) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The first `limit` names in a collection.
+pub(crate) async fn names(client: &Client, collection: &str, limit: usize) -> Result<Vec<String>> {
+    let table = client::get(client, &format!("{collection}?limit={limit}"), client::TABLE).await?;
+    let rows = table["rows"].as_array().into_iter().flatten();
+    Ok(rows.filter_map(|row| row["cells"][0].as_str().map(str::to_owned)).collect())
+}

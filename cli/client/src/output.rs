@@ -1,0 +1,251 @@
+//! Command output: tables, JSON, YAML and human-readable sizes.
+//!
+//! Invariants: a closed pipe (`| head`) ends the command without an error; control characters in untrusted text are
+//! escaped; the values of a Secret are never printed.
+
+mod table;
+
+use std::io::{ErrorKind, Write as _};
+
+use anyhow::{Context as _, Result};
+use clap::{Args, ValueEnum};
+use fluvial_model::meta::LAST_APPLIED;
+use fluvial_model::resource::{KindInfo, Resource};
+use serde_json::{Value, json};
+
+pub(crate) use self::table::full_table;
+pub use self::table::table;
+
+/// The output format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Form {
+    #[default]
+    Table,
+    Json,
+    Yaml,
+}
+
+/// The output formats for long listings that are not API objects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Listing {
+    #[default]
+    Table,
+    Json,
+}
+
+/// Writes raw bytes to stdout.
+///
+/// # Errors
+/// If writing fails for a reason other than a closed pipe.
+pub(crate) fn write(bytes: &[u8]) -> Result<()> {
+    let mut out = std::io::stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
+        written => written.context("writing to stdout"),
+    }
+}
+
+/// Prints text and ends its last line.
+///
+/// # Errors
+/// See [`write()`].
+pub fn print(text: &str) -> Result<()> {
+    let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+    write(format!("{text}{end}").as_bytes())
+}
+
+/// The output option of commands that create an object.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct CreateOutput {
+    /// Print the object instead of a message.
+    #[arg(short = 'o', long = "output", value_name = "FORM")]
+    form: Option<ObjectForm>,
+}
+
+/// The output formats for one object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ObjectForm {
+    Json,
+    Yaml,
+    /// KIND/NAME.
+    Name,
+}
+
+impl CreateOutput {
+    /// Whether to print the object instead of status messages.
+    pub(crate) const fn is_object(self) -> bool {
+        self.form.is_some()
+    }
+
+    /// Prints `line`, or the object if requested.
+    ///
+    /// # Errors
+    /// See [`write()`].
+    pub(crate) fn print<R: Resource>(self, line: &str, object: &R) -> Result<()> {
+        self.print_value(line, &format!("{}/{}", kind_name(&R::INFO), object.meta().name), || {
+            object.to_value().context("writing the object")
+        })
+    }
+
+    /// Like `print`, for a value that is not an API object.
+    ///
+    /// # Errors
+    /// See [`write()`].
+    pub(crate) fn print_value(self, line: &str, name: &str, object: impl FnOnce() -> Result<Value>) -> Result<()> {
+        match self.form {
+            None => print(line),
+            Some(ObjectForm::Name) => print(name),
+            Some(ObjectForm::Json) => value(&object()?, Form::Json),
+            Some(ObjectForm::Yaml) => value(&object()?, Form::Yaml),
+        }
+    }
+}
+
+/// `dataset.data.fluid.io`, as `kubectl` writes kinds.
+fn kind_name(info: &KindInfo) -> String {
+    if info.group.is_empty() { info.singular.to_owned() } else { format!("{}.{}", info.singular, info.group) }
+}
+
+/// Prints a value as JSON or YAML.
+///
+/// # Errors
+/// See [`write()`].
+pub fn value(value: &Value, form: Form) -> Result<()> {
+    match form {
+        Form::Yaml => print(&yaml(value)?),
+        Form::Json | Form::Table => {
+            print(&serde_json::to_string_pretty(value).context("writing the response as JSON")?)
+        }
+    }
+}
+
+/// Formats a value as YAML.
+///
+/// # Errors
+/// If serialization fails.
+pub(crate) fn yaml(value: &Value) -> Result<String> {
+    // The library writes YAML 1.2 and cannot be told to quote a string, while kubectl reads YAML 1.1, where `yes` is a
+    // boolean. Such strings are written between two markers, which then become quotes.
+    let marker = format!("q{:032x}q", rand::random::<u128>());
+    let text = serde_yaml_ng::to_string(&mark_ambiguous(value, &marker)).context("writing the response as YAML")?;
+    Ok(text.replace(&marker, "\""))
+}
+
+fn mark_ambiguous(value: &Value, marker: &str) -> Value {
+    let mark = |text: &str| if is_ambiguous(text) { format!("{marker}{text}{marker}") } else { text.to_owned() };
+    match value {
+        Value::String(text) => Value::String(mark(text)),
+        Value::Array(items) => items.iter().map(|item| mark_ambiguous(item, marker)).collect(),
+        Value::Object(fields) => fields.iter().map(|(key, item)| (mark(key), mark_ambiguous(item, marker))).collect(),
+        other => other.clone(),
+    }
+}
+
+/// Whether YAML 1.1, unlike YAML 1.2, may read the unquoted text as something other than a string.
+fn is_ambiguous(text: &str) -> bool {
+    let word = ["y", "n", "yes", "no", "on", "off", "<<", "="].iter().any(|word| text.eq_ignore_ascii_case(word));
+    let number = text.trim_start_matches(['+', '-', '.']).starts_with(|c: char| c.is_ascii_digit())
+        && text.contains(['_', ':'])
+        && text.chars().all(|c| c.is_ascii_hexdigit() || "xo_:.+-".contains(c));
+    word || number
+}
+
+/// Text on one line and without control characters, which could move a terminal's cursor.
+pub fn plain(text: &str) -> String {
+    text.chars()
+        .flat_map(|c| {
+            let (kept, escaped) = if c.is_control() { (None, Some(c.escape_default())) } else { (Some(c), None) };
+            kept.into_iter().chain(escaped.into_iter().flatten())
+        })
+        .collect()
+}
+
+/// A cell of any type as text.
+pub fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => plain(text),
+        other => other.to_string(),
+    }
+}
+
+/// Redacts a Secret's values, and the copies that other clients leave in annotations. The placeholder is not base64, so
+/// the hub rejects it if it is written back.
+pub(crate) fn hide_secrets(object: &mut Value) {
+    let Some(fields) = object.as_object_mut() else { return };
+    for data in ["data", "stringData"] {
+        for value in fields.get_mut(data).and_then(Value::as_object_mut).into_iter().flat_map(|map| map.values_mut()) {
+            *value = json!("<hidden>");
+        }
+    }
+    if let Some(Value::Object(annotations)) = fields.get_mut("metadata").and_then(|meta| meta.get_mut("annotations")) {
+        annotations.remove(LAST_APPLIED);
+    }
+}
+
+/// Formats a human-readable size: `1.50 GiB`.
+pub(crate) fn bytes(count: u64) -> String {
+    indicatif::HumanBytes(count).to_string()
+}
+
+/// Bytes for a table cell, as one word so that the columns can still be split at blanks: `1.50GiB`.
+pub fn size(count: u64) -> String {
+    bytes(count).replace(' ', "")
+}
+
+/// A percentage, rounded down; `-` if `whole` is zero.
+pub(crate) fn percent(part: u64, whole: u64) -> String {
+    (u128::from(part) * 100).checked_div(whole.into()).map_or_else(|| "-".to_owned(), |share| format!("{share}%"))
+}
+
+/// A count with the right form of its noun: `1 file`, `2 files`.
+pub fn count(number: u64, one: &str, many: &str) -> String {
+    format!("{number} {}", if number == 1 { one } else { many })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_are_aligned_and_end_without_spaces() {
+        let headings = ["NAME".to_owned(), "N".to_owned(), "LAST".to_owned()];
+        let rows = vec![vec!["a".into(), "1".into(), "x".into()], vec!["long name".into(), "22".into(), String::new()]];
+        assert_eq!(
+            table(&headings, rows, &[1]),
+            "NAME         N    LAST\na            1    x\nlong name   22\n"
+                .replace("N    LAST", "N   LAST")
+                .replace("1    x", "1   x")
+        );
+    }
+
+    #[test]
+    fn yaml_quotes_strings_that_kubectl_would_read_as_other_types() {
+        let value = json!({ "on": ["yes", "Off", "N", "1_000", "12:30", "yes please", true] });
+        let text = yaml(&value).unwrap();
+        assert_eq!(text, "\"on\":\n- \"yes\"\n- \"Off\"\n- \"N\"\n- \"1_000\"\n- \"12:30\"\n- yes please\n- true\n");
+        assert_eq!(serde_yaml_ng::from_str::<Value>(&text).unwrap(), value);
+    }
+
+    #[test]
+    fn control_characters_do_not_reach_the_terminal() {
+        assert_eq!(plain("a\nb\u{1b}[2Jü"), "a\\nb\\u{1b}[2Jü");
+        assert_eq!(cell(&json!({ "a": 1 })), "{\"a\":1}");
+    }
+
+    #[test]
+    fn a_secrets_values_and_their_copies_are_hidden() {
+        let mut secret = json!({
+            "metadata": { "annotations": { "kubectl.kubernetes.io/last-applied-configuration": "hunter2", "a": "b" } },
+            "data": { "key": "aHVudGVyMg==" },
+        });
+        hide_secrets(&mut secret);
+        assert_eq!(secret, json!({ "metadata": { "annotations": { "a": "b" } }, "data": { "key": "<hidden>" } }));
+    }
+
+    #[test]
+    fn counts_agree_with_their_nouns() {
+        assert_eq!(count(1, "file", "files"), "1 file");
+        assert_eq!(count(0, "file", "files"), "0 files");
+    }
+}

@@ -1,0 +1,56 @@
+//! The age of an object, as tables show it.
+
+use jiff::Timestamp;
+
+/// How long ago, in the few characters that `kubectl` uses: `45s`, `5m30s`, `3h`, `2d4h`, `400d`, `3y40d`.
+#[must_use]
+pub fn age(then: Timestamp, now: Timestamp) -> String {
+    let seconds = now.as_second() - then.as_second();
+    let two = |big: i64, big_unit: &str, small: i64, small_unit: &str| {
+        if small == 0 { format!("{big}{big_unit}") } else { format!("{big}{big_unit}{small}{small_unit}") }
+    };
+    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    match seconds {
+        i64::MIN..=-2 => "<invalid>".to_owned(),
+        -1..=0 => "0s".to_owned(),
+        _ if seconds < 120 => format!("{seconds}s"),
+        _ if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
+        _ if minutes < 180 => format!("{minutes}m"),
+        _ if hours < 8 => two(hours, "h", minutes % 60, "m"),
+        _ if hours < 48 => format!("{hours}h"),
+        _ if days < 8 => two(days, "d", hours % 24, "h"),
+        _ if days < 730 => format!("{days}d"),
+        _ if days < 365 * 8 => two(days / 365, "y", days % 365, "d"),
+        _ => format!("{}y", days / 365),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ages_read_as_in_kubectl() {
+        let now = Timestamp::from_second(1_000_000_000).unwrap();
+        for (seconds, expected) in [
+            (-5, "<invalid>"),
+            (0, "0s"),
+            (45, "45s"),
+            (119, "119s"),
+            (120, "2m"),
+            (330, "5m30s"),
+            (660, "11m"),
+            (10_800, "3h"),
+            (12_600, "3h30m"),
+            (86_400, "24h"),
+            (172_800, "2d"),
+            (187_200, "2d4h"),
+            (34_560_000, "400d"),
+            (98_064_000, "3y40d"),
+            (315_360_000, "10y"),
+        ] {
+            let then = Timestamp::from_second(1_000_000_000 - seconds).unwrap();
+            assert_eq!(age(then, now), expected, "{seconds}");
+        }
+    }
+}
