@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{GetOptions, GetResponse, TxnResponse};
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
 use fluvial_raft::replica::Replica;
 use fluvial_raft::{Leadership, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};

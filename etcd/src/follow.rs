@@ -13,7 +13,7 @@ use std::time::Duration;
 use etcd_client::{
     Event, EventType, GetOptions, KeyValue, WatchOptions, WatchRequestSender, WatchResponse, WatchStream,
 };
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
 use fluvial_raft::StoreError;
 use fluvial_raft::replica::{AuditBatch, Change, Filling};
 use tokio::time::{Instant, timeout};
@@ -36,7 +36,7 @@ const PAGE: i64 = 1000;
 pub(crate) async fn run(inner: Arc<Inner>) {
     loop {
         if let Err(error) = follow(&inner).await {
-            tracing::warn!(error = %fluvial_model::causes::chain(&error), "etcd watch was interrupted");
+            tracing::warn!(error = %fluvial_base::causes::chain(&error), "etcd watch was interrupted");
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }

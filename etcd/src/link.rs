@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Error, KvClient, LeaseClient, WatchClient};
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
 use fluvial_raft::{StoreError, never_sent};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -272,7 +272,7 @@ fn fault(status: &Status, asked: RequestKind) -> Fault {
     let message = status.message();
     let mentions = |text: &str| message.contains(text);
     if never_sent(status) {
-        return Fault::NotDone(fluvial_model::causes::chain(status).to_string());
+        return Fault::NotDone(fluvial_base::causes::chain(status).to_string());
     }
     if status.code() == Code::Unauthenticated
         || mentions("user name is empty")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use etcd_client::KeyValue;
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::{Key, revision};

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use etcd_client::{GetOptions, TxnResponse};
-use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_base::table::Projection;
 use fluvial_raft::health::Failure;
 use fluvial_raft::replica::{Replica, ReplicaError};
 use fluvial_raft::store::{check_key, check_txn};
@@ -40,6 +41,8 @@ pub struct Config {
     pub first: bool,
     /// Where the catalog is kept; created if absent.
     pub data_dir: PathBuf,
+    /// The SQL tables to keep up to date.
+    pub projection: Projection,
     /// How long a call waits for etcd before it gives up.
     pub request: Duration,
     /// How long the disk may take to answer one write of the catalog.
@@ -80,8 +83,8 @@ impl EtcdStore {
     /// another fleet under the prefix.
     pub async fn open(config: Config) -> Result<Self, OpenError> {
         let link = Link::new(config.settings.clone(), config.id)?;
-        let dir = config.data_dir.clone();
-        let replica = tokio::task::spawn_blocking(move || Replica::open(&dir, HISTORY)).await;
+        let (dir, projection) = (config.data_dir.clone(), config.projection);
+        let replica = tokio::task::spawn_blocking(move || Replica::open(&dir, projection, HISTORY)).await;
         let replica = replica.map_err(StoreError::storage)??;
         let (reads, queue) = read::queue();
         let inner = Arc::new(Inner {

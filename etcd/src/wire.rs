@@ -13,8 +13,8 @@
 //! Invariant: transactions keep the model's semantics, even where etcd treats missing keys differently.
 
 use etcd_client::{self as etcd, CompareOp, GetOptions, PutOptions, ResponseHeader, TxnOp, TxnOpResponse};
-use fluvial_model::audit;
-use fluvial_model::store::{Compare, KeyValue, Op, Revision, Txn, prefix_end};
+use fluvial_base::audit;
+use fluvial_base::store::{Compare, KeyValue, Op, Revision, Txn, prefix_end};
 use fluvial_raft::StoreError;
 use prost::Message as _;
 

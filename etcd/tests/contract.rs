@@ -73,7 +73,7 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
         let mut text = String::new();
         for _ in 0..10 {
             let error = EtcdStore::open(common_with(wrong.clone(), dir.path(), 3)).await.err().unwrap();
-            text = fluvial_model::causes::chain(&error).to_string();
+            text = fluvial_base::causes::chain(&error).to_string();
             if !text.contains("in time") {
                 break;
             }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::store::{Event, Op, Revision, Txn};
 use fluvial_etcd::{EtcdStore, OpenError, Settings};
-use fluvial_model::store::{Event, Op, Revision, Txn};
 use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
@@ -156,7 +156,7 @@ async fn watches_miss_nothing_while_members_of_etcd_are_killed() {
         }
         let put = |key: &str| Txn { ops: vec![Op::Put { key: key.into(), value: vec![] }], ..Txn::default() };
         match one.txn(put(&format!("/w/{number}"))).await {
-            Ok(fluvial_model::store::TxnOutcome::Committed { revision }) => written.push(revision),
+            Ok(fluvial_base::store::TxnOutcome::Committed { revision }) => written.push(revision),
             Err(StoreError::UnknownOutcome { .. }) => unknown += 1,
             other => panic!("{other:?}"),
         }

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use jiff::Timestamp;
 
 pub use self::context::{Inputs, Plan, WorkById};
@@ -117,7 +118,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 rescan::end(status);
                 status.rescan_handled = rescan::requested(dataset);
                 status.scanned_time = Some(inputs.now);
-                let (reason, message) = (scanned::SOURCE_UNREADABLE, rescan::UNEXPECTEDLY_EMPTY);
+                let (reason, message) = (scanned::SOURCE_UNREADABLE, UNEXPECTEDLY_EMPTY);
                 condition(inputs, status, scanned::CONDITION, ConditionStatus::False, reason, message);
                 condition(inputs, status, rescan::AWAITING_FILES, ConditionStatus::True, "Empty", message);
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));

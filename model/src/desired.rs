@@ -6,9 +6,10 @@
 //! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
 //! never has different content.
 
+pub use fluvial_base::cache::{DatasetKey, caches_of};
 use serde::{Deserialize, Serialize};
 
-pub use crate::endpoint::{DatasetKey, Endpoint, WorkerNodes, caches_of};
+pub use crate::endpoint::{Endpoint, WorkerNodes};
 use crate::engines::EngineWork;
 use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
 use crate::manifest::Digest;

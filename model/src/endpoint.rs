@@ -11,28 +11,6 @@ use crate::kinds::{Dataset, Mount, SecretKeySelector};
 use crate::manifest::short_hash;
 use crate::uri::Uri;
 
-/// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
-#[must_use]
-pub fn caches_of(namespace: &str, dataset: &str) -> String {
-    format!("cache/{namespace}/{dataset}/")
-}
-
-/// The identity of a dataset in assignments.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct DatasetKey {
-    pub namespace: String,
-    pub name: String,
-    pub uid: String,
-}
-
-impl DatasetKey {
-    /// The id of the dataset's cache assignment.
-    #[must_use]
-    pub fn cache_id(&self) -> String {
-        caches_of(&self.namespace, &self.name) + &self.uid
-    }
-}
-
 /// A storage location to read or write, with references to its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Endpoint {

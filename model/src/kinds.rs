@@ -79,7 +79,7 @@ pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP, VERSION};
 
 use serde_json::Value;
 
-use crate::catalog::Row;
+use crate::catalog::{Projection, Row, TABLES};
 use crate::field::FieldErrors;
 use crate::resource::{DecodeError, Kind, KindInfo, Resource as _, validate};
 
@@ -150,6 +150,9 @@ pub fn kind_of_key(key: &str) -> Option<&'static Kind> {
 pub fn find(group: &str, plural: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|k| k.info.group == group && k.info.plural == plural)
 }
+
+/// The catalog of a hub.
+pub const PROJECTION: Projection = Projection { tables: TABLES, rows: project };
 
 /// The rows that the object stored at `key` shows in the catalog. Unknown keys and values that are not objects project
 /// to nothing.

@@ -5,16 +5,16 @@
 //! [`migration`], [`bandwidth`], [`backup`], [`prefetch`] and [`dataset_controller`] (③ decisions), [`desired`] (④ assignments),
 //! [`manifest`] (⑤ dataset versions), [`report`] (⑦ agent reports) and [`liveness`] (⑧ cluster health).
 //!
+//! The types that the store and the data path also need are defined in `fluvial-base`, and re-exported here.
+//!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 
 pub mod access;
 pub mod age;
-pub mod audit;
 pub mod backup;
 pub mod bandwidth;
 pub mod budget;
 pub mod catalog;
-pub mod causes;
 pub mod cloudevent;
 pub mod concurrency;
 pub mod copies;
@@ -29,7 +29,6 @@ pub mod field;
 pub mod job;
 pub mod kinds;
 pub mod liveness;
-pub mod manifest;
 pub mod meta;
 pub mod metrics;
 pub mod migration;
@@ -37,7 +36,6 @@ pub mod names;
 pub mod notification;
 pub mod placement;
 pub mod prefetch;
-mod problem;
 pub mod ranking;
 pub mod reads;
 pub mod registration;
@@ -49,8 +47,9 @@ pub mod schedule;
 pub mod schema;
 pub mod selector;
 pub mod share;
-pub mod store;
 mod substitution;
 pub mod uri;
 mod value_deserializer;
 pub mod workflow;
+
+pub use fluvial_base::{audit, causes, manifest, store};

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use jiff::Timestamp;
 
 use crate::bandwidth;
@@ -427,7 +428,7 @@ fn cut_over(
         None => route::refreshed_sources(&work.sources, dataset, inputs.storages).is_none(),
     };
     if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
-        return Err((Problem::SOURCE_EMPTY, rescan::UNEXPECTEDLY_EMPTY.to_owned()));
+        return Err((Problem::SOURCE_EMPTY, UNEXPECTEDLY_EMPTY.to_owned()));
     }
     status.root = Some(version.root.clone());
     status.operation.progress = Progress {

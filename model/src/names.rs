@@ -2,7 +2,7 @@
 //!
 //! Sources: RFC 1035 and RFC 1123 as Kubernetes applies them.
 
-use std::fmt::Write as _;
+pub use fluvial_base::text::printable;
 
 /// The group of Fluvial's own kinds.
 pub const FLUVIAL_GROUP: &str = "fluvial.io";
@@ -121,24 +121,6 @@ fn qualified_text(text: &str) -> bool {
     let edge = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = text.as_bytes();
     bytes.len() <= MAX_LABEL && edge(bytes.first()) && edge(bytes.last()) && bytes.iter().all(|b| inner(*b))
-}
-
-/// `text` with everything that could break a line or a terminal escaped, cut to a length that suits an error message.
-#[must_use]
-pub fn printable(text: &str) -> String {
-    const MAX_LENGTH: usize = 120;
-    let mut out = String::new();
-    for c in text.chars().take(MAX_LENGTH) {
-        if c.is_control() {
-            let _ = write!(out, "{}", c.escape_default());
-        } else {
-            out.push(c);
-        }
-    }
-    if text.chars().nth(MAX_LENGTH).is_some() {
-        out.push('…');
-    }
-    out
 }
 
 #[cfg(test)]

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeSet;
 
+pub use fluvial_base::cache::{CachePhase, CacheReport};
+pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Endpoint;
 use crate::engines::{self, EngineReport};
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
-pub use crate::problem::Problem;
 
 /// The key prefix of all reports.
 pub const REPORTS: &str = "/reports/";
@@ -122,71 +123,6 @@ pub struct ProcessReport {
 
 /// The limit of a container's termination message in Kubernetes.
 pub const MAX_RESULT_BYTES: u64 = 4096;
-
-/// The state of a cache, ordered from worst to best.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum CachePhase {
-    Failed,
-    /// Filling ended with files missing, for example because they do not fit.
-    Partial,
-    #[default]
-    #[serde(alias = "")]
-    Filling,
-    /// Files are fetched when they are read.
-    OnDemand,
-    Ready,
-}
-
-impl CachePhase {
-    /// Parses the phase of a CacheLocation. `None` for `Pending`, which means that no agent has reported yet.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        [Self::Failed, Self::Partial, Self::Filling, Self::OnDemand, Self::Ready]
-            .into_iter()
-            .find(|phase| phase.as_str() == text)
-    }
-
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Failed => "Failed",
-            Self::Partial => "Partial",
-            Self::Filling => "Filling",
-            Self::OnDemand => "OnDemand",
-            Self::Ready => "Ready",
-        }
-    }
-}
-
-/// What the cache holds of a dataset.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct CacheReport {
-    /// The cache engine, such as `alluxio`; empty for the native engine.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub engine: String,
-    pub phase: CachePhase,
-    pub root: String,
-    /// The digest of the assigned paths that the phase and totals describe; empty from agents that predate it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub paths_digest: String,
-    pub cached_bytes: u64,
-    pub total_bytes: u64,
-    pub cached_files: u64,
-    pub total_files: u64,
-    pub nodes: Vec<NodeUsage>,
-    /// A token that changes on every write through a volume.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub written: String,
-    pub problem: Option<Problem>,
-}
-
-impl CacheReport {
-    /// Whether the report is known to describe other paths than those with this digest.
-    #[must_use]
-    pub fn describes_other_paths(&self, digest: &str) -> bool {
-        !self.paths_digest.is_empty() && !digest.is_empty() && self.paths_digest != digest
-    }
-}
 
 /// Merges the cache reports of the agent's machine (`own`) and the other nodes into one for the cluster.
 ///

@@ -9,13 +9,10 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use fluvial_base::cache::{RANGE_BYTES, range_end};
 use serde::{Deserialize, Serialize};
 
 use crate::desired::{CacheWork, WorkerNodes};
-
-/// Bytes of a range: large enough that a sequential reader seldom changes owners, small enough that a large model file is
-/// spread over a cluster.
-pub const RANGE_BYTES: u64 = 64 << 20;
 
 /// A node that shares its cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,13 +96,6 @@ pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) ->
 pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a Node> {
     let drawn = |node: &'a Node| (score(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
     nodes.iter().filter(|node| node.capacity_bytes > 0).map(drawn).max_by(compare_scores).map(|(_, node)| node)
-}
-
-/// The end of the range that contains `offset`. A request to its owner must not go past it: two nodes that each fetch some
-/// of the other's range would wait for each other.
-#[must_use]
-pub const fn range_end(offset: u64) -> u64 {
-    (offset / RANGE_BYTES + 1).saturating_mul(RANGE_BYTES)
 }
 
 /// The nodes that may keep the dataset with this uid.

@@ -1,4 +1,4 @@
-//! Conversions between protobuf messages and model types, one file per family.
+//! Conversions between protobuf messages and base types, one file per family.
 
 mod audit;
 pub mod store;

@@ -1,4 +1,4 @@
-//! The wire and the disk format of Fluvial: generated messages, and their conversions to and from `fluvial-model`.
+//! The wire and the disk format of Fluvial: generated messages, and their conversions to and from `fluvial-base`.
 //!
 //! Invariants: fields are added, never renumbered; what is removed stays reserved. Only this crate knows both shapes.
 

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use fluvial_model::audit::Entry;
+use fluvial_base::audit::Entry;
 use fluvial_raft::{Consistency, RaftStore, Store};
 
 #[path = "../tests/common/mod.rs"]

@@ -1,10 +1,10 @@
 //! ② The audit log in the catalog: hash-chained, bounded, and appended by the transactions it describes.
 //!
 //! Invariants: records depend only on the Raft log, so all replicas have the same chain; sequence numbers have no gaps;
-//! pruning leaves a checkpoint (see `fluvial_model::audit`).
+//! pruning leaves a checkpoint (see `fluvial_base::audit`).
 
-use fluvial_model::audit::{Entry, Hash, Head, MAX_AGE_SECONDS, MAX_RECORDS, PRUNE_INTERVAL, Record};
-use fluvial_model::manifest::Digest;
+use fluvial_base::audit::{Entry, Hash, Head, MAX_AGE_SECONDS, MAX_RECORDS, PRUNE_INTERVAL, Record};
+use fluvial_base::manifest::Digest;
 use jiff::{SignedDuration, Timestamp};
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
@@ -129,7 +129,7 @@ fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Optio
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::audit::{Fault, Verifier};
+    use fluvial_base::audit::{Fault, Verifier};
 
     use super::*;
 

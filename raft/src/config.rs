@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use fluvial_base::table::Projection;
+
 /// Default log entries between snapshots: about 15 s at the peak write rate, and a few seconds of replay after a crash.
 pub const SNAPSHOT_AFTER: u64 = 50_000;
 /// Default number of log entries retained behind the snapshot.
@@ -21,6 +23,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Where the other nodes reach this one, as the [`PeerConnector`](crate::PeerConnector) understands it.
     pub address: String,
+    /// The SQL tables to keep up to date.
+    pub projection: Projection,
     pub timings: Timings,
     /// Applied log entries after which a snapshot is due. A large catalog waits longer: see `snapshot.rs`.
     pub snapshot_after: u64,
@@ -38,12 +42,14 @@ impl Config {
         cluster_id: impl Into<String>,
         data_dir: impl Into<PathBuf>,
         address: impl Into<String>,
+        projection: Projection,
     ) -> Self {
         Self {
             node_id,
             cluster_id: cluster_id.into(),
             data_dir: data_dir.into(),
             address: address.into(),
+            projection,
             timings: Timings::default(),
             snapshot_after: SNAPSHOT_AFTER,
             keep_log: KEEP_LOG,

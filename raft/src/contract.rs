@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::store::{Compare, Event, KeyValue, Op, Revision, Txn, TxnOutcome};
+use fluvial_base::store::{Compare, Event, KeyValue, Op, Revision, Txn, TxnOutcome};
 
 use crate::store::{Consistency, ListRequest, MAX_TXN_BYTES, Store, StoreError, Watch};
 

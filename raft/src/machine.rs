@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use fluvial_model::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
+use fluvial_base::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
+use fluvial_base::table::Projection;
 use fluvial_proto::v1;
 use futures::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -63,6 +64,7 @@ pub struct Catalog {
     pub db: Connection,
     pub path: PathBuf,
     pub generation: u64,
+    pub projection: Projection,
     pub at: Position,
     /// The node was shut down: nothing is applied any more.
     pub closed: bool,
@@ -80,7 +82,7 @@ fn generation_of(name: &str) -> Option<u64> {
 impl Catalog {
     /// Opens the newest catalog in `dir` if it is unchanged since a clean close. Otherwise creates an empty one, to be
     /// rebuilt from the snapshot and log; `can_be_made_again` says whether those are complete.
-    pub fn open(dir: &Path, can_be_made_again: bool) -> Result<Self, MachineError> {
+    pub fn open(dir: &Path, projection: Projection, can_be_made_again: bool) -> Result<Self, MachineError> {
         let newest = generations(dir)?.into_iter().max();
         let mut generation = newest.unwrap_or(1);
         let path = dir.join(file_name(generation));
@@ -98,7 +100,7 @@ impl Catalog {
             }
         }
         Self::remove_others(dir, generation)?;
-        Self::at_path(dir, generation)
+        Self::at_path(dir, projection, generation)
     }
 
     /// Closes the catalog cleanly so that it can be reused. If a reader is still active, it is rebuilt at the next
@@ -116,13 +118,13 @@ impl Catalog {
     }
 
     /// Opens one generation.
-    pub fn at_path(dir: &Path, generation: u64) -> Result<Self, MachineError> {
+    pub fn at_path(dir: &Path, projection: Projection, generation: u64) -> Result<Self, MachineError> {
         let path = dir.join(file_name(generation));
         let open_error = |source| MachineError::Open { path: path.clone(), source };
-        let db = schema::open(&path).map_err(open_error)?;
+        let db = schema::open(&path, projection).map_err(open_error)?;
         let at = Position::decode(read_state(&db).map_err(open_error)?)?;
         seen!(CatalogOpened { applied: at.applied.map(Into::into), revision: at.revision });
-        Ok(Self { db, path, generation, at, closed: false })
+        Ok(Self { db, path, generation, projection, at, closed: false })
     }
 
     /// Removes every catalog but that of `keep`.
@@ -161,7 +163,9 @@ impl Catalog {
                     at.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
                     Applied::Nothing
                 }
-                EntryPayload::Normal(command) => apply_command(&txn, &mut at, command.0.clone(), &mut events)?,
+                EntryPayload::Normal(command) => {
+                    apply_command(&txn, self.projection, &mut at, command.0.clone(), &mut events)?
+                }
             });
             at.applied = Some(entry.log_id);
             #[cfg(debug_assertions)]
@@ -198,6 +202,7 @@ fn generations(dir: &Path) -> Result<Vec<u64>, MachineError> {
 
 fn apply_command(
     db: &Connection,
+    projection: Projection,
     at: &mut Position,
     command: Bytes,
     events: &mut Vec<Arc<Event>>,
@@ -210,7 +215,7 @@ fn apply_command(
         Err(error) => return Ok(Applied::Malformed { reason: format!("undecodable command: {error}") }),
     };
     match kind {
-        Kind::Txn(txn) => apply_txn(db, at, txn.into(), events),
+        Kind::Txn(txn) => apply_txn(db, projection, at, txn.into(), events),
         Kind::Compact(upto) if upto > at.revision => Ok(Applied::Future { newest: Revision(at.revision) }),
         Kind::Compact(upto) => {
             if upto > at.compacted {
@@ -222,7 +227,13 @@ fn apply_command(
     }
 }
 
-fn apply_txn(db: &Connection, at: &mut Position, txn: Txn, events: &mut Vec<Arc<Event>>) -> rusqlite::Result<Applied> {
+fn apply_txn(
+    db: &Connection,
+    projection: Projection,
+    at: &mut Position,
+    txn: Txn,
+    events: &mut Vec<Arc<Event>>,
+) -> rusqlite::Result<Applied> {
     if let Some(key) = txn.written_twice() {
         return Ok(Applied::Malformed { reason: format!("key {key:?} is written twice") });
     }
@@ -236,7 +247,7 @@ fn apply_txn(db: &Connection, at: &mut Position, txn: Txn, events: &mut Vec<Arc<
     let revision = Revision(at.revision + 1);
     let mut changes = Vec::with_capacity(txn.ops.len());
     for op in txn.ops {
-        if let Some(event) = apply_op(db, revision, op)? {
+        if let Some(event) = apply_op(db, projection, revision, op)? {
             changes.push(Arc::new(event));
         }
     }
@@ -250,7 +261,7 @@ fn apply_txn(db: &Connection, at: &mut Position, txn: Txn, events: &mut Vec<Arc<
     Ok(Applied::Txn(TxnOutcome::Committed { revision: Revision(at.revision) }))
 }
 
-fn apply_op(db: &Connection, revision: Revision, op: Op) -> rusqlite::Result<Option<Event>> {
+fn apply_op(db: &Connection, projection: Projection, revision: Revision, op: Op) -> rusqlite::Result<Option<Event>> {
     let previous = query::get(db, op.key())?;
     let (key, value) = match op {
         Op::Put { key, value } => (key, Some(value)),
@@ -262,12 +273,12 @@ fn apply_op(db: &Connection, revision: Revision, op: Op) -> rusqlite::Result<Opt
         KeyValue { key: key.clone(), value, create_revision, mod_revision: revision }
     });
     let event = Event { revision, key, value, previous };
-    record(db, &event)?;
+    record(db, projection, &event)?;
     Ok(Some(event))
 }
 
 /// Writes one change: into the history, the projected rows and the objects.
-pub fn record(db: &Connection, event: &Event) -> rusqlite::Result<()> {
+pub fn record(db: &Connection, projection: Projection, event: &Event) -> rusqlite::Result<()> {
     let Event { revision, key, value, previous } = event;
     db.prepare_cached(
         "INSERT INTO fv_history (revision, key, deleted, previous, previous_create, previous_mod)
@@ -282,7 +293,7 @@ pub fn record(db: &Connection, event: &Event) -> rusqlite::Result<()> {
         previous.as_ref().map(|kv| signed(kv.mod_revision.0)),
     ])?;
     let old = previous.as_ref().map(|kv| kv.value.as_slice());
-    replace_rows(db, key, old, value.as_ref().map(|kv| kv.value.as_slice()))?;
+    replace_rows(db, projection, key, old, value.as_ref().map(|kv| kv.value.as_slice()))?;
     match value {
         None => {
             db.prepare_cached("DELETE FROM fv_objects WHERE key = ?1")?.execute([key.as_bytes()])?;
@@ -328,11 +339,12 @@ impl StateMachine {
     /// Opens the catalog in `dir`.
     pub fn open(
         dir: &Path,
+        projection: Projection,
         snapshots: Arc<Snapshots>,
         health: Arc<Health>,
         can_be_made_again: bool,
     ) -> Result<(Self, Arc<Shared>), MachineError> {
-        let catalog = Catalog::open(dir, can_be_made_again)?;
+        let catalog = Catalog::open(dir, projection, can_be_made_again)?;
         let at = &catalog.at;
         let shared = Shared::new(&catalog.path, catalog.generation, Revision(at.revision), at.entries(), health);
         let shared = Arc::new(shared);
@@ -365,7 +377,7 @@ impl StateMachine {
         file.as_file().sync_all()?;
         file.persist(dir.join(file_name(generation))).map_err(|error| error.error)?;
         crate::marker::sync_dir(&dir)?;
-        let new = Catalog::at_path(&dir, generation).map_err(io::Error::other)?;
+        let new = Catalog::at_path(&dir, catalog.projection, generation).map_err(io::Error::other)?;
         if new.at.applied != meta.last_log_id {
             return Err(io::Error::other(format!(
                 "the snapshot holds the state at {:?} but is announced as {:?}",

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_base::table::Projection;
 use fluvial_proto::v1;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -133,10 +134,10 @@ impl RaftStore {
     pub fn open(config: Config, connector: Arc<dyn PeerConnector>) -> BoxFuture<'static, Result<Self, OpenError>> {
         async move {
             let raft_config = Arc::new(raft_config(&config)?);
-            let dir = config.data_dir.clone();
+            let (dir, projection) = (config.data_dir.clone(), config.projection);
             let (id, cluster, after) = (config.node_id, config.cluster_id.clone(), config.snapshot_after);
             let health = Arc::new(Health::default());
-            let opened = blocking(move || open_files(&dir, id, &cluster, after, health)).await;
+            let opened = blocking(move || open_files(&dir, projection, id, &cluster, after, health)).await;
             let Opened { files, machine, shared, snapshots } =
                 opened.map_err(|error| OpenError::Start { reason: error.to_string() })??;
             let log = files.log.clone();
@@ -356,6 +357,7 @@ struct Opened {
 
 fn open_files(
     dir: &std::path::Path,
+    projection: Projection,
     id: u64,
     cluster: &str,
     after: u64,
@@ -373,7 +375,8 @@ fn open_files(
         Snapshots::open(dir, after).map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })?;
     let snapshots = Arc::new(snapshots);
     let can_be_made_again = snapshots.entries() >= log.cut_before();
-    let (machine, shared) = StateMachine::open(dir, Arc::clone(&snapshots), Arc::clone(&health), can_be_made_again)?;
+    let (machine, shared) =
+        StateMachine::open(dir, projection, Arc::clone(&snapshots), Arc::clone(&health), can_be_made_again)?;
     if snapshots.remove_damaged().map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })? {
         // Force the next snapshot request, which follows the first entry.
         snapshots.force();

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::store::{Event, KeyValue, Revision, prefix_end};
+use fluvial_base::store::{Event, KeyValue, Revision, prefix_end};
 use rusqlite::{Connection, OptionalExtension as _, Row, ToSql, params};
 
 use crate::database::{signed, unsigned};
@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn old_revisions_list_the_same_after_few_or_many_changes() {
         let folder = tempfile::tempdir().unwrap();
-        let db = crate::schema::open(&folder.path().join("catalog.db")).unwrap();
+        let db = crate::schema::open(&folder.path().join("catalog.db"), fluvial_model::kinds::PROJECTION).unwrap();
         history(&db);
         let at = |since, revision, limit| {
             let sql = rows_sql(since, ">=", "key < ?2");

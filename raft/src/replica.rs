@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::audit;
-use fluvial_model::store::{Event, KeyValue, Revision};
+use fluvial_base::audit;
+use fluvial_base::store::{Event, KeyValue, Revision};
+use fluvial_base::table::Projection;
 use rusqlite::{Connection, OptionalExtension as _};
 use tokio::sync::watch;
 
@@ -83,12 +84,14 @@ pub struct Replica {
     shared: Arc<Shared>,
     /// How many changes of history are kept.
     history: usize,
+    projection: Projection,
 }
 
 /// A new catalog that is being filled.
 pub struct Filling {
     db: Connection,
     file: tempfile::TempPath,
+    projection: Projection,
 }
 
 impl Replica {
@@ -96,16 +99,16 @@ impl Replica {
     ///
     /// # Errors
     /// If the directory is in use or corrupt, or on an I/O error.
-    pub fn open(dir: &Path, history: usize) -> Result<Self, ReplicaError> {
+    pub fn open(dir: &Path, projection: Projection, history: usize) -> Result<Self, ReplicaError> {
         std::fs::create_dir_all(dir).map_err(|source| ReplicaError::Dir { dir: dir.to_owned(), source })?;
         let lock = marker::lock(dir)?;
         remove_unfinished(dir).map_err(|source| ReplicaError::Dir { dir: dir.to_owned(), source })?;
-        let catalog = Catalog::open(dir, true)?;
+        let catalog = Catalog::open(dir, projection, true)?;
         let source = source_of(&catalog.db).map_err(ReplicaError::Source)?;
         let revision = Revision(catalog.at.revision);
         let shared = Arc::new(Shared::new(&catalog.path, catalog.generation, revision, 0, Arc::default()));
         let open = Open { catalog, source, untrimmed: 0, _lock: lock };
-        Ok(Self { dir: dir.into(), open: Arc::new(Mutex::new(Some(open))), shared, history })
+        Ok(Self { dir: dir.into(), open: Arc::new(Mutex::new(Some(open))), shared, history, projection })
     }
 
     /// Identifies the upstream store; empty until the first sync.
@@ -150,12 +153,12 @@ impl Replica {
     /// # Errors
     /// On an I/O error.
     pub async fn fill(&self) -> Result<Filling, StoreError> {
-        let dir = Arc::clone(&self.dir);
+        let (dir, projection) = (Arc::clone(&self.dir), self.projection);
         blocking(move || {
             let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&dir).map_err(StoreError::storage)?;
             let file = file.into_temp_path();
-            let db = schema::open(&file).map_err(query::failed)?;
-            Ok(Filling { db, file })
+            let db = schema::open(&file, projection).map_err(query::failed)?;
+            Ok(Filling { db, file, projection })
         })
         .await
     }
@@ -171,7 +174,8 @@ impl Replica {
             let mut open = replica.lock();
             let open = open.as_mut().ok_or_else(closed)?;
             filling.finish(&source, revision, &replica.dir, open.catalog.generation + 1)?;
-            open.catalog = Catalog::at_path(&replica.dir, open.catalog.generation + 1).map_err(StoreError::storage)?;
+            open.catalog = Catalog::at_path(&replica.dir, replica.projection, open.catalog.generation + 1)
+                .map_err(StoreError::storage)?;
             open.source = source;
             let generation = open.catalog.generation;
             replica.shared.replace(&open.catalog.path, generation, revision, 0);
@@ -277,7 +281,7 @@ impl Open {
         forget: Option<Revision>,
         history: usize,
     ) -> rusqlite::Result<Vec<Arc<Event>>> {
-        let Catalog { db, at, .. } = &mut self.catalog;
+        let Catalog { db, at, projection, .. } = &mut self.catalog;
         let mut state = read_state(db)?;
         let done = Revision(state.revision);
         let txn = db.transaction()?;
@@ -288,7 +292,7 @@ impl Open {
                 continue;
             }
             let event = Event { revision, key, value, previous };
-            record(&txn, &event)?;
+            record(&txn, *projection, &event)?;
             events.push(Arc::new(event));
         }
         for AuditBatch { revision, entries } in
@@ -351,7 +355,7 @@ impl Filling {
         blocking(move || {
             let txn = self.db.transaction().map_err(query::failed)?;
             for kv in page {
-                insert(&txn, &kv).map_err(query::failed)?;
+                insert(&txn, self.projection, &kv).map_err(query::failed)?;
             }
             txn.commit().map_err(query::failed)?;
             Ok(self)
@@ -426,7 +430,7 @@ impl Filling {
     }
 }
 
-fn insert(db: &Connection, kv: &KeyValue) -> rusqlite::Result<()> {
+fn insert(db: &Connection, projection: Projection, kv: &KeyValue) -> rusqlite::Result<()> {
     db.prepare_cached("INSERT INTO fv_objects (key, value, create_revision, mod_revision) VALUES (?1, ?2, ?3, ?4)")?
         .execute(rusqlite::params![
             kv.key.as_bytes(),
@@ -434,7 +438,7 @@ fn insert(db: &Connection, kv: &KeyValue) -> rusqlite::Result<()> {
             signed(kv.create_revision.0),
             signed(kv.mod_revision.0)
         ])?;
-    replace_rows(db, &kv.key, None, Some(&kv.value))
+    replace_rows(db, projection, &kv.key, None, Some(&kv.value))
 }
 
 fn closed() -> StoreError {
@@ -449,6 +453,8 @@ async fn blocking<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    use fluvial_model::kinds::PROJECTION;
+
     use super::*;
 
     fn put(key: &str, value: &str, created: u64, revision: u64) -> Change {
@@ -460,7 +466,7 @@ mod tests {
     #[tokio::test]
     async fn duplicate_changes_are_applied_once_and_persist() {
         let dir = tempfile::tempdir().unwrap();
-        let replica = Replica::open(dir.path(), 1000).unwrap();
+        let replica = Replica::open(dir.path(), PROJECTION, 1000).unwrap();
         let changes = vec![put("a", "1", 5, 5), put("b", "1", 5, 5), put("a", "2", 5, 9)];
         replica.apply(changes.clone(), vec![], Revision(9), None).await.unwrap();
         let gone = Change { revision: Revision(12), key: "b".into(), value: None };
@@ -473,7 +479,7 @@ mod tests {
         replica.close();
         assert!(replica.apply(vec![put("c", "1", 21, 21)], vec![], Revision(21), None).await.is_err());
 
-        let replica = Replica::open(dir.path(), 1000).unwrap();
+        let replica = Replica::open(dir.path(), PROJECTION, 1000).unwrap();
         assert_eq!(replica.revision(), Revision(20));
         let at = |revision| ListRequest { revision: Some(Revision(revision)), ..ListRequest::default() };
         let keys = |listing: Listing| listing.items.into_iter().map(|kv| kv.key).collect::<Vec<_>>();
@@ -486,7 +492,7 @@ mod tests {
     #[tokio::test]
     async fn a_resync_replaces_the_catalog_atomically_and_ends_old_watches() {
         let dir = tempfile::tempdir().unwrap();
-        let replica = Replica::open(dir.path(), 1000).unwrap();
+        let replica = Replica::open(dir.path(), PROJECTION, 1000).unwrap();
         replica.apply(vec![put("old", "1", 5, 5)], vec![], Revision(5), None).await.unwrap();
         let mut behind = replica.watch("", Revision(5)).await.unwrap();
         let filling = replica.fill().await.unwrap();
@@ -498,12 +504,12 @@ mod tests {
         assert!(matches!(behind.next().await, Err(StoreError::Compacted { oldest: Revision(30) })));
         replica.apply(vec![put("new", "2", 7, 31)], vec![], Revision(31), None).await.unwrap();
         replica.close();
-        let replica = Replica::open(dir.path(), 1000).unwrap();
+        let replica = Replica::open(dir.path(), PROJECTION, 1000).unwrap();
         assert_eq!((replica.revision(), replica.source().as_str()), (Revision(31), "there"));
         // An abandoned resync leaves nothing behind.
         std::mem::forget(replica.fill().await.unwrap());
         replica.close();
-        Replica::open(dir.path(), 1000).unwrap();
+        Replica::open(dir.path(), PROJECTION, 1000).unwrap();
         let left = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
         assert!(left.into_iter().all(|name| !name.to_string_lossy().starts_with(UNFINISHED)));
     }
@@ -511,7 +517,7 @@ mod tests {
     #[tokio::test]
     async fn the_history_is_bounded_by_changes() {
         let dir = tempfile::tempdir().unwrap();
-        let replica = Replica::open(dir.path(), 10).unwrap();
+        let replica = Replica::open(dir.path(), PROJECTION, 10).unwrap();
         // Revisions with gaps: others write into the same history.
         let changes = (1..=1500).map(|number| put("a", "1", 3, number * 3)).collect();
         replica.apply(changes, vec![], Revision(4500), None).await.unwrap();

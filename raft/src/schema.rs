@@ -2,7 +2,7 @@
 //!
 //! `fv_objects` is the current state. `fv_history` stores each change's previous value, so an older state is computed
 //! by undoing later changes, and compaction deletes the oldest rows. `fv_row_audit` is the audit log ([`audit_log`]).
-//! Every other table of `model::catalog` is stored as `fv_row_<name>`, with the object's key, behind a view `<name>`.
+//! Every other table of the [`Projection`] is stored as `fv_row_<name>`, with the object's key, behind a view `<name>`.
 //!
 //! Invariants: `fv_state` is written in the same transaction as the data it describes; projected rows match the current
 //! objects, and are rebuilt when the projection changes.
@@ -10,8 +10,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use fluvial_model::catalog::{AUDIT, Cell, ColumnType, TABLES, Table};
-use fluvial_model::kinds::project;
+use fluvial_base::table::{AUDIT_TABLE, Cell, ColumnType, Projection, Table};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
 
@@ -25,7 +24,7 @@ const FORMAT: i64 = 1;
 const BUSY: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Opens the catalog for writing, creates what is missing and rebuilds the projection if it is outdated.
-pub fn open(path: &Path) -> rusqlite::Result<Connection> {
+pub fn open(path: &Path, projection: Projection) -> rusqlite::Result<Connection> {
     let mut db = database::open(path, BUSY)?;
     // No sync is needed: a catalog that was not closed cleanly is rebuilt from the log (`seal`).
     db.pragma_update(None, "synchronous", "OFF")?;
@@ -69,8 +68,8 @@ pub fn open(path: &Path) -> rusqlite::Result<Connection> {
         ));
     }
     let current: String = db.query_row("SELECT projection FROM fv_state", [], |row| row.get(0))?;
-    if current != projection() {
-        rebuild(&mut db)?;
+    if current != fingerprint(projection.tables) {
+        rebuild(&mut db, projection)?;
     }
     Ok(db)
 }
@@ -84,9 +83,9 @@ pub fn open_reader(path: &Path) -> rusqlite::Result<Connection> {
 }
 
 /// A fingerprint of the table definitions and the crate version.
-fn projection() -> String {
-    let digest = crc32c::crc32c(format!("{TABLES:?}").as_bytes());
-    format!("{}-{}-{digest:08x}", env!("CARGO_PKG_VERSION"), TABLES.len())
+fn fingerprint(tables: &[Table]) -> String {
+    let digest = crc32c::crc32c(format!("{tables:?}").as_bytes());
+    format!("{}-{}-{digest:08x}", env!("CARGO_PKG_VERSION"), tables.len())
 }
 
 fn quoted(name: &str) -> String {
@@ -97,10 +96,10 @@ fn row_table(name: &str) -> String {
     quoted(&format!("fv_row_{name}"))
 }
 
-fn create_projection(db: &Connection) -> rusqlite::Result<()> {
-    for table in TABLES {
+fn create_projection(db: &Connection, tables: &[Table]) -> rusqlite::Result<()> {
+    for table in tables {
         // The audit log has its own table and is not projected.
-        let mut sql = if *table == AUDIT { String::new() } else { table_sql(table) };
+        let mut sql = if table.name == AUDIT_TABLE { String::new() } else { table_sql(table) };
         let columns: Vec<String> = table.columns.iter().map(|column| quoted(column.name)).collect();
         let (view, columns, rows) = (quoted(table.name), columns.join(", "), row_table(table.name));
         // Writing to a String cannot fail.
@@ -133,7 +132,7 @@ fn table_sql(table: &Table) -> String {
 }
 
 /// Drops all projected tables and views, and rebuilds them from the objects.
-fn rebuild(db: &mut Connection) -> rusqlite::Result<()> {
+fn rebuild(db: &mut Connection, projection: Projection) -> rusqlite::Result<()> {
     let txn = db.transaction()?;
     let old: Vec<(String, String)> = txn
         .prepare(
@@ -144,17 +143,17 @@ fn rebuild(db: &mut Connection) -> rusqlite::Result<()> {
     for (kind, name) in old {
         txn.execute_batch(&format!("DROP {kind} {}", quoted(&name)))?;
     }
-    create_projection(&txn)?;
+    create_projection(&txn, projection.tables)?;
     {
         let mut objects = txn.prepare("SELECT key, value FROM fv_objects")?;
         let mut rows = objects.query([])?;
         while let Some(row) = rows.next()? {
             let key: Vec<u8> = row.get(0)?;
             let value: Vec<u8> = row.get(1)?;
-            insert_rows(&txn, &String::from_utf8_lossy(&key), &value)?;
+            insert_rows(&txn, projection, &String::from_utf8_lossy(&key), &value)?;
         }
     }
-    txn.execute("UPDATE fv_state SET projection = ?1", [projection()])?;
+    txn.execute("UPDATE fv_state SET projection = ?1", [fingerprint(projection.tables)])?;
     txn.commit()
 }
 
@@ -172,8 +171,8 @@ impl ToSql for Sql<'_> {
     }
 }
 
-fn insert_rows(db: &Connection, key: &str, value: &[u8]) -> rusqlite::Result<()> {
-    for row in project(key, value) {
+fn insert_rows(db: &Connection, projection: Projection, key: &str, value: &[u8]) -> rusqlite::Result<()> {
+    for row in (projection.rows)(key, value) {
         let marks = ", ?".repeat(row.cells.len());
         let sql = format!("INSERT INTO {} VALUES (?{marks})", row_table(row.table));
         let mut insert = db.prepare_cached(&sql)?;
@@ -187,9 +186,15 @@ fn insert_rows(db: &Connection, key: &str, value: &[u8]) -> rusqlite::Result<()>
 }
 
 /// Replaces the rows projected from the `old` value of `key` with those of `new`.
-pub fn replace_rows(db: &Connection, key: &str, old: Option<&[u8]>, new: Option<&[u8]>) -> rusqlite::Result<()> {
+pub fn replace_rows(
+    db: &Connection,
+    projection: Projection,
+    key: &str,
+    old: Option<&[u8]>,
+    new: Option<&[u8]>,
+) -> rusqlite::Result<()> {
     if let Some(old) = old {
-        let mut tables: Vec<&str> = project(key, old).iter().map(|row| row.table).collect();
+        let mut tables: Vec<&str> = (projection.rows)(key, old).iter().map(|row| row.table).collect();
         tables.sort_unstable();
         tables.dedup();
         for table in tables {
@@ -198,7 +203,7 @@ pub fn replace_rows(db: &Connection, key: &str, old: Option<&[u8]>, new: Option<
         }
     }
     if let Some(new) = new {
-        insert_rows(db, key, new)?;
+        insert_rows(db, projection, key, new)?;
     }
     Ok(())
 }

@@ -13,7 +13,8 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
+use fluvial_base::table::Projection;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{BasicNode, Membership};
 use rusqlite::{Connection, params};
@@ -49,6 +50,7 @@ pub struct Seed {
     pub address: String,
     /// The revision given to all keys.
     pub revision: Revision,
+    pub projection: Projection,
 }
 
 /// The directory cannot be created.
@@ -100,7 +102,7 @@ impl Seeding {
         }
         let path = seed.dir.join(file_name(GENERATION));
         let catalog = |source| SeedError::Catalog { path: path.clone(), source };
-        let db = schema::open(&path).map_err(catalog)?;
+        let db = schema::open(&path, seed.projection).map_err(catalog)?;
         // Synced once at the end.
         db.pragma_update(None, "synchronous", "OFF").map_err(catalog)?;
         db.execute_batch("BEGIN").map_err(catalog)?;
@@ -123,7 +125,7 @@ impl Seeding {
                 "INSERT INTO fv_objects (key, value, create_revision, mod_revision) VALUES (?1, ?2, ?3, ?3)",
             )?
             .execute(params![key.as_bytes(), value, at])?;
-        replace_rows(&self.db, key, None, Some(value))?;
+        replace_rows(&self.db, self.seed.projection, key, None, Some(value))?;
         self.open_rows += 1;
         if self.open_rows == ROWS_PER_TXN {
             self.open_rows = 0;
@@ -138,7 +140,7 @@ impl Seeding {
     /// On an I/O error.
     pub fn finish(self) -> Result<(), SeedError> {
         let Self { seed, db, path, .. } = self;
-        let Seed { dir, node_id, cluster_id, address, revision } = seed;
+        let Seed { dir, node_id, cluster_id, address, revision, .. } = seed;
         let leader = LeaderId { term: 1, node_id };
         let at = LogId { leader_id: leader, index: INDEX };
         let alone = Membership::new(vec![[node_id].into()], BTreeMap::from([(node_id, BasicNode::new(address))]))

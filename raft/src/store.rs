@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use fluvial_model::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_base::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
 
 use crate::health::Failure;
 
@@ -187,7 +187,7 @@ pub trait Store: Send + Sync + 'static {
 /// # Errors
 /// [`StoreError::TooLarge`] or [`StoreError::Malformed`].
 pub fn check_txn(txn: &Txn) -> Result<(), StoreError> {
-    use fluvial_model::store::{Compare, Op};
+    use fluvial_base::store::{Compare, Op};
     for (what, size) in [
         ("the number of compares", txn.compares.len()),
         ("the number of writes", txn.ops.len()),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::fs::File;
 
 use bytes::Bytes;
-use fluvial_model::store::{Revision, TxnOutcome};
+use fluvial_base::store::{Revision, TxnOutcome};
 use fluvial_proto::v1;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{BasicNode, EntryPayload, Membership};

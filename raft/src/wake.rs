@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use fluvial_model::store::{Event, Revision};
+use fluvial_base::store::{Event, Revision};
 use tokio::sync::Notify;
 
 /// One watcher's wake-up state.

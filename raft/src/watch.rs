@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use async_trait::async_trait;
-use fluvial_model::store::{Event, Revision};
+use fluvial_base::store::{Event, Revision};
 use rusqlite::Connection;
 use tokio::sync::{Semaphore, watch};
 
@@ -52,7 +52,7 @@ struct Ring {
 }
 
 fn event_bytes(event: &Event) -> usize {
-    let value = |kv: &Option<fluvial_model::store::KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
+    let value = |kv: &Option<fluvial_base::store::KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
     128 + event.key.len() + value(&event.value) + value(&event.previous)
 }
 

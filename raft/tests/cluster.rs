@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
 use fluvial_raft::{Config, Consistency, ListRequest, MembershipError, OpenError, RaftStore, Role, Store, StoreError};
 
 use crate::common::{Node, cluster, commit, leader_of, put, steady, within};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
 use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Store};
 
 use crate::common::{Node, cluster, commit, leader_of, put, within};

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use fluvial_model::store::Revision;
+use fluvial_base::store::Revision;
+use fluvial_model::kinds::PROJECTION;
 use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Role, Seed, SeedError, Seeding, Store, StoreError};
 
 use crate::common::{Node, commit, leader_of, put, within};
@@ -13,7 +14,7 @@ const AT: Revision = Revision(1_800_000_000_000_000);
 
 fn seed(dir: &Path) -> Seed {
     let (dir, cluster_id) = (dir.join(format!("node-{NODE}")), "test-cluster".to_owned());
-    Seed { dir, node_id: NODE, cluster_id, address: String::new(), revision: AT }
+    Seed { dir, node_id: NODE, cluster_id, address: String::new(), revision: AT, projection: PROJECTION }
 }
 
 async fn all(store: &RaftStore, consistency: Consistency) -> BTreeMap<String, Vec<u8>> {
@@ -38,7 +39,7 @@ async fn a_seeded_node_leads_and_replicates_its_data_to_new_members() {
     assert!(seeding.put("/k/00000", b"again").is_err(), "a duplicate key is rejected");
     seeding.finish().unwrap();
 
-    let config = Config::new(NODE, "test-cluster", dir.path().join(format!("node-{NODE}")), address);
+    let config = Config::new(NODE, "test-cluster", dir.path().join(format!("node-{NODE}")), address, PROJECTION);
     let node = Node::restart(config).await;
     assert_eq!(leader_of(&node.store).await, NODE);
     assert_eq!(all(&node.store, Consistency::Linearizable).await, content);

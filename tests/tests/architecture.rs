@@ -19,10 +19,11 @@ struct AllowedDependencies {
 
 const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
-        from: "fluvial-model",
+        from: "fluvial-base",
         to: &[],
-        why: "the model is pure and depends on no other workspace crate",
+        why: "the base types are pure and depend on no other workspace crate",
     },
+    AllowedDependencies { from: "fluvial-model", to: &["fluvial-base"], why: "the model is pure" },
     AllowedDependencies {
         from: "fluvial-seams",
         to: &[],
@@ -35,8 +36,8 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-proto",
-        to: &["fluvial-model"],
-        why: "the wire protocol carries only model types",
+        to: &["fluvial-base"],
+        why: "the wire protocol carries only base types, and objects as JSON",
     },
     AllowedDependencies {
         from: "base2histogram",
@@ -45,32 +46,32 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-raft",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-seams"],
-        why: "the store holds model types and must not depend on the hub",
+        to: &["fluvial-base", "fluvial-proto", "fluvial-seams"],
+        why: "the store holds bytes, and must not depend on the model or the hub",
     },
     AllowedDependencies {
         from: "fluvial-etcd",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-raft"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-raft"],
         why: "the etcd store shares the Raft store's trait, catalog and contract tests, and must not depend on the hub",
     },
     AllowedDependencies {
         from: "fluvial-transfer",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-seams"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-seams"],
         why: "the transfer layer is below the engines that use it",
     },
     AllowedDependencies {
         from: "fluvial-backup",
-        to: &["fluvial-model", "fluvial-seams", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-seams", "fluvial-transfer"],
         why: "backups only read and write storage backends, and sit below the agent",
     },
     AllowedDependencies {
         from: "fluvial-engine",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-seams", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-seams", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
     AllowedDependencies {
         from: "fluvial-mount",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-seams", "fluvial-engine", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-seams", "fluvial-engine", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
     AllowedDependencies {
@@ -252,7 +253,7 @@ fn crates_have_only_allowed_dependencies() {
 #[test]
 fn forbidden_dependency_is_reported_with_its_reason() {
     let drawn =
-        [("fluvial-raft", "fluvial-model"), ("fluvial-member-agent", "fluvial-raft"), ("fluvial-new", "fluvial")];
+        [("fluvial-raft", "fluvial-base"), ("fluvial-member-agent", "fluvial-raft"), ("fluvial-new", "fluvial")];
     assert_eq!(
         forbidden(drawn),
         [
@@ -265,13 +266,13 @@ fn forbidden_dependency_is_reported_with_its_reason() {
 #[test]
 fn the_model_stays_pure() {
     let workspace = workspace();
-    let model = workspace.packages.iter().find(|package| package.name.as_str() == "fluvial-model").unwrap();
-    let used: BTreeSet<&str> = shipped_dependencies(model).collect();
-    let faults: Vec<String> = NOT_IN_MODEL
-        .iter()
-        .filter(|(name, _)| used.contains(name))
-        .map(|(name, brings)| format!("fluvial-model → {name}: brings {brings} into the pure core"))
-        .collect();
+    let mut faults = Vec::new();
+    for pure in ["fluvial-base", "fluvial-model"] {
+        let package = workspace.packages.iter().find(|package| package.name.as_str() == pure).unwrap();
+        let used: BTreeSet<&str> = shipped_dependencies(package).collect();
+        let banned = NOT_IN_MODEL.iter().filter(|(name, _)| used.contains(name));
+        faults.extend(banned.map(|(name, brings)| format!("{pure} → {name}: brings {brings} into the pure core")));
+    }
     assert_eq!(faults, Vec::<String>::new());
 }
 
@@ -342,7 +343,7 @@ fn source_files_are_tidy() {
     let mut faults = Vec::new();
     let mut seen = 0;
     for package in &workspace().packages {
-        for part in ["src", "tests", "benches", "build.rs"] {
+        for part in ["src", "tests", "benches", "build", "build.rs"] {
             let place = folder(package).join(part);
             let files = if place.is_file() { vec![place] } else { rust_files(&place) };
             for file in files.iter().filter(|file| !file.components().any(|part| part.as_os_str() == "generated")) {

@@ -4,8 +4,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
 use fluvial_etcd::{Config, EtcdStore, Settings};
-use fluvial_model::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_model::kinds::PROJECTION;
 use fluvial_raft::{Consistency, Store as _};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
@@ -35,6 +36,7 @@ pub fn config(settings: Settings, id: u64, dir: &Path) -> Config {
         fleet: "fleet-a".into(),
         first: id == 1,
         data_dir: dir.join(format!("hub-{id}")),
+        projection: PROJECTION,
         request: Duration::from_secs(20),
         disk: Duration::from_secs(20),
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 #[cfg(feature = "etcd")]
 use fluvial_etcd::EtcdStore;
+use fluvial_model::kinds::PROJECTION;
 use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_raft::health::Failure;
 use fluvial_raft::{
@@ -169,7 +170,7 @@ async fn open_raft(
     log: LogLimits,
     dialler: &Dialler,
 ) -> Result<RaftStore, RunError> {
-    let mut config = Config::new(record.node_id, &record.cluster_id, data_dir.store(), &record.advertise);
+    let mut config = Config::new(record.node_id, &record.cluster_id, data_dir.store(), &record.advertise, PROJECTION);
     config.timings = timings;
     (config.snapshot_after, config.keep_log, config.history) = (log.snapshot_after, log.keep, log.history);
     data_dir.check_store()?;
@@ -223,6 +224,7 @@ async fn open_etcd(
         fleet: record.cluster_id.clone(),
         first: record.first,
         data_dir: data_dir.replica(),
+        projection: PROJECTION,
         request: timings.request,
         disk: timings.disk,
     };

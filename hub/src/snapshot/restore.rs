@@ -27,6 +27,7 @@ use std::time::Duration;
 use fluvial_certs::Authority;
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_model::dataset_controller::rescan;
+use fluvial_model::kinds::PROJECTION;
 use fluvial_model::kinds::{Dataset, JoinToken};
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::resource::Resource as _;
@@ -155,6 +156,7 @@ impl Restoring {
             cluster_id: cluster.clone(),
             address: advertise.clone(),
             revision: Revision(above.revision),
+            projection: PROJECTION,
         };
         Ok(Self { above, now, data_dir, cluster, advertise, seeding: Seeding::begin(seed)?, next_hub: 0 })
     }

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::Digest;
 
 use crate::BackupError;
 

@@ -10,7 +10,7 @@
 
 use std::path::PathBuf;
 
-use fluvial_model::manifest::Totals;
+use fluvial_base::manifest::Totals;
 use rustic_core::repofile::StringList;
 use serde::{Deserialize, Serialize};
 

@@ -26,7 +26,7 @@ pub enum BackupError {
         backend: String,
     },
     /// Sources that had files have none.
-    #[error("{}", fluvial_model::dataset_controller::rescan::UNEXPECTEDLY_EMPTY)]
+    #[error("{}", fluvial_base::problem::UNEXPECTEDLY_EMPTY)]
     SourceEmpty,
     /// A repository that this release cannot use.
     #[error("open repository {backend}: unsupported format {version}; only 1 and 2 can be used")]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend};
 use fluvial_transfer::{Location, TransferError};
 use tokio::runtime::Handle;

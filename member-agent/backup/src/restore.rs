@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fluvial_model::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
+use fluvial_base::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, CopyReport, Location, SourceMount, TransferError};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
-use fluvial_model::manifest::{Entry as ManifestEntry, Root, Selection, Totals, walk};
+use fluvial_base::manifest::{Entry as ManifestEntry, Root, Selection, Totals, walk};
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::listing::{Listing, OpenMount};
 use fluvial_transfer::{BlockStore, TransferError};
@@ -250,7 +250,7 @@ impl SavedDigests {
     }
 
     /// The digest of the next file; `None` at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<fluvial_model::manifest::Digest>, BackupError> {
+    pub(crate) fn next(&mut self) -> Result<Option<fluvial_base::manifest::Digest>, BackupError> {
         const PAGE: usize = 2048 * digests::LENGTH as usize;
         if self.page.is_empty() {
             let read = self.indexed.read_file_at(&self.file, self.offset, PAGE);
@@ -263,6 +263,6 @@ impl SavedDigests {
             return Ok(None);
         }
         let digest = <[u8; 32]>::try_from(self.page.split_to(length).as_ref());
-        Ok(digest.ok().map(fluvial_model::manifest::Digest::from_bytes))
+        Ok(digest.ok().map(fluvial_base::manifest::Digest::from_bytes))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{File, RelativePath, Selection};
+use fluvial_base::manifest::{File, RelativePath, Selection};
 use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::{Access, TransferError};
 use rustic_core::TreeId;

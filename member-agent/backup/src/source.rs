@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf as _, Bytes};
-use fluvial_model::manifest::{Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root};
+use fluvial_base::manifest::{Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root};
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::listing::{Listed, Listing, OpenMount};
 use fluvial_transfer::{BlockStore, TransferError};

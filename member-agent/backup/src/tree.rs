@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath, Selection};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Selection};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::check_link;
 use rustic_core::repofile::{Metadata, Node, NodeType};

@@ -8,9 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use fluvial_model::desired::DatasetKey;
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder};
-use fluvial_model::report::{CachePhase, CacheReport};
+use fluvial_base::cache::{CachePhase, CacheReport, DatasetKey};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, Location};
 use tempfile::TempDir;

@@ -11,10 +11,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::desired::DatasetKey;
-use fluvial_model::kinds::NodeUsage;
-use fluvial_model::manifest::{ReadError, RelativePath, Root};
-use fluvial_model::report::CacheReport;
+use fluvial_base::cache::{CacheReport, DatasetKey, NodeUsage};
+use fluvial_base::manifest::{ReadError, RelativePath, Root};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::watch;

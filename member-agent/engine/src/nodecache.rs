@@ -47,9 +47,8 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::kinds::NodeUsage;
-use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_model::report::{CachePhase, CacheReport};
+use fluvial_base::cache::{CachePhase, CacheReport, NodeUsage};
+use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_transfer::BlockStore;
 use tokio::sync::{Semaphore, watch};
 

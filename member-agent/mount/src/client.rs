@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{RelativePath, Root};
+use fluvial_base::manifest::{RelativePath, Root};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{RelativePath, Root};
+use fluvial_base::manifest::{RelativePath, Root};
 
 /// Where the contents of files come from.
 #[async_trait]

@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_model::manifest::preorder::{IndexedEntry, weight};
-use fluvial_model::manifest::{BlockRef, Item, ReadError};
+use fluvial_base::manifest::preorder::{IndexedEntry, weight};
+use fluvial_base::manifest::{BlockRef, Item, ReadError};
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags,
     KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,

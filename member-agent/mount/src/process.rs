@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fluvial_model::causes::chain;
-use fluvial_model::manifest::Item;
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::Item;
 use fluvial_transfer::BlockStore;
 use fuser::{Filesystem, INodeNo, Notifier};
 use futures::FutureExt as _;

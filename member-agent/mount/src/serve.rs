@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_engine::{Contents, Engine, EngineError};
-use fluvial_model::causes::chain;
-use fluvial_model::manifest::{RelativePath, Root};
 use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;

@@ -5,8 +5,8 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use fluvial_model::manifest::preorder::{self, IndexedEntry};
-use fluvial_model::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError, Root, decode};
+use fluvial_base::manifest::preorder::{self, IndexedEntry};
+use fluvial_base::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError, Root, decode};
 use fluvial_transfer::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -150,7 +150,7 @@ impl Tree {
     ///
     /// # Errors
     /// As [`Tree::entry_at`].
-    pub fn totals(&self) -> Result<fluvial_model::manifest::Totals, ReadError> {
+    pub fn totals(&self) -> Result<fluvial_base::manifest::Totals, ReadError> {
         Ok(self.nodes.get(&self.root.block())?.totals())
     }
 }

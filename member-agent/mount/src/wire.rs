@@ -10,7 +10,7 @@ use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
-use fluvial_model::manifest::{RelativePath, Root};
+use fluvial_base::manifest::{RelativePath, Root};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_seqpacket::UnixSeqpacket;

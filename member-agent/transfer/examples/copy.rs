@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Progress, SourceMount, copy};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

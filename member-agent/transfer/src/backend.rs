@@ -20,7 +20,7 @@ use std::any::Any;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
 pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link};

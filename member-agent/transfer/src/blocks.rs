@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use fluvial_model::manifest::{BlockHash, Root, block::MAX_BLOCK_BYTES, decode};
+use fluvial_base::manifest::{BlockHash, Root, block::MAX_BLOCK_BYTES, decode};
 use tempfile::TempDir;
 
 use crate::TransferError;
@@ -193,7 +193,7 @@ fn failed(op: &'static str, file: &Path, source: io::Error) -> TransferError {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::manifest::{Entry, File, RelativePath, TreeBuilder, walk};
+    use fluvial_base::manifest::{Entry, File, RelativePath, TreeBuilder, walk};
 
     use super::*;
 

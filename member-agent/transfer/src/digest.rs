@@ -1,7 +1,7 @@
 //! BLAKE3 of a file from its parts: every part is a subtree, hashed on its own, merged at the end.
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, left_subtree_len, merge_subtrees_non_root, merge_subtrees_root};
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::Digest;
 
 /// The chaining value of the part at `offset`, a multiple of the part size, which is a power of two of at least 1 KiB.
 pub(crate) fn part_value(offset: u64, data: &[u8]) -> ChainingValue {

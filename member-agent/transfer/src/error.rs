@@ -2,7 +2,7 @@
 
 use std::io;
 
-use fluvial_model::manifest::{ReadError, RelativePath, Root};
+use fluvial_base::manifest::{ReadError, RelativePath, Root};
 
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use blake3::hazmat::ChainingValue;
-use fluvial_model::manifest::{Digest, Entry, RelativePath, Root};
+use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::TransferError;

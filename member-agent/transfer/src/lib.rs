@@ -29,4 +29,4 @@ pub use open::probe;
 pub use remove::remove_tree;
 pub use scan::{Scan, scan};
 
-pub use fluvial_model::manifest;
+pub use fluvial_base::manifest;

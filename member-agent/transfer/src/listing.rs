@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_model::manifest::{
+use fluvial_base::manifest::{
     BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root, Totals, TreeBuilder, walk,
 };
 use futures::FutureExt;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::TransferError;

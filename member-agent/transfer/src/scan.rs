@@ -1,6 +1,6 @@
 //! Builds a manifest of a dataset's sources without reading file contents.
 
-use fluvial_model::manifest::{Root, Totals};
+use fluvial_base::manifest::{Root, Totals};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_base::manifest::{File, RelativePath};
 use fluvial_transfer::backend::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use tokio_util::sync::CancellationToken;

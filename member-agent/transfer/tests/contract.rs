@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::backend::limited::{Limit, Limited};
 use fluvial_transfer::backend::{Detail, Found, StorageBackend, TargetState};
 use fluvial_transfer::{Access, Location, TransferError};

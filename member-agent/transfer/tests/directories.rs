@@ -5,8 +5,8 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::Command;
 
 use bytes::Bytes;
-use fluvial_model::causes::chain;
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::{File, RelativePath};
 use fluvial_transfer::{TransferError, copy, discard};
 use nix::unistd::{Uid, setfsuid};
 use tokio_util::sync::CancellationToken;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_base::manifest::{File, RelativePath};
 use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::copy::{copy_between, discard_from_shared};
 use fluvial_transfer::listing::OpenMount;

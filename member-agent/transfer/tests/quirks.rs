@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::sync::Mutex;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::{Location, Scan, TransferError, copy};

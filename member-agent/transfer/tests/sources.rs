@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::backend::{Detail, Found, StorageBackend, Tag};
 use fluvial_transfer::{Access, Location, TransferError, copy};
 use tokio::sync::mpsc;

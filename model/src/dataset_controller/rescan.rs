@@ -112,10 +112,6 @@ pub fn pending_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>
         .then(|| format!("waiting until {} has listed the changes to the dataset's sources", scanner.metadata.name))
 }
 
-/// Why sources that [`expects_files`] is true for are refused when they have none.
-pub const UNEXPECTEDLY_EMPTY: &str = "the sources had files and are now empty: if they are on a volume, mount it; if \
-                                      they were emptied on purpose, run `fluvial dataset rescan`";
-
 /// Whether finding no files at the sources is a fault. The mount point of a volume that is not mounted is an empty
 /// directory, and taking it for a version would replace good copies and backups.
 #[must_use]

@@ -1,10 +1,11 @@
 //! ④ The assignment that runs an engine for one dataset in one cluster.
 
+use fluvial_base::cache::DatasetKey;
 use serde::{Deserialize, Serialize};
 
 use super::settings::Settings;
 use super::topology::Topology;
-use crate::endpoint::{DatasetKey, Endpoint, WorkerNodes};
+use crate::endpoint::{Endpoint, WorkerNodes};
 use crate::kinds::{Dataset, Mount, SecretKeySelector};
 use crate::manifest::short_hash;
 use crate::uri::Uri;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+pub use fluvial_base::cache::{MediumUsage, NodeUsage};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,28 +25,6 @@ object!(
 pub struct CacheLocationSpec {
     pub dataset: String,
     pub cluster: String,
-}
-
-/// Bytes of one storage medium (`MEM`, `SSD` or `HDD`).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct MediumUsage {
-    pub medium: String,
-    pub cached_bytes: u64,
-    pub capacity_bytes: u64,
-}
-
-/// The media of one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct NodeUsage {
-    pub node: String,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub zone: String,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub region: String,
-    #[serde(default)]
-    pub media: Vec<MediumUsage>,
 }
 
 /// The observed state of the cache.

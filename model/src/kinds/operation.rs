@@ -1,5 +1,6 @@
 //! ①⑧ What all operation kinds share: the rules for spec updates, and the common status with its transitions.
 
+use fluvial_base::problem::Problem;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,6 @@ use super::trigger::Repetition;
 use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
-use crate::problem::Problem;
 use crate::resource::Resource;
 
 /// The common interface of operation kinds.

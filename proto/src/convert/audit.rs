@@ -1,6 +1,6 @@
-//! ② Infallible conversions of audit types between `fluvial-model` and `log.proto`.
+//! ② Infallible conversions of audit types between `fluvial-base` and `log.proto`.
 
-use fluvial_model::audit::Entry;
+use fluvial_base::audit::Entry;
 use jiff::Timestamp;
 
 use crate::v1;

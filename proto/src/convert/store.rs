@@ -1,10 +1,10 @@
-//! ② Conversions of store types between `fluvial-model` and `log.proto`.
+//! ② Conversions of store types between `fluvial-base` and `log.proto`.
 //!
 //! Encoding cannot fail. Decoding fails only if a required field is missing.
 
 use std::fmt;
 
-use fluvial_model::store::{Compare, KeyValue, Op, Revision, Txn, TxnOutcome};
+use fluvial_base::store::{Compare, KeyValue, Op, Revision, Txn, TxnOutcome};
 
 use crate::v1;
 
@@ -148,7 +148,7 @@ mod tests {
                 Compare::UnchangedSince { key: "old".into(), revision: Revision(7) },
             ],
             ops: vec![Op::Put { key: "new".into(), value: Vec::new() }, Op::Delete { key: "old".into() }],
-            audit: vec![fluvial_model::audit::Entry { code: 200, ..Default::default() }],
+            audit: vec![fluvial_base::audit::Entry { code: 200, ..Default::default() }],
         };
         assert_eq!(Txn::from(v1::Txn::from(txn.clone())), txn);
     }

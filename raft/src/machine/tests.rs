@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_model::store::Compare;
+use fluvial_base::store::Compare;
+use fluvial_model::kinds::PROJECTION;
 use openraft::StorageError;
 use openraft::testing::common::log_id;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -19,7 +20,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Bui
         let dir = tempfile::tempdir().unwrap();
         let log = LogStore::open(&dir.path().join("log.db"), Arc::default()).unwrap();
         let snapshots = Arc::new(Snapshots::open(dir.path(), 1000).unwrap());
-        let (machine, _) = StateMachine::open(dir.path(), snapshots, Arc::default(), true).unwrap();
+        let (machine, _) = StateMachine::open(dir.path(), PROJECTION, snapshots, Arc::default(), true).unwrap();
         Ok((dir, log, machine))
     }
 }
@@ -109,7 +110,7 @@ proptest! {
     #[test]
     fn the_catalog_matches_the_reference_model(steps in prop::collection::vec(step(), 1..60)) {
         let dir = tempfile::tempdir().unwrap();
-        let mut catalog = Catalog::open(dir.path(), true).unwrap();
+        let mut catalog = Catalog::open(dir.path(), PROJECTION, true).unwrap();
         let mut oracle = Oracle { states: vec![BTreeMap::new()], compacted: 0 };
         let mut recorded = 0;
         let name = |key: u8| format!("key/{key}");
@@ -132,7 +133,7 @@ proptest! {
                                 None => Op::Delete { key: name(key) },
                             })
                             .collect(),
-                        audit: vec![fluvial_model::audit::Entry::default()],
+                        audit: vec![fluvial_base::audit::Entry::default()],
                     };
                     let expected = oracle.apply(&txn);
                     // Only committed transactions are audited.
@@ -156,7 +157,7 @@ proptest! {
                 Step::Reopen => {
                     catalog.write_checksum();
                     drop(catalog);
-                    catalog = Catalog::open(dir.path(), false).unwrap();
+                    catalog = Catalog::open(dir.path(), PROJECTION, false).unwrap();
                     prop_assert_eq!(catalog.at.revision, newest);
                 }
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use fluvial_model::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Config, ConnectError, PeerConnector, RaftStore, Store, StoreError, peer_service};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -49,7 +49,8 @@ impl Node {
     pub async fn new(id: u64, dir: &std::path::Path, adjust: impl Fn(&mut Config)) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut config = Config::new(id, "test-cluster", dir.join(format!("node-{id}")), address);
+        let mut config =
+            Config::new(id, "test-cluster", dir.join(format!("node-{id}")), address, fluvial_model::kinds::PROJECTION);
         adjust(&mut config);
         Self::open(config, listener).await
     }

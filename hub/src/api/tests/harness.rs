@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::body::Body;
 use fluvial_certs::Identity;
+use fluvial_model::kinds::PROJECTION;
 use fluvial_raft::{Config, ConnectError, PeerConnector, RaftStore, Store as _};
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, Request};
@@ -80,7 +81,7 @@ impl Hub {
     /// A fresh hub with the `default` namespace.
     pub async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let config = Config::new(1, "test", dir.path(), "127.0.0.1:1");
+        let config = Config::new(1, "test", dir.path(), "127.0.0.1:1", PROJECTION);
         let store = RaftStore::open(config, Arc::new(NoPeers)).await.unwrap();
         store.initialize(BTreeMap::from([(1, "127.0.0.1:1".to_owned())])).await.unwrap();
         let mut leadership = store.leadership();

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Restored, Save, Saved, Target, restore, save};
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, Journal, Location, Progress};
 use tempfile::TempDir;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE};
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::mpsc;

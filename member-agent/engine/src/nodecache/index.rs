@@ -13,7 +13,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use fluvial_model::manifest::{BlockHash, Digest, Entry, File, RelativePath, Selection, walk};
+use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, Selection, walk};
 use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::Root;
 
 use super::store::{self, Store};
 use crate::engine::EngineError;

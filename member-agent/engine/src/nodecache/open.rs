@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::{RelativePath, Root};
+use fluvial_base::manifest::{RelativePath, Root};
 
 use super::blocking::blocking;
 use super::fill::{Download, begin};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, RelativePath, Root};
+use fluvial_base::manifest::{Entry, RelativePath, Root};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 

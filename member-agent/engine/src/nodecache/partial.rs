@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::Digest;
-use fluvial_model::share::range_end;
+use fluvial_base::cache::range_end;
+use fluvial_base::manifest::Digest;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::blocking::blocking;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::Root;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 

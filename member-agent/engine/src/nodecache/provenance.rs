@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::Digest;
 
 /// Where a file's parts came from; kept while its download is suspended.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 
 use super::blocking::blocking;
 use super::config::{PART_BYTES, RANGE_BYTES};

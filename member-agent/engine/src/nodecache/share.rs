@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{Digest, RelativePath, Root};
+use fluvial_base::manifest::{Digest, RelativePath, Root};
 
 use super::config::PART_BYTES;
 
@@ -35,7 +35,7 @@ pub struct SharedRange {
     pub tag: Option<String>,
     /// The first byte.
     pub offset: u64,
-    /// The length; at most [`fluvial_model::share::RANGE_BYTES`].
+    /// The length; at most [`fluvial_base::cache::RANGE_BYTES`].
     pub length: u64,
 }
 

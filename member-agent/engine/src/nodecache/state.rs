@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
-use fluvial_model::kinds::NodeUsage;
+use fluvial_base::cache::NodeUsage;
 use fluvial_transfer::BlockStore;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
-use fluvial_model::kinds::MediumUsage;
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::cache::MediumUsage;
+use fluvial_base::manifest::RelativePath;
 
 use super::config::Tier;
 use super::index::{DatasetTotals, Index, Object, Unfinished};

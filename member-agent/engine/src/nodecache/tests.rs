@@ -231,7 +231,7 @@ impl Peers for RecordingPeers {
 
 #[tokio::test]
 async fn a_read_across_two_owners_ranges_asks_each_for_its_own_part() {
-    let boundary = fluvial_model::share::RANGE_BYTES;
+    let boundary = fluvial_base::cache::RANGE_BYTES;
     let bed = Bed::new(open);
     bed.write("large", &vec![1; usize::try_from(boundary + 4 * PART_BYTES).unwrap()], 1);
     let peers = Arc::new(RecordingPeers::default());

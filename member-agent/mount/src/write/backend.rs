@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use nix::libc;
 
 /// An entry's type. Other types are neither created nor listed.

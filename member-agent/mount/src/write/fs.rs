@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::manifest::path::MAX_COMPONENT_BYTES;
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::MAX_COMPONENT_BYTES;
 use fluvial_transfer::backend::check_link;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags, KernelConfig,

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::SystemTime;
 
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::manifest::path::MAX_COMPONENT_BYTES;
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::path::MAX_COMPONENT_BYTES;
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Generation, INodeNo, Notifier, OpenAccMode, OpenFlags, ReplyDirectory,
     Request, TimeOrNow,

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_model::manifest::{Entry, File as FileEntry, RelativePath};
+use fluvial_base::manifest::{Entry, File as FileEntry, RelativePath};
 use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::backend::s3::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};

@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fluvial_model::causes::chain;
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::{Location, TransferError};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;

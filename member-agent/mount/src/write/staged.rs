@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
-use fluvial_model::manifest::{File as FileEntry, RelativePath};
+use fluvial_base::manifest::{File as FileEntry, RelativePath};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::backend::s3::live::MAX_SERVER_SIDE_COPY_BYTES;

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use nix::libc;
 
 use crate::write::backend::{
@@ -73,7 +73,7 @@ impl WriteTargets {
     }
 
     fn synthetic_parent(&self, path: &RelativePath) -> Attr {
-        let hash = fluvial_model::manifest::Digest::of(path.as_str().as_bytes());
+        let hash = fluvial_base::manifest::Digest::of(path.as_str().as_bytes());
         let number = hash.to_string().get(..14).and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(1);
         Attr {
             number: tagged(usize::from(u8::MAX), number),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use http::{Request, Response};
 use opendal::{Buffer, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Metadata, Operator};
 use opendal_http_transport_reqwest::ReqwestTransport;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_base::manifest::{File, RelativePath};
 use nix::libc::{ELOOP, ENOTDIR};
 use tokio::sync::mpsc;
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use opendal::layers::{RetryEvent, RetryInterceptor, RetryLayer};
 use opendal::{ErrorKind, Lister, Metadata, Operator, Writer};

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_base::manifest::{File, RelativePath};
 use tokio::sync::mpsc;
 
 use super::StorageBackend;

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
 

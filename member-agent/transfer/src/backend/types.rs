@@ -1,7 +1,7 @@
 //! The values that backends exchange with their callers, and helpers for all backends.
 
-use fluvial_model::manifest::block::MAX_TARGET_BYTES;
-use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::block::MAX_TARGET_BYTES;
+use fluvial_base::manifest::{Entry, RelativePath};
 
 use crate::TransferError;
 

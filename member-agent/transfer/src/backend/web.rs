@@ -10,7 +10,7 @@
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, stream};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{self, HeaderMap};

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 

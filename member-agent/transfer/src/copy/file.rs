@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
-use fluvial_model::manifest::{Digest, Entry, File, Item, RelativePath, Root, lookup};
+use fluvial_base::manifest::{Digest, Entry, File, Item, RelativePath, Root, lookup};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 

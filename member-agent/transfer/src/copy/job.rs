@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::manifest::{Root, Totals};
+use fluvial_base::manifest::{Root, Totals};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +12,7 @@ use crate::location::{Location, SourceMount};
 use crate::{BlockStore, Journal, TransferError};
 
 /// The default of [`CopyJob::streams`].
-pub const DEFAULT_STREAMS: usize = fluvial_model::migration::DEFAULT_STREAMS as usize;
+pub const DEFAULT_STREAMS: usize = 16;
 /// The default of [`CopyJob::part_size`].
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
 /// Maximum streams per job, which bounds one agent's connections to a server.

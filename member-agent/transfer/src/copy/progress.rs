@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_model::manifest::Totals;
+use fluvial_base::manifest::Totals;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

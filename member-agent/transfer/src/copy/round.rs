@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_model::manifest::{Entry, RelativePath, Root};
+use fluvial_base::manifest::{Entry, RelativePath, Root};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -329,7 +329,7 @@ impl Round {
         &self,
         listing: &Listing,
         at_target: &Listing,
-    ) -> Result<(Root, fluvial_model::manifest::Totals), TransferError> {
+    ) -> Result<(Root, fluvial_base::manifest::Totals), TransferError> {
         let check = verify::Check {
             job: self.job.id.clone(),
             journal: self.ctx.journal.clone(),

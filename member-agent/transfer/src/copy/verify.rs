@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use fluvial_model::manifest::{Change, Entry, File, RelativePath, Root, Totals, TreeBuilder, diff, walk};
+use fluvial_base::manifest::{Change, Entry, File, RelativePath, Root, Totals, TreeBuilder, diff, walk};
 
 use crate::backend::Detail;
 use crate::journal::Journal;

@@ -19,7 +19,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::{
     BlockStore, CopyContext, CopyJob, CopyReport, Journal, Location, Progress, Scan, SourceMount, TransferError, copy,
     discard, remove_tree,

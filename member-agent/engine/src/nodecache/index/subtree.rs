@@ -1,6 +1,6 @@
 //! Files below chosen paths of a prepared version, complete or not.
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use rusqlite::types::Value;
 use rusqlite::{OptionalExtension as _, params_from_iter};
 

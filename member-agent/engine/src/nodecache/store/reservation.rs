@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
-use fluvial_model::manifest::Digest;
+use fluvial_base::manifest::Digest;
 
 use super::{Inner, Store, Suspended, UNFINISHED, failed, is_backing_off, key, now, object_path};
 use crate::engine::EngineError;

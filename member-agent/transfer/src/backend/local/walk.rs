@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
 use super::files::{Inner, mtime_of, tag_of};

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use fluvial_model::manifest::File;
+use fluvial_base::manifest::File;
 use jiff::Timestamp;
 
 use super::files::{Inner, mtime_of, read_range, tag_of};

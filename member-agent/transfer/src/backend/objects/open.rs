@@ -1,6 +1,6 @@
 //! Shared location parsing: bucket, prefix, endpoint and option validation.
 
-use fluvial_model::manifest::RelativePath;
+use fluvial_base::manifest::RelativePath;
 use url::Url;
 
 use crate::TransferError;

@@ -97,7 +97,7 @@ fn signer(location: &Location, bucket: &str, region: Option<&str>) -> Result<Opt
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use fluvial_model::manifest::RelativePath;
+    use fluvial_base::manifest::RelativePath;
     use http::request::Parts;
     use http::{Request, Response};
     use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport};

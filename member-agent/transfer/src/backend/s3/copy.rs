@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 
 use super::{S3Backend, etag_of, file_of, is_link, sum_of, tag_of};
 use crate::TransferError;

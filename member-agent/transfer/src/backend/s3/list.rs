@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fluvial_model::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rusty_s3::actions::list_objects_v2::ListObjectsContent;
 use tokio::sync::mpsc;

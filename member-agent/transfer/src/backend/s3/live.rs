@@ -1,6 +1,6 @@
 //! S3 operations for writable mounts: single-directory listings, and copies within the prefix.
 
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{CONCURRENT_HEADS, DEFAULT_MODE, LINK_LIMIT, S3Backend, metadata, tag};

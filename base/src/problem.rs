@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize, Serializer};
 /// A message may quote a user's input of any length, but a report must fit into one message to the hub.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
+/// The message for [`Problem::SOURCE_EMPTY`].
+pub const UNEXPECTEDLY_EMPTY: &str = "the sources had files and are now empty: if they are on a volume, mount it; if \
+                                      they were emptied on purpose, run `fluvial dataset rescan`";
+
 /// Why a piece of work cannot be done, as far as the agent can tell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {

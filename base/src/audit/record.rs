@@ -221,7 +221,7 @@ impl FromStr for Head {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
-            format!("\"{}\" is not a valid head of an audit log: expected SEQUENCE:HASH", crate::names::printable(text))
+            format!("\"{}\" is not a valid head of an audit log: expected SEQUENCE:HASH", crate::text::printable(text))
         };
         let (sequence, hash) = text.trim().split_once(':').ok_or_else(wrong)?;
         let hash: Digest = hash.parse().map_err(|_| wrong())?;

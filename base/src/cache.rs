@@ -1,0 +1,126 @@
+//! ⑤ What a cache engine is given and what it reports: a dataset's identity, the ranges that nodes share, and usage.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::problem::Problem;
+
+/// Bytes of a range: large enough that a sequential reader seldom changes owners, small enough that a large model file is
+/// spread over a cluster.
+pub const RANGE_BYTES: u64 = 64 << 20;
+
+/// The end of the range that contains `offset`. A request to its owner must not go past it: two nodes that each fetch some
+/// of the other's range would wait for each other.
+#[must_use]
+pub const fn range_end(offset: u64) -> u64 {
+    (offset / RANGE_BYTES + 1).saturating_mul(RANGE_BYTES)
+}
+
+/// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
+#[must_use]
+pub fn caches_of(namespace: &str, dataset: &str) -> String {
+    format!("cache/{namespace}/{dataset}/")
+}
+
+/// The identity of a dataset in assignments.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct DatasetKey {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+}
+
+impl DatasetKey {
+    /// The id of the dataset's cache assignment.
+    #[must_use]
+    pub fn cache_id(&self) -> String {
+        caches_of(&self.namespace, &self.name) + &self.uid
+    }
+}
+
+/// Bytes of one storage medium (`MEM`, `SSD` or `HDD`).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MediumUsage {
+    pub medium: String,
+    pub cached_bytes: u64,
+    pub capacity_bytes: u64,
+}
+
+/// The media of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeUsage {
+    pub node: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
+    #[serde(default)]
+    pub media: Vec<MediumUsage>,
+}
+
+/// The state of a cache, ordered from worst to best.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CachePhase {
+    Failed,
+    /// Filling ended with files missing, for example because they do not fit.
+    Partial,
+    #[default]
+    #[serde(alias = "")]
+    Filling,
+    /// Files are fetched when they are read.
+    OnDemand,
+    Ready,
+}
+
+impl CachePhase {
+    /// Parses the phase of a CacheLocation. `None` for `Pending`, which means that no agent has reported yet.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::Failed, Self::Partial, Self::Filling, Self::OnDemand, Self::Ready]
+            .into_iter()
+            .find(|phase| phase.as_str() == text)
+    }
+
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "Failed",
+            Self::Partial => "Partial",
+            Self::Filling => "Filling",
+            Self::OnDemand => "OnDemand",
+            Self::Ready => "Ready",
+        }
+    }
+}
+
+/// What the cache holds of a dataset.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct CacheReport {
+    /// The cache engine, such as `alluxio`; empty for the native engine.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub engine: String,
+    pub phase: CachePhase,
+    pub root: String,
+    /// The digest of the assigned paths that the phase and totals describe; empty from agents that predate it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub paths_digest: String,
+    pub cached_bytes: u64,
+    pub total_bytes: u64,
+    pub cached_files: u64,
+    pub total_files: u64,
+    pub nodes: Vec<NodeUsage>,
+    /// A token that changes on every write through a volume.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub written: String,
+    pub problem: Option<Problem>,
+}
+
+impl CacheReport {
+    /// Whether the report is known to describe other paths than those with this digest.
+    #[must_use]
+    pub fn describes_other_paths(&self, digest: &str) -> bool {
+        !self.paths_digest.is_empty() && !digest.is_empty() && self.paths_digest != digest
+    }
+}

@@ -1,0 +1,16 @@
+//! The pure types below the model: [`manifest`]s, the [`store`]'s transactions, [`audit`] records, SQL [`table`]
+//! descriptions and [`cache`] state.
+//!
+//! The replicated store and the data path (transfer, engine, mount, backup) depend only on these, so a change to an API
+//! kind or a decision does not recompile them. All other crates use them through `fluvial-model`, which re-exports them.
+//!
+//! Deliberately absent: API kinds, decisions, I/O, clocks, randomness and logging.
+
+pub mod audit;
+pub mod cache;
+pub mod causes;
+pub mod manifest;
+pub mod problem;
+pub mod store;
+pub mod table;
+pub mod text;
