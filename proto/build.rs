@@ -1,5 +1,8 @@
 //! Compiles the protocol files with a pure-Rust compiler, so that no installed `protoc` is needed.
 
+#[path = "build/wrappers.rs"]
+mod wrappers;
+
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
@@ -27,6 +30,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let methods: Vec<String> = methods.collect();
     let out = std::env::var("OUT_DIR")?;
     std::fs::write(Path::new(&out).join("methods.rs"), format!("&{methods:?}"))?;
+    std::fs::write(Path::new(&out).join("services.rs"), wrappers::services(&descriptors))?;
+    std::fs::write(Path::new(&out).join("clients.rs"), wrappers::clients(&descriptors))?;
     tonic_prost_build::configure().codec_path("crate::codec::SmallBuffers").bytes(".").compile_fds(descriptors)?;
     Ok(())
 }

@@ -15,11 +15,11 @@ use bytes::Bytes;
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::rotation::SharedKey;
+use fluvial_proto::clients::HubServiceClient;
+use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
-use fluvial_proto::v1::hub_service_client::HubServiceClient;
 use fluvial_raft::{ConnectError, PeerConnector};
 use fluvial_seams::Stream;
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use thiserror::Error;
@@ -148,10 +148,11 @@ impl Dialler {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
         let (dialler, address) = (self.clone(), address.to_owned());
-        Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+        Ok(Connector::new(move || {
             let (dialler, address) = (dialler.clone(), address.clone());
-            async move { dialler.dial_hub(id, &address).await.map(TokioIo::new) }
-        })))
+            async move { dialler.dial_hub(id, &address).await }
+        })
+        .connect_lazily(&endpoint))
     }
 }
 
@@ -208,7 +209,7 @@ impl Peers {
         self.hubs().into_iter().filter(|hub| hub.id != self.own).collect()
     }
 
-    fn client(&self, hub: &Hub) -> Result<HubServiceClient<Channel>, DialError> {
+    fn client(&self, hub: &Hub) -> Result<HubServiceClient, DialError> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (hub.id, hub.address.clone());
         let channel = match channels.get(&key) {
@@ -221,7 +222,7 @@ impl Peers {
                 channel
             }
         };
-        Ok(HubServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE))
+        Ok(HubServiceClient::new(channel).with_limit(MAX_MESSAGE))
     }
 
     /// The bytes of a block, from the first hub that has it. They are checked by the caller.

@@ -27,12 +27,8 @@ use std::time::Duration;
 use fluvial_certs::DenyList;
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::renewal::GRACE_PERIOD;
-use fluvial_proto::v1::agent_service_server::AgentServiceServer;
-use fluvial_proto::v1::hub_service_server::HubServiceServer;
-use fluvial_proto::v1::join_service_server::JoinServiceServer;
-use fluvial_proto::v1::node_service_server::NodeServiceServer;
-use fluvial_proto::v1::read_service_server::ReadServiceServer;
-use fluvial_raft::{Leadership, Store, Timings, peer_service};
+use fluvial_proto::services::GrpcServices;
+use fluvial_raft::{Leadership, Store, Timings, add_peer_service};
 use fluvial_seams::Listener;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -41,7 +37,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
 pub use fluvial_raft::Failure;
 pub use join_fleet::{JoinOptions, join};
@@ -210,34 +205,21 @@ impl Hub {
             let sessions = Sessions::new(context.clone());
             let audit = AuditBuffer::new(shared.clone());
             let rights = AuthorizationCache::default();
-            let mut grpc = Routes::builder();
-            match &store {
-                HubStore::Raft(store) => grpc.add_service(peer_service(store)),
+            let joins = Joins::new(issuer.clone(), membership, record.cluster_id.clone(), audit.clone());
+            let services = GrpcServices::default()
+                .join_service(Box::new(joins))
+                .read_service(Box::new(ReadCalls::new(&context, rights.clone())))
+                .node_service(Box::new(NodeCalls::new(issuer.clone())))
+                .with_limits(MAX_MESSAGE, fluvial_proto::MAX_AGENT_MESSAGE)
+                .agent_service(Box::new(sessions.clone()))
+                .with_limits(MAX_MESSAGE, MAX_MESSAGE)
+                .hub_service(Box::new(HubCalls::new(context.clone())));
+            let services = match &store {
+                HubStore::Raft(store) => add_peer_service(services, store),
                 #[cfg(feature = "etcd")]
-                HubStore::Etcd(_) => &mut grpc,
+                HubStore::Etcd(_) => services,
             };
-            let grpc = grpc
-                .routes()
-                .add_service(JoinServiceServer::new(Joins::new(
-                    issuer.clone(),
-                    membership,
-                    record.cluster_id.clone(),
-                    audit.clone(),
-                )))
-                .add_service(ReadServiceServer::new(ReadCalls::new(&context, rights.clone())))
-                .add_service(NodeServiceServer::new(NodeCalls::new(issuer.clone())))
-                .add_service(
-                    AgentServiceServer::new(sessions.clone())
-                        .max_decoding_message_size(MAX_MESSAGE)
-                        .max_encoding_message_size(fluvial_proto::MAX_AGENT_MESSAGE),
-                )
-                .add_service(
-                    HubServiceServer::new(HubCalls::new(context.clone()))
-                        .max_decoding_message_size(MAX_MESSAGE)
-                        .max_encoding_message_size(MAX_MESSAGE),
-                )
-                .prepare()
-                .into_axum_router();
+            let grpc = services.into_routes().into_axum_router();
             let namespaces = Namespaces::default();
             let api = crate::api::router(api_state(&objects, &clock, &store, &namespaces));
             let requests = RequestMetrics::default();

@@ -31,6 +31,7 @@ use fluvial_certs::listen::Peer;
 use fluvial_model::kinds::Cluster;
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::OperationRegistration;
+use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
 use fluvial_raft::Consistency;
@@ -63,8 +64,6 @@ const OUTBOUND: usize = 4;
 const MAX_NAMES: usize = 1000;
 /// The next block of a push must come within this time.
 const NEXT_BLOCK: Duration = Duration::from_secs(30);
-/// The stream of messages to an agent.
-type Messages = tokio_stream::adapters::Map<ReceiverStream<Outgoing>, fn(Outgoing) -> Result<v1::HubMessage, Status>>;
 
 #[allow(clippy::boxed_local, reason = "the value arrives boxed from a channel")]
 fn unboxed(outgoing: Outgoing) -> Result<v1::HubMessage, Status> {
@@ -159,7 +158,7 @@ fn block_status(error: &BlockError) -> Status {
 
 #[tonic::async_trait]
 impl AgentService for Sessions {
-    type SessionStream = Messages;
+    type SessionStream = ResponseStream<v1::HubMessage>;
 
     async fn session(
         &self,
@@ -175,7 +174,7 @@ impl AgentService for Sessions {
         // The reply starts at once: an agent may wait for it before it sends `Hello`.
         let session = event_loop::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
         self.tasks.spawn(session.run(request.into_inner()));
-        Ok(Response::new(ReceiverStream::new(messages).map(unboxed as fn(Outgoing) -> _)))
+        Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(unboxed))))
     }
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::{BlockHash, DecodeError, Root, decode};
-use fluvial_proto::v1::agent_service_client::AgentServiceClient;
+use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::{Block, BlockNames, BlockRequest};
 use fluvial_transfer::{BlockStore, TransferError};
 use tokio::sync::watch;
@@ -59,7 +59,7 @@ impl From<Error> for tonic::Status {
 }
 
 /// Client for the current hub.
-pub type Client = AgentServiceClient<Channel>;
+pub type Client = AgentServiceClient;
 
 /// The connection to the current hub.
 #[derive(Debug, Clone)]
@@ -131,7 +131,7 @@ pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
             batch.into_iter().map(block).collect::<Result<Vec<_>, Error>>()
         };
         let found = fluvial_seams::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
-        bounded(OP, client.put_blocks(tokio_stream::iter(found))).await?;
+        bounded(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(found)))).await?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
+use fluvial_proto::transport::Connector;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -54,7 +54,7 @@ pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, E
     let name = ServerName::try_from(bare).map_err(|_| wrong())?;
     let dial = {
         let address = address.to_owned();
-        move |_: http::Uri| {
+        move || {
             let (address, name, tls) = (address.clone(), name.clone(), tls.clone());
             async move {
                 let connect = async {
@@ -63,7 +63,7 @@ pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, E
                     TlsConnector::from(tls).connect(name, tcp).await
                 };
                 let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect).await;
-                connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(TokioIo::new)
+                connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
             }
         }
     };
@@ -72,8 +72,8 @@ pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, E
         .map_err(|source| Error::Connect { address: address.to_owned(), source })?
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(4 * WINDOW_BYTES);
-    endpoint
-        .connect_with_connector(tower::service_fn(dial))
+    Connector::new(dial)
+        .connect(endpoint)
         .await
         .map_err(|source| Error::Connect { address: address.to_owned(), source })
 }

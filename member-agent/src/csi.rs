@@ -15,16 +15,14 @@ mod socket;
 
 use std::path::PathBuf;
 
-use fluvial_proto::csi;
-use fluvial_proto::csi::controller_server::ControllerServer;
-use fluvial_proto::csi::identity_server::{Identity, IdentityServer};
-use fluvial_proto::csi::node_server::NodeServer;
+use fluvial_proto::csi::identity_server::Identity;
 use fluvial_proto::csi::plugin_capability::{Service, service};
+use fluvial_proto::services::GrpcServices;
+use fluvial_proto::{csi, transport};
+use futures::TryStreamExt as _;
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
-use tonic::transport::server::Router;
 use tonic::{Request, Response, Status};
 
 use self::registration::Registration;
@@ -60,7 +58,7 @@ impl Sockets {
 /// The driver, with its sockets.
 pub struct Driver {
     listener: UnixListener,
-    services: Router,
+    services: GrpcServices,
     registration: Option<Registration>,
 }
 
@@ -71,10 +69,10 @@ impl Driver {
     /// If a socket cannot be bound.
     pub fn open(sockets: &Sockets, node: &str, volumes: Volumes) -> Result<Self, Error> {
         let writable = sockets.endpoint.with_file_name(WRITABLE);
-        let services = Server::builder()
-            .add_service(IdentityServer::new(IdentityService))
-            .add_service(ControllerServer::new(controller::Controller { volumes: volumes.clone() }))
-            .add_service(NodeServer::new(node::Node { name: node.to_owned(), volumes, writable }));
+        let services = GrpcServices::default()
+            .identity(Box::new(IdentityService))
+            .controller(Box::new(controller::Controller { volumes: volumes.clone() }))
+            .node(Box::new(node::Node { name: node.to_owned(), volumes, writable }));
         let listener = listen(&sockets.endpoint)?;
         // Register last: the kubelet calls the driver as soon as it discovers it.
         let registration = sockets.registration.as_ref().map(|socket| Registration::open(socket, &sockets.endpoint));
@@ -88,8 +86,8 @@ impl Driver {
                 registration.run(cancel.clone()).await;
             }
         };
-        let calls = UnixListenerStream::new(self.listener);
-        let served = self.services.serve_with_incoming_shutdown(calls, cancel.clone().cancelled_owned());
+        let calls = UnixListenerStream::new(self.listener).map_ok(|call| Box::new(call) as _);
+        let served = transport::serve(self.services, Box::pin(calls), Box::pin(cancel.clone().cancelled_owned()));
         let (served, ()) = tokio::join!(served, registration);
         if let Err(error) = served {
             tracing::error!(error = &error as &dyn std::error::Error, "the CSI driver stopped serving volumes");

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use fluvial_certs::tls::{self, ALPN_H2};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
+use fluvial_proto::transport::Connector;
 use fluvial_seams::Stream;
-use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -48,11 +48,11 @@ impl Dialler {
         let address = connect::address(address)?;
         let endpoint = endpoint(&address)?;
         let (dialler, expected) = (self.clone(), expected.clone());
-        let dial = move |_: http::Uri| {
+        let dial = move || {
             let (dialler, expected, address) = (dialler.clone(), expected.clone(), address.clone());
-            async move { dialler.dial(&address, &expected, ALPN_H2).await.map(TokioIo::new) }
+            async move { dialler.dial(&address, &expected, ALPN_H2).await }
         };
-        Ok(endpoint.connect_with_connector_lazy(tower::service_fn(dial)))
+        Ok(Connector::new(dial).connect_lazily(&endpoint))
     }
 
     /// A connection to `expected` at `address` (`HOST:PORT`) that speaks the protocol `alpn`, within [`CONNECT_TIMEOUT`].

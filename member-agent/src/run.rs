@@ -18,10 +18,7 @@ use fluvial_engine::{Engine, EngineError, NodeCache, NodeCacheConfig, Peers};
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::report::AgentReport;
 use fluvial_model::share::Node;
-use fluvial_proto::v1::agent_service_server::AgentServiceServer;
-use fluvial_proto::v1::join_service_server::JoinServiceServer;
-use fluvial_proto::v1::relay_service_server::RelayServiceServer;
-use fluvial_proto::v1::share_service_server::ShareServiceServer;
+use fluvial_proto::services::GrpcServices;
 use fluvial_transfer::{BlockStore, Journal, TransferError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -29,7 +26,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
 use crate::blocks::HubLink;
 use crate::csi::{self, Driver};
@@ -302,14 +298,15 @@ impl Agent {
             let relays = Relays::new(memory.relayed(), exports);
             let gate = kubernetes.as_ref().and_then(Kubernetes::gate);
             let accepts_joins = gate.is_some();
-            let services = Routes::new(RelayServiceServer::new(relays.clone()))
-                .add_service(AgentServiceServer::new(nodes.clone()))
-                .add_service(ShareServiceServer::new(RangeServer::new(cache.clone(), memory.served())));
+            let services = GrpcServices::default()
+                .relay_service(Box::new(relays.clone()))
+                .agent_service(Box::new(nodes.clone()))
+                .share_service(Box::new(RangeServer::new(cache.clone(), memory.served())));
             let services = match gate {
-                Some(gate) => services.add_service(JoinServiceServer::new(gate)),
+                Some(gate) => services.join_service(Box::new(gate)),
                 None => services,
             };
-            let services = services.prepare().into_axum_router();
+            let services = services.into_routes().into_axum_router();
             let handler = AgentHandler {
                 rules: Rules {
                     cluster: agent.cluster.clone(),

@@ -11,7 +11,6 @@
 mod backend;
 mod client;
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,9 +20,9 @@ use fluvial_certs::listen::Peer;
 use fluvial_engine::{EngineError, NodeCache, SharedRange};
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::RelativePath;
+use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::share_service_server::ShareService;
-use futures::Stream;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -78,7 +77,7 @@ fn status(error: &EngineError) -> Status {
 
 #[tonic::async_trait]
 impl ShareService for RangeServer {
-    type ReadSharedStream = Pin<Box<dyn Stream<Item = Result<v1::SharedChunk, Status>> + Send>>;
+    type ReadSharedStream = ResponseStream<v1::SharedChunk>;
 
     async fn read_shared(
         &self,

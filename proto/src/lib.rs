@@ -20,9 +20,12 @@ pub mod registration {
     tonic::include_proto!("pluginregistration");
 }
 
+pub mod clients;
 pub mod codec;
 pub mod convert;
 pub mod join;
+pub mod services;
+pub mod transport;
 
 /// The largest message that agents accept: tonic's default.
 pub const MAX_AGENT_MESSAGE: usize = 4 << 20;

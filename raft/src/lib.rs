@@ -61,7 +61,7 @@ pub use marker::MarkerError;
 pub use membership::{Member, MembershipError, Role};
 pub use node::{Metrics, OpenError, RaftStore};
 pub use seed::{Seed, SeedError, Seeding};
-pub use server::{PeerServer, peer_service};
+pub use server::add_peer_service;
 pub use snapshot::free_bytes;
 pub use store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch, WatchSource};
 pub use transport::{ConnectError, PEER_METADATA_FROM, PeerConnector, never_sent};

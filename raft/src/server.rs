@@ -10,8 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_proto::services::GrpcServices;
 use fluvial_proto::v1;
-use fluvial_proto::v1::peer_service_server::{PeerService, PeerServiceServer};
+use fluvial_proto::v1::peer_service_server::PeerService;
 use futures::{Stream, StreamExt as _};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::{Request, Response, Status, Streaming};
@@ -33,17 +34,16 @@ const SNAPSHOT_PART: Duration = Duration::from_secs(30);
 
 /// The service that other hubs call.
 #[derive(Clone)]
-pub struct PeerServer {
+struct PeerServer {
     inner: Arc<Inner>,
 }
 
-/// The tonic server for `store`'s peers. Set an HTTP/2 stream window of at least 4 MiB on the server that carries it,
-/// or followers that catch up wait for window updates.
-#[must_use]
-pub fn peer_service(store: &RaftStore) -> PeerServiceServer<PeerServer> {
-    PeerServiceServer::new(PeerServer { inner: Arc::clone(&store.inner) })
-        .max_decoding_message_size(MAX_MESSAGE)
-        .max_encoding_message_size(MAX_MESSAGE)
+/// Adds the service for `store`'s peers, whose limits then apply to later services too. Set an HTTP/2 stream window of at
+/// least 4 MiB on the server that carries it, or followers that catch up wait for window updates.
+pub fn add_peer_service(services: GrpcServices, store: &RaftStore) -> GrpcServices {
+    services
+        .with_limits(MAX_MESSAGE, MAX_MESSAGE)
+        .peer_service(Box::new(PeerServer { inner: Arc::clone(&store.inner) }))
 }
 
 fn malformed(error: ShapeError) -> Status {

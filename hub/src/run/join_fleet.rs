@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use fluvial_certs::{Authority, Bundle, Identity, JoinToken, KeyPair, bundle, tls};
 use fluvial_proto::join::RETRY_DELAYS;
+use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use secrecy::{ExposeSecret as _, SecretString};
 use tonic::transport::{Channel, Endpoint};
@@ -101,10 +101,11 @@ async fn ask(
 fn channel(address: String, config: Arc<ClientConfig>) -> Result<Channel, RunError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| RunError::Address { address: address.clone() })?;
-    Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+    Ok(Connector::new(move || {
         let (address, config) = (address.clone(), config.clone());
-        async move { dial(&address, config).await.map(TokioIo::new) }
-    })))
+        async move { dial(&address, config).await }
+    })
+    .connect_lazily(&endpoint))
 }
 
 /// Validates the reply against the token and key, and extracts its contents.

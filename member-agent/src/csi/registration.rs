@@ -6,15 +6,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fluvial_proto::registration::registration_server::{self, RegistrationServer};
+use fluvial_proto::registration::registration_server;
 use fluvial_proto::registration::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
+use fluvial_proto::services::GrpcServices;
+use fluvial_proto::transport;
+use futures::TryStreamExt as _;
 use loona_hpack::{Decoder, Encoder};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::{UnixListener, UnixStream};
-use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
 use super::socket::{DRIVER, Error, listen};
@@ -44,9 +45,9 @@ impl Registration {
 
     /// Serves until cancelled, then deregisters the driver.
     pub(super) async fn run(self, cancel: CancellationToken) {
-        let calls = UnixListenerStream::new(self.listener).map(|call| call.map(with_valid_authority));
-        let plugin = RegistrationServer::new(Plugin { endpoint: self.endpoint });
-        let served = Server::builder().add_service(plugin).serve_with_incoming_shutdown(calls, cancel.cancelled());
+        let calls = UnixListenerStream::new(self.listener).map_ok(|call| Box::new(with_valid_authority(call)) as _);
+        let plugin = GrpcServices::default().registration(Box::new(Plugin { endpoint: self.endpoint }));
+        let served = transport::serve(plugin, Box::pin(calls), Box::pin(cancel.cancelled_owned()));
         if let Err(error) = served.await {
             tracing::error!(error = &error as &dyn std::error::Error, "the driver's kubelet registration has stopped");
         }

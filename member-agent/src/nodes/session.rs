@@ -14,6 +14,8 @@ use fluvial_model::liveness::UNREACHABLE_AFTER;
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::report::{AgentReport, StoredReport};
 use fluvial_model::share::Node;
+use fluvial_proto::clients::RequestStream;
+use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as Inbound;
 use fluvial_proto::v1::agent_service_server::AgentService;
@@ -82,7 +84,7 @@ fn refused(error: &crate::ledger::Error) -> Status {
 
 #[tonic::async_trait]
 impl AgentService for Nodes {
-    type SessionStream = ReceiverStream<Result<v1::HubMessage, Status>>;
+    type SessionStream = ResponseStream<v1::HubMessage>;
 
     async fn session(
         &self,
@@ -101,7 +103,7 @@ impl AgentService for Nodes {
         let (sent, number, scanned, seen) = Default::default();
         let session = Session { nodes: self.clone(), caller, node, out, sent, number, scanned, seen };
         self.shared.tasks.spawn(session.run(request.into_inner()));
-        Ok(Response::new(ReceiverStream::new(messages)))
+        Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
 
     async fn renew(&self, _: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
@@ -122,7 +124,7 @@ impl AgentService for Nodes {
             }
             blocks.push(block);
         }
-        let put = async |mut hub: blocks::Client| hub.put_blocks(tokio_stream::iter(blocks)).await;
+        let put = async |mut hub: blocks::Client| hub.put_blocks(RequestStream::new(tokio_stream::iter(blocks))).await;
         self.shared.link.call("pass blocks on", put).await.map_err(Status::from)
     }
 

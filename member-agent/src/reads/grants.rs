@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::report::Problem;
-use fluvial_proto::v1::read_service_client::ReadServiceClient;
+use fluvial_proto::clients::ReadServiceClient;
 use fluvial_proto::v1::{ListReadableRequest, ReadRequest};
 use quick_cache::sync::Cache;
 use secrecy::SecretString;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::error::ReadError;
@@ -150,11 +149,7 @@ impl Grants {
         Ok(grant)
     }
 
-    async fn call<T, F>(
-        &self,
-        timeout: Duration,
-        call: impl FnOnce(ReadServiceClient<Channel>) -> F,
-    ) -> Result<T, Status>
+    async fn call<T, F>(&self, timeout: Duration, call: impl FnOnce(ReadServiceClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
-use fluvial_proto::v1::relay_service_client::RelayServiceClient;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::{Detail, Found, Tag};
@@ -25,7 +25,7 @@ const NEXT_PAGE: Duration = Duration::from_secs(120);
 #[derive(Debug, Clone)]
 pub struct RelayBackend {
     name: String,
-    client: RelayServiceClient<Channel>,
+    client: RelayServiceClient,
     operation: String,
     source: u32,
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::reverse;
 use fluvial_certs::tls::ALPN_H2;
-use hyper_util::rt::TokioIo;
+use fluvial_proto::transport::Connector;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::oneshot;
 use tonic::transport::Channel;
@@ -102,11 +102,11 @@ impl ReverseConnections {
         let way =
             PeerConnector { awaited: self.clone(), dialler: dialler.clone(), cluster: cluster.to_owned(), address };
         let operation: Arc<str> = operation.into();
-        let connect = move |_: http::Uri| {
+        let connect = move || {
             let (way, operation) = (way.clone(), operation.clone());
-            async move { way.connect(&operation).await.map(TokioIo::new) }
+            async move { way.connect(&operation).await }
         };
-        Ok(endpoint.connect_with_connector_lazy(tower::service_fn(connect)))
+        Ok(Connector::new(connect).connect_lazily(&endpoint))
     }
 }
 

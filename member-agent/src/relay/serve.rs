@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -10,13 +9,13 @@ use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
-use futures::Stream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -204,8 +203,6 @@ fn path(text: &str) -> Result<RelativePath, Status> {
     }
     RelativePath::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
-
-type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The state of an in-flight read.
 struct Reading {

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use fluvial_model::causes::chain;
+use fluvial_proto::clients::NodeServiceClient;
 use fluvial_proto::v1;
-use fluvial_proto::v1::node_service_client::NodeServiceClient;
 use tonic::{Code, Status};
 
 use super::context::Uplink;

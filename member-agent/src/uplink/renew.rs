@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use fluvial_certs::{Due, due};
+use fluvial_proto::clients::AgentServiceClient;
 use fluvial_proto::v1::RenewRequest;
-use fluvial_proto::v1::agent_service_client::AgentServiceClient;
 use jiff::Timestamp;
 use tonic::transport::Channel;
 

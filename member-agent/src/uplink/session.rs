@@ -12,8 +12,8 @@ use fluvial_model::desired::{Acceptance, Work};
 use fluvial_model::liveness::HEARTBEAT;
 use fluvial_model::report::AgentReport;
 use fluvial_model::share::Node;
+use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::agent_message::Message as Outbound;
-use fluvial_proto::v1::agent_service_client::AgentServiceClient;
 use fluvial_proto::v1::hub_message::Message as Inbound;
 use fluvial_proto::v1::{Ack, AgentMessage, Assign, Heartbeat, Hello, HubMessage, Synced, Welcome, WorkReport};
 use fluvial_seams::known_bug;
@@ -87,7 +87,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         let hello = Hello { epoch: position.epoch, cursor: position.cursor, agent_report, newest_epoch };
         out.try_send(envelope(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
         let mut client = AgentServiceClient::new(channel.clone());
-        let open = Box::pin(client.session(ReceiverStream::new(queue)));
+        let open = client.session(RequestStream::new(ReceiverStream::new(queue)));
         let opened = tokio::time::timeout(OPEN_TIMEOUT, open).await.map_err(|_| SessionError::Silent(OPEN_TIMEOUT))?;
         Ok::<_, SessionError>((channel, opened.map_err(|status| SessionError::Refused(Box::new(status)))?.into_inner()))
     };

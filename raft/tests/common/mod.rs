@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
-use fluvial_raft::{Config, ConnectError, PeerConnector, RaftStore, Store, StoreError, peer_service};
+use fluvial_model::kinds::PROJECTION;
+use fluvial_proto::services::GrpcServices;
+use fluvial_raft::{Config, ConnectError, PeerConnector, RaftStore, Store, StoreError, add_peer_service};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -49,21 +51,20 @@ impl Node {
     pub async fn new(id: u64, dir: &std::path::Path, adjust: impl Fn(&mut Config)) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut config =
-            Config::new(id, "test-cluster", dir.join(format!("node-{id}")), address, fluvial_model::kinds::PROJECTION);
+        let mut config = Config::new(id, "test-cluster", dir.join(format!("node-{id}")), address, PROJECTION);
         adjust(&mut config);
         Self::open(config, listener).await
     }
 
     async fn open(config: Config, listener: TcpListener) -> Self {
         let store = RaftStore::open(config.clone(), Arc::new(Plain)).await.unwrap();
-        let service = peer_service(&store);
+        let service = add_peer_service(GrpcServices::default(), &store);
         let (stop, stopped) = oneshot::channel();
         let server = tokio::spawn(async move {
             let serving = Server::builder()
                 .initial_stream_window_size(4 << 20)
                 .initial_connection_window_size(8 << 20)
-                .add_service(service)
+                .add_routes(service.into_routes())
                 // Without it small answers wait for the other side's delayed acknowledgement: 40 ms.
                 .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
             // Connections are cut, not drained: a crash does not drain either.

@@ -1,0 +1,65 @@
+//! Lists each service and its methods as a call of the macros in `src/services.rs` and `src/clients.rs`.
+
+use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
+use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
+
+/// The services that hubs and agents call. Only the Raft store and `join` call the others.
+const WITH_CLIENT: [&str; 6] =
+    ["AgentService", "HubService", "NodeService", "ReadService", "RelayService", "ShareService"];
+
+/// A call of `service!` for each service.
+pub fn services(descriptors: &FileDescriptorSet) -> String {
+    let call = |(module, service): (&str, &ServiceDescriptorProto)| {
+        let (name, snake_case) = (service.name(), service.name().to_snake_case());
+        let streams = service.method.iter().filter(|method| method.server_streaming());
+        let streams: String = streams
+            .map(|method| format!("{}Stream = {};", method.name(), message(module, method.output_type())))
+            .collect();
+        let signature = |method: &MethodDescriptorProto| {
+            let input = streamed("tonic::Streaming", method.client_streaming(), module, method.input_type());
+            let output = streamed("ResponseStream", method.server_streaming(), module, method.output_type());
+            format!("{}({input}) -> {output};", method.name().to_snake_case())
+        };
+        let methods: String = service.method.iter().map(signature).collect();
+        format!(
+            "service!({snake_case}, {module}::{snake_case}_server::{{{name}, {name}Server}}, [{streams}], {methods});\n"
+        )
+    };
+    all_services(descriptors).map(call).collect()
+}
+
+/// A call of `client!` for each service in [`WITH_CLIENT`].
+pub fn clients(descriptors: &FileDescriptorSet) -> String {
+    let call = |(module, service): (&str, &ServiceDescriptorProto)| {
+        let signature = |method: &MethodDescriptorProto| {
+            let input = streamed("RequestStream", method.client_streaming(), module, method.input_type());
+            let output = streamed("tonic::Streaming", method.server_streaming(), module, method.output_type());
+            format!("{}({input}) -> {output};", method.name().to_snake_case())
+        };
+        let methods: String = service.method.iter().map(signature).collect();
+        format!("client!({module}::{}_client::{}Client, {methods});\n", service.name().to_snake_case(), service.name())
+    };
+    all_services(descriptors).filter(|(_, service)| WITH_CLIENT.contains(&service.name())).map(call).collect()
+}
+
+/// Each service, with the module that `lib.rs` includes its package in.
+fn all_services(descriptors: &FileDescriptorSet) -> impl Iterator<Item = (&str, &ServiceDescriptorProto)> {
+    descriptors.file.iter().flat_map(|file| {
+        let module = match file.package() {
+            "csi.v1" => "csi",
+            "pluginregistration" => "registration",
+            _ => "v1",
+        };
+        file.service.iter().map(move |service| (module, service))
+    })
+}
+
+/// The Rust type of the message with this full name, such as `.fluvial.v1.Block`.
+fn message(module: &str, name: &str) -> String {
+    format!("crate::{module}::{}", name.rsplit('.').next().unwrap_or(name).to_upper_camel_case())
+}
+
+/// The message's type, or a `stream` of it.
+fn streamed(stream: &str, is_streamed: bool, module: &str, name: &str) -> String {
+    if is_streamed { format!("{stream}<{}>", message(module, name)) } else { message(module, name) }
+}
