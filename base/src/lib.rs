@@ -14,3 +14,4 @@ pub mod problem;
 pub mod store;
 pub mod table;
 pub mod text;
+pub mod transfer;

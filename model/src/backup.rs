@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use crate::dataset_controller::rescan;
-use crate::dependency::DependencyState;
+use crate::dependency::{self, DependencyState};
 use crate::desired::{BackupWork, DatasetKey, Endpoint, REPOSITORY_PASSWORD};
 use crate::kinds::databackup::BackupInfos;
 use crate::kinds::{
@@ -132,7 +132,7 @@ fn finish(
 fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
-    if !spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
+    if !spec.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, assignment: None };
     }
     if spec.repository.is_empty() {

@@ -11,27 +11,12 @@ use thiserror::Error;
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::report::Version;
-use crate::uri::Uri;
+use crate::uri::contains;
 
 /// The condition of a Dataset that lists the copies which stayed in deleted Storages.
 pub const UNTRACKED: &str = "UntrackedCopies";
 /// How many of them it lists, newest first.
 const MAX_LISTED: usize = 10;
-
-impl Home {
-    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
-    #[must_use]
-    pub fn is_in(&self, storage: &Storage) -> bool {
-        self.storage == storage.metadata.name
-            && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
-            && self.cluster == storage.spec.cluster
-            && contains(&storage.spec.uri, &self.uri)
-    }
-}
-
-fn contains(outer: &str, inner: &str) -> bool {
-    matches!((Uri::parse(outer), Uri::parse(inner)), (Ok(outer), Ok(inner)) if outer.contains(&inner))
-}
 
 /// Whether a source of the dataset lies in this copy. Such a copy is not replaced by a newer one, since sources are
 /// never deleted.

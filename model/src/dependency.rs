@@ -133,23 +133,21 @@ fn has_cycle(
     false
 }
 
-impl OperationStatus {
-    /// Records the state of the dependency, if any. Returns whether the operation may start now.
-    pub fn check_dependency(&mut self, dependency_state: Option<&DependencyState>, now: Timestamp) -> bool {
-        let Some(dependency_state) = dependency_state else { return true };
-        let waits = matches!(dependency_state, DependencyState::Waiting { .. });
-        if !matches!(dependency_state, DependencyState::Waiting { known: false, .. }) {
-            self.waiting_for = Some(WaitingFor { operation_complete: Some(waits) });
-        }
-        match dependency_state {
-            DependencyState::Satisfied => return true,
-            DependencyState::Waiting { message, .. } => self.wait(message.clone()),
-            DependencyState::Unsatisfiable { reason, message } => {
-                self.finish(OperationPhase::Failed, reason, message, now)
-            }
-        }
-        false
+/// Records the state of the dependency, if any, in `status`. Returns whether the operation may start now.
+pub fn check(status: &mut OperationStatus, dependency_state: Option<&DependencyState>, now: Timestamp) -> bool {
+    let Some(dependency_state) = dependency_state else { return true };
+    let waits = matches!(dependency_state, DependencyState::Waiting { .. });
+    if !matches!(dependency_state, DependencyState::Waiting { known: false, .. }) {
+        status.waiting_for = Some(WaitingFor { operation_complete: Some(waits) });
     }
+    match dependency_state {
+        DependencyState::Satisfied => return true,
+        DependencyState::Waiting { message, .. } => status.wait(message.clone()),
+        DependencyState::Unsatisfiable { reason, message } => {
+            status.finish(OperationPhase::Failed, reason, message, now)
+        }
+    }
+    false
 }
 
 #[cfg(test)]
@@ -182,8 +180,7 @@ mod tests {
                 let (run_after, mut status) = all[&name].clone();
                 let dependency_state =
                     run_after.as_ref().map(|after| dependency_state((LOAD, &name), after, &status, find));
-                if !status.phase.is_final() && status.check_dependency(dependency_state.as_ref(), Timestamp::UNIX_EPOCH)
-                {
+                if !status.phase.is_final() && check(&mut status, dependency_state.as_ref(), Timestamp::UNIX_EPOCH) {
                     let end = if name == fails { OperationPhase::Failed } else { OperationPhase::Complete };
                     status.finish(end, "", "the disk is full", Timestamp::UNIX_EPOCH);
                 }
@@ -230,18 +227,15 @@ mod tests {
         let mut status = OperationStatus::default();
         let gone = |_, _: &str| None::<Predecessor>;
         let first = dependency_state((LOAD, "b"), &after("a"), &status, gone);
-        assert!(!status.check_dependency(Some(&first), Timestamp::UNIX_EPOCH) && !status.phase.is_final(), "{first:?}");
+        assert!(!check(&mut status, Some(&first), Timestamp::UNIX_EPOCH) && !status.phase.is_final(), "{first:?}");
         let there = Predecessor { phase: OperationPhase::Executing, message: String::new(), run_after: None };
         let second = dependency_state((LOAD, "b"), &after("a"), &status, |_, _| Some(there.clone()));
-        assert!(
-            !status.check_dependency(Some(&second), Timestamp::UNIX_EPOCH) && !status.phase.is_final(),
-            "{second:?}"
-        );
+        assert!(!check(&mut status, Some(&second), Timestamp::UNIX_EPOCH) && !status.phase.is_final(), "{second:?}");
         let third = dependency_state((LOAD, "b"), &after("a"), &status, gone);
         assert!(matches!(third, DependencyState::Unsatisfiable { reason: "PredecessorDeleted", .. }), "{third:?}");
         let done = Predecessor { phase: OperationPhase::Complete, ..there.clone() };
         let fourth = dependency_state((LOAD, "b"), &after("a"), &status, |_, _| Some(done.clone()));
-        assert!(status.check_dependency(Some(&fourth), Timestamp::UNIX_EPOCH));
+        assert!(check(&mut status, Some(&fourth), Timestamp::UNIX_EPOCH));
         assert_eq!(
             dependency_state((LOAD, "b"), &after("a"), &status, gone),
             DependencyState::Satisfied,

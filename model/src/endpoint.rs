@@ -1,4 +1,4 @@
-//! ④ The parts that all kinds of assignments share: the dataset, its storage endpoints, and the nodes that may cache it.
+//! ④ The parts that all kinds of assignments share: a dataset's storage endpoints, and the nodes that may cache it.
 
 use std::collections::BTreeMap;
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::dependency::DependencyState;
+use crate::dependency::{self, DependencyState};
 use crate::desired::{DatasetKey, ProcessMount, ProcessWork};
 use crate::kinds::dataprocess::ClaimedDataset;
 use crate::kinds::{
@@ -107,7 +107,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         status.operation.wait(message);
         Plan { status, mounts: Vec::new(), assignment: None }
     };
-    if !spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
+    if !spec.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, mounts: Vec::new(), assignment: None };
     }
     let Some(dataset) = inputs.dataset else {

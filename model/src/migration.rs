@@ -10,13 +10,14 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+pub use fluvial_base::transfer::DEFAULT_STREAMS;
 use jiff::Timestamp;
 
 use crate::bandwidth;
 use crate::budget::OVER_BUDGET;
 use crate::copies::holds_source;
 use crate::dataset_controller::{human_bytes, rescan};
-use crate::dependency::DependencyState;
+use crate::dependency::{self, DependencyState};
 use crate::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::dataset::scanned;
@@ -29,9 +30,6 @@ use crate::route::{self, Route};
 use crate::uri::Uri;
 
 pub mod external;
-
-/// The default number of parallel streams for migrations and restores.
-pub const DEFAULT_STREAMS: u32 = 16;
 
 /// The inputs for reconciling a migration.
 #[derive(Debug, Clone, Copy)]
@@ -116,7 +114,8 @@ fn wait(mut status: DataMigrateStatus, message: String) -> Plan {
 /// Handles a migration that is not assigned yet.
 fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
-    if !inputs.operation.spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
+    if !inputs.operation.spec.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now)
+    {
         let remove_finalizer = status.operation.phase.is_final();
         return Plan { status, assignment: None, serving: None, cut_over: None, remove_finalizer };
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 
 use crate::dataset_controller::rescan;
-use crate::dependency::DependencyState;
+use crate::dependency::{self, DependencyState};
 use crate::desired::{DatasetKey, LoadWork};
 use crate::kinds::dataload::{ClusterLoad, DataLoadStatus, LoadTier};
 use crate::kinds::{DataLoad, Dataset, OperationPhase, Progress};
@@ -87,7 +87,7 @@ fn wait(mut status: DataLoadStatus, message: &str, rescan: Option<String>) -> Pl
 fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: &str, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
-    if !spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
+    if !spec.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, assignments: BTreeMap::new(), rescan: None };
     }
     let Some(dataset) = inputs.dataset else {

@@ -23,7 +23,12 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &[],
         why: "the base types are pure and depend on no other workspace crate",
     },
-    AllowedDependencies { from: "fluvial-model", to: &["fluvial-base"], why: "the model is pure" },
+    AllowedDependencies {
+        from: "fluvial-api",
+        to: &["fluvial-base"],
+        why: "the API kinds are pure, and a change to a decision must not recompile them",
+    },
+    AllowedDependencies { from: "fluvial-model", to: &["fluvial-api", "fluvial-base"], why: "the model is pure" },
     AllowedDependencies {
         from: "fluvial-seams",
         to: &[],
@@ -267,7 +272,7 @@ fn forbidden_dependency_is_reported_with_its_reason() {
 fn the_model_stays_pure() {
     let workspace = workspace();
     let mut faults = Vec::new();
-    for pure in ["fluvial-base", "fluvial-model"] {
+    for pure in ["fluvial-base", "fluvial-api", "fluvial-model"] {
         let package = workspace.packages.iter().find(|package| package.name.as_str() == pure).unwrap();
         let used: BTreeSet<&str> = shipped_dependencies(package).collect();
         let banned = NOT_IN_MODEL.iter().filter(|(name, _)| used.contains(name));

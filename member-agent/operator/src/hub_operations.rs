@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_model::dependency;
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::{EventKind, EventRule, OperationPhase};
 use fluvial_model::registration::operation::{self, HubOperation, OperationRegistration};
@@ -76,7 +77,7 @@ impl Context {
             return Ok(Action::await_change());
         }
         let dependency_state = self.dependency_state(O::KIND, &own).await;
-        if !next.operation_status_mut().check_dependency(dependency_state.as_ref(), now()) {
+        if !dependency::check(next.operation_status_mut(), dependency_state.as_ref(), now()) {
             self.update_status(object, &own, next).await?;
             return Ok(Action::requeue(POLL_INTERVAL));
         }

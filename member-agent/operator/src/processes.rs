@@ -8,6 +8,7 @@ mod recurring;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_model::dependency;
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::dataprocess::PODS_END;
 use fluvial_model::kinds::{DataProcess, DataProcessStatus, EventKind, Operation as _, OperationKind, OperationPhase};
@@ -122,7 +123,7 @@ impl Context {
             status.resume();
         }
         let dependency_state = self.dependency_state(OperationKind::DataProcess, process).await;
-        if !status.check_dependency(dependency_state.as_ref(), now()) {
+        if !dependency::check(status, dependency_state.as_ref(), now()) {
             return Ok(POLL_INTERVAL);
         }
         let (namespace, dataset) = process.dataset();

@@ -12,7 +12,7 @@ use crate::location::{Location, SourceMount};
 use crate::{BlockStore, Journal, TransferError};
 
 /// The default of [`CopyJob::streams`].
-pub const DEFAULT_STREAMS: usize = 16;
+pub const DEFAULT_STREAMS: usize = fluvial_base::transfer::DEFAULT_STREAMS as usize;
 /// The default of [`CopyJob::part_size`].
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
 /// Maximum streams per job, which bounds one agent's connections to a server.

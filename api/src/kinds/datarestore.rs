@@ -1,5 +1,6 @@
 //! ① DataRestore: a snapshot becomes a home of a dataset, or a directory of a member's machine.
 
+use fluvial_base::manifest::RelativePath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,6 @@ use super::trigger::{self, EventKind, Trigger};
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::catalog::Row;
 use crate::field::{FieldErrors, Path};
-use crate::manifest::RelativePath;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 

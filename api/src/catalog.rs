@@ -20,7 +20,7 @@ const fn real(name: &'static str) -> Column {
     Column { name, kind: ColumnType::Real }
 }
 
-/// The audit log, one row per record ([`crate::audit`]). It is appended to, not projected from objects. Visible to
+/// The audit log, one row per record ([`fluvial_base::audit`]). It is appended to, not projected from objects. Visible to
 /// callers who may list the `audit` resource.
 pub const AUDIT: Table = Table {
     name: AUDIT_TABLE,

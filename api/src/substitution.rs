@@ -32,7 +32,11 @@ pub fn fill(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<V
     })
 }
 
-pub(crate) fn fill_text(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, String> {
+/// Substitutes every reference in a text using `lookup`.
+///
+/// # Errors
+/// The first unresolved reference.
+pub fn fill_text(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let (mut filled, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("${") {
         let Some((reference, behind)) = after.split_once('}') else { break };

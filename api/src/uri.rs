@@ -266,6 +266,12 @@ impl From<Uri> for String {
     }
 }
 
+/// Whether both URIs are valid, and `inner` is or lies below `outer`.
+#[must_use]
+pub fn contains(outer: &str, inner: &str) -> bool {
+    matches!((Uri::parse(outer), Uri::parse(inner)), (Ok(outer), Ok(inner)) if outer.contains(&inner))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::manifest::RelativePath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,6 @@ use super::{DATA_GROUP, VERSION, operation};
 use crate::catalog::Row;
 use crate::dialect;
 use crate::field::{FieldErrors, Path};
-use crate::manifest::RelativePath;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::Uri;

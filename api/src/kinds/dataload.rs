@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::manifest::RelativePath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,6 @@ use super::trigger::{self, Trigger};
 use super::{DATA_GROUP, VERSION};
 use crate::catalog::Row;
 use crate::field::{FieldErrors, Path};
-use crate::manifest::RelativePath;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 

@@ -331,7 +331,7 @@ impl DataFlow {
         let metadata = serde_json::json!({ "namespace": self.metadata.namespace, "name": name });
         let object = serde_json::json!({ "metadata": metadata, "spec": spec });
         match (kind.validate)(&object, None) {
-            Err(error) => errors.push(&at.key("spec"), crate::causes::chain(&error)),
+            Err(error) => errors.push(&at.key("spec"), fluvial_base::causes::chain(&error)),
             Ok(found) => {
                 let below = |error: FieldError| FieldError { field: format!("{at}.{}", error.field), ..error };
                 errors.0.extend(found.0.into_iter().map(below));

@@ -5,7 +5,7 @@
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::manifest::BlockHash;
+use fluvial_base::manifest::BlockHash;
 
 /// Length of the digest that identifies an event; enough to avoid collisions among a few hundred.
 const DIGEST: usize = 16;

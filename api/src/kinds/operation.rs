@@ -363,13 +363,13 @@ impl OperationStatus {
     }
 
     /// Whether the predecessor is still awaited; `None` if it was never seen.
-    pub(crate) fn waits_for_predecessor(&self) -> Option<bool> {
+    pub fn waits_for_predecessor(&self) -> Option<bool> {
         self.waiting_for.as_ref()?.operation_complete
     }
 
     /// Bytes per second since it began, all waiting included.
     #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
-    pub(crate) fn average_rate(&self, now: Timestamp) -> f64 {
+    pub fn average_rate(&self, now: Timestamp) -> f64 {
         let took = self.started_time.map_or(0.0, |start| now.duration_since(start).as_secs_f64());
         if took > 0.0 { self.progress.bytes_done as f64 / took } else { 0.0 }
     }
@@ -390,7 +390,7 @@ impl OperationStatus {
     }
 
     /// Ends the operation without setting a condition.
-    pub(crate) fn end(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
+    pub fn end(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
         self.phase = phase;
         reason.clone_into(&mut self.reason);
         message.clone_into(&mut self.message);

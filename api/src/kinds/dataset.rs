@@ -13,6 +13,7 @@ use serde_with::skip_serializing_none;
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::source::{EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri};
+use super::storage::Storage;
 use super::{DATA_GROUP, VERSION};
 use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
@@ -212,6 +213,17 @@ pub struct Home {
     /// The uid of the operation that made it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub operation: String,
+}
+
+impl Home {
+    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
+    #[must_use]
+    pub fn is_in(&self, storage: &Storage) -> bool {
+        self.storage == storage.metadata.name
+            && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
+            && self.cluster == storage.spec.cluster
+            && crate::uri::contains(&storage.spec.uri, &self.uri)
+    }
 }
 
 /// The observed state of the dataset. Sizes and counts are numeric; the string forms that Fluid's clients read are

@@ -1,0 +1,22 @@
+//! ① The API's objects: the [`kinds`], how each is decoded and validated ([`resource`]), its [`schema`] and its rows in
+//! the [`catalog`].
+//!
+//! Other crates use these through `fluvial-model`, which re-exports them. They are a crate of their own because their
+//! derived code takes most of the model's compile time.
+//!
+//! Deliberately absent: decisions other than validation and [`access`], I/O, clocks, randomness and logging.
+
+pub mod access;
+pub mod catalog;
+pub mod cloudevent;
+pub mod dialect;
+pub mod field;
+pub mod kinds;
+pub mod meta;
+pub mod names;
+pub mod resource;
+pub mod schema;
+pub mod selector;
+pub mod substitution;
+pub mod uri;
+mod value_deserializer;
