@@ -101,7 +101,7 @@ impl HubLink {
 }
 
 async fn bounded<T>(op: &'static str, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {
-    let done = tokio::time::timeout(CALL_TIMEOUT, Box::pin(call)).await;
+    let done = tokio::time::timeout(CALL_TIMEOUT, call).await;
     let done = done.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(format!("no answer in {CALL_TIMEOUT:?}"))));
     done.map_err(|source| Error::Hub { op, source: Box::new(source) })
 }

@@ -157,7 +157,7 @@ impl Grants {
             let _permit = self.calls.acquire().await;
             let channel =
                 self.link.channel().ok_or_else(|| Status::unavailable("the agent has no connection to a hub"))?;
-            Box::pin(call(ReadServiceClient::new(channel))).await.map(Response::into_inner)
+            call(ReadServiceClient::new(channel)).await.map(Response::into_inner)
         };
         let late = |_| Status::unavailable(format!("the hub did not answer within {timeout:?}"));
         tokio::time::timeout(timeout, answer).await.map_err(late)?

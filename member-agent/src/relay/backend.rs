@@ -66,7 +66,7 @@ impl RelayBackend {
         path: &RelativePath,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, TransferError> {
-        let answer = tokio::time::timeout(ANSWER, Box::pin(call)).await.map_err(|_| self.timeout_error(op, ANSWER))?;
+        let answer = tokio::time::timeout(ANSWER, call).await.map_err(|_| self.timeout_error(op, ANSWER))?;
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed(op, path, &status))
     }
 

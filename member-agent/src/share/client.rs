@@ -150,7 +150,7 @@ impl Sharing {
             length: range.length,
         };
         let mut client = ShareServiceClient::new(channel);
-        let asked = tokio::time::timeout(FIRST, Box::pin(client.read_shared(request)));
+        let asked = tokio::time::timeout(FIRST, client.read_shared(request));
         let mut chunks = asked.await.map_err(|_| late(FIRST))??.into_inner();
         let length = usize::try_from(range.length).unwrap_or(usize::MAX);
         let mut data = BytesMut::with_capacity(length);

@@ -50,7 +50,7 @@ pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(
         Some(channel) => {
             let mut client = AgentServiceClient::new(channel);
             let call = async { Ok(client.renew(RenewRequest { csr }).await?.into_inner()) };
-            let answer = tokio::time::timeout(REPLY_TIMEOUT, Box::pin(call)).await;
+            let answer = tokio::time::timeout(REPLY_TIMEOUT, call).await;
             answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("no answer in time")))
         }
         None => Box::pin(node_calls::renew(uplink, csr)).await,
