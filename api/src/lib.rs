@@ -9,11 +9,15 @@
 pub mod access;
 pub mod catalog;
 pub mod cloudevent;
+pub mod default_roles;
 pub mod dialect;
+pub mod display;
 pub mod field;
+pub mod keys;
 pub mod kinds;
 pub mod meta;
 pub mod names;
+pub mod registration;
 pub mod resource;
 pub mod schema;
 pub mod selector;

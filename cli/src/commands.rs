@@ -7,4 +7,5 @@ mod hub_store;
 mod kubernetes;
 pub(crate) mod member;
 pub(crate) mod node;
+pub(crate) mod schedule;
 pub(crate) mod up;

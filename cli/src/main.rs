@@ -1,7 +1,7 @@
 //! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error.
 //!
-//! It has the commands that link the hub or the agent. All others are in `fluvial-client`, which a change to either does
-//! not recompile.
+//! It has the commands that link the hub, the agent or the model's decisions. All others are in `fluvial-client`, which a
+//! change to those does not recompile.
 //!
 //! Deliberately absent: decisions and I/O of their own; every command calls the hub's crate or its API.
 
@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_client::{nouns, signals};
 
-use crate::commands::{children, demo, hub, member, node, up};
+use crate::commands::{children, demo, hub, member, node, schedule, up};
 
 /// A federation hub for datasets.
 #[derive(Debug, Parser)]
@@ -48,6 +48,9 @@ enum Command {
     Node(node::Command),
     #[command(flatten)]
     Client(fluvial_client::Command),
+    /// Explain where jobs should run.
+    #[command(subcommand)]
+    Schedule(schedule::Command),
     #[command(hide = true)]
     ServeMount(children::ServeMount),
     #[command(hide = true)]
@@ -116,6 +119,7 @@ fn main() -> ExitCode {
                 Command::Hub(command) => hub::run(kubeconfig, command).await,
                 Command::Member(command) => member::run(kubeconfig, command).await,
                 Command::Node(command) => node::run(kubeconfig, command).await,
+                Command::Schedule(command) => schedule::run(kubeconfig, command).await,
                 Command::ServeMount(arguments) => children::serve_mount(arguments).await,
                 Command::RunProcess(arguments) => children::supervise(&arguments),
                 Command::Client(command) => command.run(kubeconfig, self::command).await,

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 pub use self::context::{Inputs, Plan, WorkById};
 use self::context::{Limits, condition, key, report};
 use crate::desired::{CacheWork, Endpoint, ExternalCache, RemoveWork, ScanWork, Work};
+use crate::display::human_bytes;
 use crate::engines::{Access, NATIVE};
 use crate::kinds::cachelocation::CacheLocationSpec;
 use crate::kinds::dataset::{annotations, scanned};
@@ -470,23 +471,6 @@ pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> 
     let states =
         [("cached", human_bytes(cached)), ("cacheCapacity", human_bytes(capacity)), ("cachedPercentage", percentage)];
     states.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
-}
-
-/// Formats bytes in binary units, as Fluid does: `1.50GiB`.
-#[must_use]
-#[allow(clippy::cast_precision_loss, reason = "the number is for display only")]
-pub fn human_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let mut value = bytes as f64;
-    let mut unit = "B";
-    for next in UNITS {
-        if value < 1024.0 {
-            break;
-        }
-        value /= 1024.0;
-        unit = next;
-    }
-    format!("{value:.2}{unit}")
 }
 
 #[cfg(test)]

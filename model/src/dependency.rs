@@ -11,10 +11,9 @@ use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 
+use crate::kinds::operation::AWAITS_REFERENCES;
 use crate::kinds::{Operation, OperationKind, OperationPhase, OperationStatus, RunAfter, WaitingFor};
 
-/// The annotation of an operation that was admitted before the objects that it names.
-pub const AWAITS_REFERENCES: &str = "fluvial.io/awaits-references";
 /// How long after its creation such an operation waits for them.
 pub const REFERENCE_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 

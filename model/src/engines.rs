@@ -37,17 +37,14 @@ pub use self::topology::{Command, Role, Template, Topology};
 pub use self::vineyard::SOCKET;
 pub use self::work::{EngineMount, EngineWork};
 use crate::kinds::dataset::EngineStatus;
+pub use crate::kinds::dataset::FALLBACK;
+pub use crate::kinds::dataset::annotations::FREE_REQUESTED;
 use crate::kinds::{
     AlluxioRuntime, CacheRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, NodeCacheRuntime,
     ThinRuntime, VineyardRuntime,
 };
 use crate::meta::ConditionStatus;
 use crate::resource::{KindInfo, Resource as _};
-
-/// The reason of [`CONDITION`] when the requested engine is not used.
-pub const FALLBACK: &str = "NativeCache";
-/// A new value of this Dataset annotation empties the caches of its external engines.
-pub const FREE_REQUESTED: &str = "fluvial.io/free-requested";
 
 /// The runtime kinds, in order of precedence.
 pub const RUNTIMES: [&KindInfo; 9] = [

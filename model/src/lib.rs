@@ -10,14 +10,12 @@
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 
-pub mod age;
 pub mod backup;
 pub mod bandwidth;
 pub mod budget;
 pub mod concurrency;
 pub mod copies;
 pub mod dataset_controller;
-pub mod default_roles;
 pub mod dependency;
 pub mod desired;
 mod endpoint;
@@ -31,7 +29,6 @@ pub mod placement;
 pub mod prefetch;
 pub mod ranking;
 pub mod reads;
-pub mod registration;
 pub mod report;
 pub mod rotation;
 pub mod route;
@@ -41,6 +38,7 @@ pub mod workflow;
 
 use fluvial_api::substitution;
 pub use fluvial_api::{
-    access, catalog, cloudevent, dialect, field, kinds, meta, names, resource, schema, selector, uri,
+    access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
+    schema, selector, uri,
 };
 pub use fluvial_base::{audit, causes, manifest, store};

@@ -16,9 +16,10 @@ use jiff::Timestamp;
 use crate::bandwidth;
 use crate::budget::OVER_BUDGET;
 use crate::copies::holds_source;
-use crate::dataset_controller::{human_bytes, rescan};
+use crate::dataset_controller::rescan;
 use crate::dependency::{self, DependencyState};
 use crate::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
+use crate::display::human_bytes;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::dataset::scanned;
 use crate::kinds::{

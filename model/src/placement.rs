@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL, ZONE_LABEL};
-use crate::kinds::placement::{ClusterChoice, DatasetChoice};
-use crate::kinds::{Cluster, ClusterState, Dataset};
+use crate::kinds::placement::ClusterChoice;
+use crate::kinds::{Cluster, ClusterState};
 
 /// The clusters chosen, in order of name, and one reason for every cluster there is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,13 +57,6 @@ impl Failover {
         let since = cluster.status.as_ref().and_then(|status| status.state_since);
         since.and_then(|since| since.checked_add(self.after).ok()).unwrap_or(Timestamp::MIN)
     }
-}
-
-/// Whether a Placement's choice of datasets includes this one.
-#[must_use]
-pub fn chooses(choice: &DatasetChoice, dataset: &Dataset) -> bool {
-    choice.names.contains(&dataset.metadata.name)
-        || choice.selector.as_ref().is_some_and(|s| s.matches(&dataset.metadata.labels))
 }
 
 /// Selects clusters. `previous` is the last selection. Without `failover`, an unresponsive cluster is not replaced.

@@ -15,49 +15,14 @@
 //! Deliberately absent: generating keys and transferring them between hubs.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
+pub use fluvial_api::keys::SharedKey;
+
 /// How long the old Secrets key is kept after the last re-encryption, to decrypt values that were read earlier.
 pub const SECRETS_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
-
-/// A key that all hubs share.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum SharedKey {
-    /// The private key of the fleet's certificate authority.
-    Authority,
-    /// The key that Secrets are encrypted with.
-    Secrets,
-}
-
-impl SharedKey {
-    /// All of them.
-    pub const ALL: [Self; 2] = [Self::Authority, Self::Secrets];
-
-    /// Its name in paths and commands.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Authority => "authority",
-            Self::Secrets => "secrets",
-        }
-    }
-
-    /// The key of this name, if there is one.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|key| key.as_str() == name)
-    }
-}
-
-impl fmt::Display for SharedKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
 
 /// The phase of a rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -39,6 +39,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &["fluvial-seams"],
         why: "certificate handling is a low-level crate shared by hub and agent",
     },
+    AllowedDependencies { from: "fluvial-kube", to: &[], why: "client settings are shared by the CLI and the agent" },
     AllowedDependencies {
         from: "fluvial-proto",
         to: &["fluvial-base"],
@@ -90,6 +91,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-model",
             "fluvial-proto",
             "fluvial-certs",
+            "fluvial-kube",
             "fluvial-backup",
             "fluvial-engine",
             "fluvial-transfer",
@@ -106,13 +108,14 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-client",
-        to: &["fluvial-model", "fluvial-certs", "fluvial-mount", "fluvial-operator", "fluvial-seams"],
-        why: "clients use the hub's API, and a change to the hub or the agent must not recompile them",
+        to: &["fluvial-api", "fluvial-base", "fluvial-certs", "fluvial-kube", "fluvial-mount", "fluvial-seams"],
+        why: "clients use the hub's API, and a change to a decision, the hub or the agent must not recompile them",
     },
     AllowedDependencies {
         from: "fluvial",
         to: &[
             "fluvial-client",
+            "fluvial-kube",
             "fluvial-model",
             "fluvial-proto",
             "fluvial-raft",

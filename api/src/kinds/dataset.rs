@@ -101,6 +101,9 @@ pub struct BoundRuntime {
     pub settings: Option<BTreeMap<String, String>>,
 }
 
+/// The reason of the condition `Engine` when the requested engine is not used.
+pub const FALLBACK: &str = "NativeCache";
+
 /// An external engine that serves a dataset in one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

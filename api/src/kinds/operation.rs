@@ -14,6 +14,9 @@ use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::resource::Resource;
 
+/// The annotation of an operation that was admitted before the objects that it names.
+pub const AWAITS_REFERENCES: &str = "fluvial.io/awaits-references";
+
 /// The common interface of operation kinds.
 pub trait Operation: Resource {
     /// The status; `None` before the first reconcile.

@@ -10,6 +10,7 @@ use super::{FLUVIAL_GROUP, VERSION};
 use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::Condition;
+use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::LabelSelector;
@@ -47,6 +48,14 @@ pub struct DatasetChoice {
     pub names: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
+}
+
+impl DatasetChoice {
+    /// Whether this dataset is selected.
+    #[must_use]
+    pub fn includes(&self, dataset: &ObjectMeta) -> bool {
+        self.names.contains(&dataset.name) || self.selector.as_ref().is_some_and(|s| s.matches(&dataset.labels))
+    }
 }
 
 /// Clusters by name or labels, how many of them, and over what to spread.

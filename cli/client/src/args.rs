@@ -16,7 +16,7 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    pub(crate) fn of<'a>(&'a self, client: &'a Client) -> &'a str {
+    pub fn of<'a>(&'a self, client: &'a Client) -> &'a str {
         self.namespace.as_deref().unwrap_or_else(|| client.default_namespace())
     }
 }

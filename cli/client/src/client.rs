@@ -142,7 +142,7 @@ pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> 
     }
     // The built-in retry would repeat calls with unknown outcomes; [`call`] knows which are safe to retry.
     config.default_retry = false;
-    fluvial_operator::choose_proxy(&mut config);
+    fluvial_kube::choose_proxy(&mut config);
     let url = config.cluster_url.to_string().trim_end_matches('/').to_owned();
     let layer = MapErrLayer::new(move |source: BoxError| Unreachable { url: url.clone(), source });
     let server = config.cluster_url.clone();

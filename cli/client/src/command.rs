@@ -8,8 +8,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::commands::{
     apply, audit, backup, cluster, completion, dataset, delete, describe, edit, flow, get, hook, kubeconfig, load,
-    migrate, mount, namespace, op, placement, process, query, repository, schedule, status, storage, token, user,
-    watch,
+    migrate, mount, namespace, op, placement, process, query, repository, status, storage, token, user, watch,
 };
 use crate::nouns;
 
@@ -66,9 +65,6 @@ pub enum Command {
     /// Inspect and control migrations, loads, backups and other operations.
     #[command(subcommand)]
     Op(op::Command),
-    /// Explain where jobs should run.
-    #[command(subcommand)]
-    Schedule(schedule::Command),
     /// Query the catalog with SQL.
     Query(query::Arguments),
     /// Show or verify the audit log.
@@ -144,7 +140,6 @@ impl Command {
                 Self::Process(arguments) => process::run(kubeconfig, arguments).await,
                 Self::Flow(command) => flow::run(kubeconfig, command).await,
                 Self::Op(command) => op::run(kubeconfig, command).await,
-                Self::Schedule(command) => schedule::run(kubeconfig, command).await,
                 Self::Query(arguments) => query::run(kubeconfig, arguments).await,
                 Self::Audit(arguments) => audit::run(kubeconfig, arguments).await,
                 Self::Get(arguments) => get::run(kubeconfig, arguments).await,

@@ -27,7 +27,6 @@ pub(crate) mod process;
 pub(crate) mod progress;
 pub(crate) mod query;
 pub(crate) mod repository;
-pub(crate) mod schedule;
 pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod token;

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use fluvial_model::kinds::{
+use fluvial_api::kinds::{
     CacheLocation, ClusterChoice, Dataset, DatasetChoice, DatasetStatus, Home, MigrateMode, Mount, PlacementSpec,
     StorageSpec,
 };

@@ -3,7 +3,7 @@
 //!
 //! Start with [`Command`]. The binary adds the commands that run hubs and agents.
 //!
-//! Deliberately absent: the hub and agent crates, so that changing them does not recompile this one.
+//! Deliberately absent: the hub, agent and model crates, so that changing them does not recompile this one.
 
 pub mod args;
 pub mod client;

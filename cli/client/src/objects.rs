@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_model::resource::{KindInfo, Resource, Scope};
+use fluvial_api::resource::{KindInfo, Resource, Scope};
 use kube::Client;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ pub fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<Option<R>> {
+pub async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<Option<R>> {
     match client::get(client, &path(&R::INFO, namespace, Some(name)), JSON).await {
         Ok(object) => R::from_value(&object).map(Some).context("reading the hub's response"),
         Err(failure) if failure.is_not_found() => Ok(None),

@@ -9,8 +9,8 @@ use std::io::{ErrorKind, Write as _};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use fluvial_model::meta::LAST_APPLIED;
-use fluvial_model::resource::{KindInfo, Resource};
+use fluvial_api::meta::LAST_APPLIED;
+use fluvial_api::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
 
 pub(crate) use self::table::full_table;
@@ -184,7 +184,7 @@ pub(crate) fn hide_secrets(object: &mut Value) {
 }
 
 /// Formats a human-readable size: `1.50 GiB`.
-pub(crate) fn bytes(count: u64) -> String {
+pub fn bytes(count: u64) -> String {
     indicatif::HumanBytes(count).to_string()
 }
 

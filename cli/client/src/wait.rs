@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::kinds::dataset::scanned;
-use fluvial_model::meta::ConditionStatus;
+use fluvial_api::kinds::Dataset;
+use fluvial_api::kinds::dataset::scanned;
+use fluvial_api::meta::ConditionStatus;
 use kube::Client;
 use tokio::time::Instant;
 
@@ -57,7 +57,7 @@ pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str
     let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
     let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
     // A missing engine is often why the sources cannot be read.
-    let fallback = status.conditions.iter().find(|condition| condition.reason == fluvial_model::engines::FALLBACK);
+    let fallback = status.conditions.iter().find(|condition| condition.reason == fluvial_api::kinds::dataset::FALLBACK);
     let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();
     (scanned.status == ConditionStatus::False).then(|| format!("{}{fallback}", scanned.message))
 }

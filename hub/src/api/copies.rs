@@ -4,7 +4,7 @@
 //! because the caller may have no right to list others.
 
 use fluvial_model::audit::Entry;
-use fluvial_model::dataset_controller::human_bytes;
+use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{Cluster, Dataset, Home, Namespace, Storage};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use jiff::Timestamp;

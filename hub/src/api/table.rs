@@ -1,6 +1,6 @@
 //! ① `Table` and `PartialObjectMetadata` answers, from the columns in the table of kinds.
 
-use fluvial_model::age::age;
+use fluvial_model::display::age;
 use fluvial_model::resource::{KindInfo, PrinterColumn};
 use jiff::Timestamp;
 use serde_json::{Value, json};

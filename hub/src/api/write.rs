@@ -10,8 +10,8 @@
 
 use axum::response::Response;
 use fluvial_model::access::RBAC_GROUP;
-use fluvial_model::dependency::AWAITS_REFERENCES;
 use fluvial_model::kinds::Namespace;
+use fluvial_model::kinds::operation::AWAITS_REFERENCES;
 use fluvial_model::names::printable;
 use fluvial_model::resource::{Resource as _, Scope, Writers};
 use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};

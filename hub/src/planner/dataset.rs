@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use fluvial_model::dataset_controller::{self, Inputs, Plan};
 use fluvial_model::job::NO_DATASET;
 use fluvial_model::kinds::{CacheLocation, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement};
-use fluvial_model::placement::{Decision, chooses};
+use fluvial_model::placement::Decision;
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::KeyValue;
@@ -185,7 +185,7 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         .placements
         .range((name.namespace().to_owned(), String::new())..)
         .take_while(|(named, _)| named.0 == name.namespace())
-        .filter(|(_, p)| chooses(&p.value.spec.datasets, dataset))
+        .filter(|(_, p)| p.value.spec.datasets.includes(&dataset.metadata))
         .filter_map(|(named, p)| Some((&p.value, informer.decisions.get(named)?)))
         .collect();
     let reports = informer.dataset_work.of(name.as_str());

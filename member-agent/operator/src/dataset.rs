@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use fluvial_model::dataset_controller::writes::{self, WriteAccess};
-use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts, human_bytes};
+use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts};
+use fluvial_model::display::human_bytes;
 use fluvial_model::engines;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};

@@ -1,7 +1,7 @@
 //! ⑤ The agent's Kubernetes controllers.
 //!
 //! [`crd`] generates the CRDs. [`run`] starts the controllers, which reach the agent through [`agent`] and the API server
-//! through a [`client()`] with timeouts; `informer` has their informer caches.
+//! through a client with timeouts (`fluvial-kube`); `informer` has their informer caches.
 //!
 //! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them. `runtime`
 //! writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and `claims` runs
@@ -15,7 +15,6 @@
 pub mod agent;
 mod binding;
 mod claims;
-mod client;
 mod context;
 mod controller;
 pub mod crd;
@@ -61,7 +60,6 @@ use self::context::{Context, Operations};
 use self::controller::Triggers;
 use self::informer::Informer;
 
-pub use self::client::{choose_proxy, client};
 pub use self::context::apply_params;
 pub use self::error::Error as ObjectError;
 pub use self::informer::resource;

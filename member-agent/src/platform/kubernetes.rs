@@ -99,7 +99,7 @@ impl Platform {
                 Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(failed)?
             }
         };
-        fluvial_operator::client(config).map_err(|source| Error::Client(Box::new(source)))
+        fluvial_kube::client(config).map_err(|source| Error::Client(Box::new(source)))
     }
 
     /// Restores an in-cluster agent's identity from its Secret into the data directory.

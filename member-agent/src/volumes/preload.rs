@@ -8,8 +8,8 @@ use std::sync::{MutexGuard, PoisonError};
 
 use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use fluvial_model::causes::chain;
-use fluvial_model::dataset_controller::human_bytes;
 use fluvial_model::desired::{CacheWork, DatasetKey};
+use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::LoadTier;
 use fluvial_model::manifest::Root;
 use tokio::sync::watch;

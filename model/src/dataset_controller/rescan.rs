@@ -9,13 +9,11 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::endpoint::mount_endpoints;
-pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, every};
+pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, REQUESTED, every};
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus};
 use crate::meta::ConditionStatus;
 
-/// Changing this annotation to any new value triggers a scan.
-pub const REQUESTED: &str = "fluvial.io/rescan-requested";
 /// How the value of [`REQUESTED`] begins when a DataLoad has set it.
 pub const BY_LOAD: &str = "load ";
 /// How it begins when the restore of a hub has set it.

@@ -1,4 +1,4 @@
-//! ① Dataset settings that are given as annotations or labels: periodic scans, and prefetching before pods start.
+//! ① Dataset settings and requests that are given as annotations or labels: scans, emptying caches, and prefetching before pods start.
 
 use jiff::SignedDuration;
 
@@ -6,6 +6,10 @@ use crate::field::{FieldErrors, Path};
 use crate::kinds::LoadTier;
 use crate::meta::ObjectMeta;
 
+/// Changing this annotation to any new value triggers a scan.
+pub const REQUESTED: &str = "fluvial.io/rescan-requested";
+/// A new value of this Dataset annotation empties the caches of its external engines.
+pub const FREE_REQUESTED: &str = "fluvial.io/free-requested";
 /// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
 pub const EVERY: &str = "fluvial.io/rescan-every";
 /// The minimum interval between scans.

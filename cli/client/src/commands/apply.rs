@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_model::meta::LAST_APPLIED;
+use fluvial_api::meta::LAST_APPLIED;
 use http::Method;
 use kube::Client;
 use kube::core::Status;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_model::audit::{Entry, Hash, Head, Record, Verifier};
-use fluvial_model::manifest::Digest;
+use fluvial_base::audit::{Entry, Hash, Head, Record, Verifier};
+use fluvial_base::manifest::Digest;
 use jiff::Timestamp;
 use kube::Client;
 use serde::Deserialize;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_model::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
-use fluvial_model::resource::Resource;
+use fluvial_api::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
+use fluvial_api::resource::Resource;
 use kube::Client;
 
 use super::operation;

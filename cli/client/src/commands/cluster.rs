@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_model::kinds::{CacheLocation, Cluster, Storage};
-use fluvial_model::resource::Resource;
+use fluvial_api::kinds::{CacheLocation, Cluster, Storage};
+use fluvial_api::resource::Resource;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

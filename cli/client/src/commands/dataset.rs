@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_model::dataset_controller::rescan;
-use fluvial_model::engines::FREE_REQUESTED;
-use fluvial_model::kinds::{Dataset, DatasetSpec, Mount};
-use fluvial_model::resource::Resource as _;
+use fluvial_api::kinds::dataset::annotations;
+use fluvial_api::kinds::{Dataset, DatasetSpec, Mount};
+use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::json;
@@ -156,7 +155,7 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     let Rescan { name, namespace, no_wait, timeout, .. } = arguments;
     let namespace = namespace.of(client);
     let request = jiff::Timestamp::now().to_string();
-    let patch = json!({ "metadata": { "annotations": { rescan::REQUESTED: request } } });
+    let patch = json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
     let before = client::write(client, Method::PATCH, &path(namespace, &name)?, Some((MERGE_PATCH, &patch))).await?;
     if no_wait {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
@@ -169,7 +168,8 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
 
 async fn free(client: &Client, namespace: &Namespace, name: &str) -> Result<()> {
     let namespace = namespace.of(client);
-    let patch = json!({ "metadata": { "annotations": { FREE_REQUESTED: jiff::Timestamp::now().to_string() } } });
+    let patch =
+        json!({ "metadata": { "annotations": { annotations::FREE_REQUESTED: jiff::Timestamp::now().to_string() } } });
     let dataset = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
     if dataset["status"]["engines"].is_null() {
         bail!(
@@ -209,7 +209,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     }
     let mut dataset = Dataset::new(namespace, &name, DatasetSpec { mounts, access_modes, ..DatasetSpec::default() });
     dataset.metadata.labels = labels;
-    dataset.metadata.annotations.extend(rescan_every.map(|every| (rescan::EVERY.to_owned(), every)));
+    dataset.metadata.annotations.extend(rescan_every.map(|every| (annotations::EVERY.to_owned(), every)));
     let object = dataset.to_value().context("writing the dataset as JSON")?;
     in_path("namespace", namespace)?;
     let path = objects::path(&Dataset::INFO, namespace, None);
@@ -219,7 +219,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::DatasetStatus;
+    use fluvial_api::kinds::DatasetStatus;
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
-use fluvial_model::kinds::{DataFlow, DataFlowStatus};
-use fluvial_model::resource::Resource as _;
+use fluvial_api::kinds::{DataFlow, DataFlowStatus};
+use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -126,7 +126,7 @@ async fn show(client: &Client, namespace: &str, name: &str, form: output::Form) 
     }
     let DataFlowStatus { operation, steps, .. } = flow.status.unwrap_or_default();
     let headings = ["STEP", "PHASE", "OPERATION", "RUNS", "MESSAGE"].map(str::to_owned);
-    let line = |step: &fluvial_model::kinds::dataflow::StepStatus| {
+    let line = |step: &fluvial_api::kinds::dataflow::StepStatus| {
         let phase = serde_json::to_value(step.phase).ok().and_then(|phase| phase.as_str().map(str::to_owned));
         let operation = step.operation.clone();
         vec![

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use fluvial_model::kinds::{
+use fluvial_api::kinds::{
     DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationPhase,
     OperationStatus, StorageRef,
 };
-use fluvial_model::resource::Resource as _;
+use fluvial_api::resource::Resource as _;
 use kube::Client;
 
 use super::operation;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_model::kinds::{
+use fluvial_api::kinds::{
     CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
     DatasetMountStatus,
 };
-use fluvial_model::manifest::Digest;
-use fluvial_model::resource::Resource as _;
+use fluvial_api::resource::Resource as _;
+use fluvial_base::manifest::Digest;
 use fluvial_mount::device::{FS_TYPE, mount_point, mounted_at};
 use fluvial_mount::machine;
 use http::Method;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use fluvial_model::age::age;
-use fluvial_model::kinds::{DataLoad, DataProcess, OPERATIONS};
-use fluvial_model::resource::{KindInfo, Resource as _};
+use fluvial_api::display::age;
+use fluvial_api::kinds::{DataLoad, DataProcess, OPERATIONS};
+use fluvial_api::resource::{KindInfo, Resource as _};
 use http::Method;
 use jiff::Timestamp;
 use kube::Client;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_model::kinds::{DataProcess, OPERATIONS, OperationPhase, Trigger};
-use fluvial_model::resource::{KindInfo, Resource};
+use fluvial_api::kinds::{DataProcess, OPERATIONS, OperationPhase, Trigger};
+use fluvial_api::resource::{KindInfo, Resource};
 use http::Method;
 use kube::Client;
 use serde_json::Value;

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_model::kinds::{
+use fluvial_api::kinds::{
     CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
 };
-use fluvial_model::report::CachePhase;
-use fluvial_model::resource::Resource as _;
-use fluvial_model::selector::LabelSelector;
+use fluvial_api::resource::Resource as _;
+use fluvial_api::selector::LabelSelector;
+use fluvial_base::cache::CachePhase;
 use http::Method;
 use kube::Client;
 use tokio::time::Instant;
@@ -259,6 +259,6 @@ async fn cache_progress(
 /// The names of the datasets that are chosen.
 async fn chosen(client: &Client, namespace: &str, choice: &DatasetChoice) -> Result<Vec<String>> {
     let all = objects::list::<Dataset>(client, namespace).await?;
-    let chosen = all.into_iter().filter(|dataset| fluvial_model::placement::chooses(choice, dataset));
+    let chosen = all.into_iter().filter(|dataset| choice.includes(&dataset.metadata));
     Ok(chosen.map(|dataset| dataset.metadata.name).collect())
 }

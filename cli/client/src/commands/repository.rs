@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_model::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
-use fluvial_model::kinds::{
+use fluvial_api::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
+use fluvial_api::kinds::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
 };
-use fluvial_model::meta::ConditionStatus;
-use fluvial_model::resource::Resource as _;
+use fluvial_api::meta::ConditionStatus;
+use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -301,7 +301,7 @@ fn more(problems: &[String]) -> String {
 fn table(status: &BackupRepositoryStatus) -> String {
     let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
     let short = |text: &str| text.chars().take(8).collect::<String>();
-    let row = |snapshot: &fluvial_model::kinds::SnapshotInfo| {
+    let row = |snapshot: &fluvial_api::kinds::SnapshotInfo| {
         let what = if snapshot.dataset.is_empty() { snapshot.paths.join(", ") } else { snapshot.dataset.clone() };
         vec![
             short(&snapshot.id),

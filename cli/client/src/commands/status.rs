@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_model::kinds::BackupRepository;
-use fluvial_model::meta::ConditionStatus;
+use fluvial_api::kinds::BackupRepository;
+use fluvial_api::meta::ConditionStatus;
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_model::kinds::{Storage, StorageSpec};
-use fluvial_model::resource::Resource as _;
+use fluvial_api::kinds::{Storage, StorageSpec};
+use fluvial_api::resource::Resource as _;
 use kube::Client;
 
 use super::dataset::location_uri;

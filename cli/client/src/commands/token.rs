@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
-use fluvial_model::kinds::JoinToken;
-use fluvial_model::resource::Resource as _;
+use fluvial_api::kinds::JoinToken;
+use fluvial_api::resource::Resource as _;
 use serde_json::{Value, json};
 
 use super::delete;

@@ -41,7 +41,7 @@ async fn client(kubeconfig: Option<PathBuf>) -> Result<Client> {
             Ok(config)
         }
     };
-    fluvial_operator::client(config.context("finding the cluster")?).context("creating a client for the cluster")
+    fluvial_kube::client(config.context("finding the cluster")?).context("creating a client for the cluster")
 }
 
 /// kubectl's current context may be any cluster. A person confirms it; a script must have set `$KUBECONFIG`.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use fluvial_engine::PrefetchProgress;
-use fluvial_model::dataset_controller::human_bytes;
 use fluvial_model::desired::{CacheWork, ExternalCache};
+use fluvial_model::display::human_bytes;
 use fluvial_model::engines::{self, Access};
 use fluvial_model::kinds::cachelocation::MediumUsage;
 use fluvial_model::manifest::RelativePath;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use fluvial_model::dataset_controller::rescan;
-use fluvial_model::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
-use fluvial_model::meta::LAST_APPLIED;
-use fluvial_model::resource::Resource as _;
+use fluvial_api::kinds::dataset::annotations;
+use fluvial_api::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
+use fluvial_api::meta::LAST_APPLIED;
+use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::json;
@@ -78,7 +78,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     if !options.secret.is_empty() {
         // New values in the same Secret leave the spec as it is, so only a request makes a scan try them.
         request = jiff::Timestamp::now().to_string();
-        patch["metadata"] = json!({ "annotations": { rescan::REQUESTED: request } });
+        patch["metadata"] = json!({ "annotations": { annotations::REQUESTED: request } });
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
         let mut values = new_secret.stored(client).await?;
@@ -126,7 +126,7 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
 /// Fails if something is tied to the dataset that cannot follow it to another name.
 async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     let (namespace, name) = (&dataset.metadata.namespace, dataset.metadata.name.as_str());
-    if let Some(cluster) = fluvial_model::registration::cluster_of(dataset) {
+    if let Some(cluster) = fluvial_api::registration::cluster_of(dataset) {
         bail!("it is defined in the Kubernetes cluster \"{cluster}\"");
     }
     for mount in objects::list::<DatasetMount>(client, namespace).await? {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_model::kinds::dataset::scanned;
-use fluvial_model::kinds::{Dataset, DatasetStatus};
-use fluvial_model::meta::ConditionStatus;
-use fluvial_model::resource::Resource as _;
+use fluvial_api::kinds::dataset::scanned;
+use fluvial_api::kinds::{Dataset, DatasetStatus};
+use fluvial_api::meta::ConditionStatus;
+use fluvial_api::resource::Resource as _;
 use kube::Client;
 use serde_json::Value;
 use tokio::time::Instant;

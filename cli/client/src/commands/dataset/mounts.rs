@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_model::kinds::Mount;
+use fluvial_api::kinds::Mount;
 
 /// The mounts of one dataset.
 ///

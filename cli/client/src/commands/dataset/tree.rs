@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_model::manifest::Root;
+use fluvial_base::manifest::Root;
 use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_model::kinds::Dataset;
-use fluvial_model::resource::Resource as _;
+use fluvial_api::kinds::Dataset;
+use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde::Deserialize;

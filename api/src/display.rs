@@ -1,4 +1,4 @@
-//! The age of an object, as tables show it.
+//! Ages and sizes, as tables and statuses show them.
 
 use jiff::Timestamp;
 
@@ -23,6 +23,23 @@ pub fn age(then: Timestamp, now: Timestamp) -> String {
         _ if days < 365 * 8 => two(days / 365, "y", days % 365, "d"),
         _ => format!("{}y", days / 365),
     }
+}
+
+/// Formats bytes in binary units, as Fluid does: `1.50GiB`.
+#[must_use]
+#[allow(clippy::cast_precision_loss, reason = "the number is for display only")]
+pub fn human_bytes(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let mut value = bytes as f64;
+    let mut unit = "B";
+    for next in UNITS {
+        if value < 1024.0 {
+            break;
+        }
+        value /= 1024.0;
+        unit = next;
+    }
+    format!("{value:.2}{unit}")
 }
 
 #[cfg(test)]

@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::kinds::dataset::annotations::{EVERY, FREE_REQUESTED, REQUESTED};
 use crate::kinds::{BoundRuntime, Dataset, DatasetSpec, EncryptOption};
-use crate::manifest::short_hash;
 use crate::meta::ObjectMeta;
 use crate::names::NameRule;
+use fluvial_base::manifest::short_hash;
 
 /// The label that names the cluster which registered a Dataset.
 pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
@@ -21,7 +22,7 @@ pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
 /// Dataset, and clusters on the hub's Storages and BackupRepositories.
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
 /// The annotations of a cluster's Dataset that the hub acts on.
-const FORWARDED: [&str; 3] = ["fluvial.io/rescan-every", "fluvial.io/rescan-requested", crate::engines::FREE_REQUESTED];
+const FORWARDED: [&str; 3] = [EVERY, REQUESTED, FREE_REQUESTED];
 /// Lists the annotations copied from the cluster, so that they are removed when the cluster removes them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
 /// The key prefix of dataset registration records.

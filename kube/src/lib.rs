@@ -1,4 +1,4 @@
-//! ⑤ A Kubernetes client whose requests have a timeout.
+//! Settings for clients of Kubernetes-style APIs, shared by the operator and the command line: timeouts and proxies.
 //!
 //! Callers do their own retries. A timed-out write has an unknown outcome, so all our writes are idempotent.
 

@@ -5,15 +5,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use fluvial_client::args::Namespace;
+use fluvial_client::kinds::in_path;
+use fluvial_client::{client, objects, output};
 use fluvial_model::kinds::{CacheLocation, ClusterChoice, Dataset};
 use fluvial_model::ranking::{self, Candidate, Inputs};
 use fluvial_model::resource::Resource;
 use fluvial_model::selector::LabelSelector;
 use kube::Client;
-
-use crate::args::Namespace;
-use crate::kinds::in_path;
-use crate::{client, objects, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

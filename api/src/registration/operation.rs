@@ -10,9 +10,9 @@ use super::{CLUSTER_LABEL, DIGEST, RegistrationRecord};
 use crate::kinds::datamigrate::DatasetRef;
 use crate::kinds::trigger::RUN_SUFFIX;
 use crate::kinds::{DataBackup, DataLoad, DataMigrate, MigrateMode, OperationKind, Recurring};
-use crate::manifest::{BlockHash, short_hash};
 use crate::names::NameRule;
 use crate::resource::DecodeError;
+use fluvial_base::manifest::{BlockHash, short_hash};
 
 /// The key prefix of operation registration records. It says "loads" because they were supported first.
 const OPERATIONS: &str = "/offered-loads/";
