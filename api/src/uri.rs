@@ -89,6 +89,23 @@ pub fn own_scheme(scheme: &str) -> Option<&'static str> {
     alias.or_else(|| SCHEMES.iter().copied().find(|known| *known == scheme))
 }
 
+/// A location of any scheme as a message may quote it: without a user, password, query or fragment.
+#[must_use]
+pub fn redacted(text: &str) -> String {
+    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
+    // These characters are ordinary in the name of a directory.
+    if rest.starts_with('/') && scheme.strip_suffix("://").is_none_or(|scheme| own_scheme(scheme) == Some("file")) {
+        return text.to_owned();
+    }
+    // People paste passwords with `/`, `?` or `@` unescaped, so what looks like a port may begin one.
+    let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
+    let (login, rest) = rest.rsplit_once('@').filter(|_| may_have_login).map_or(("", rest), |(_, rest)| ("…@", rest));
+    match rest.find(['?', '#']) {
+        Some(at) => format!("{scheme}{login}{}…", &rest[..=at]),
+        None => format!("{scheme}{login}{rest}"),
+    }
+}
+
 impl Uri {
     /// The mount of the dataset's own external engine. Only assignments contain it; [`Self::parse`] refuses it.
     #[must_use]
@@ -110,19 +127,20 @@ impl Uri {
         if text.len() > MAX_URI {
             return Err(UriError::TooLong(text.len()));
         }
-        let shown = || printable(text);
+        let shown = || printable(&redacted(text));
         let (scheme, rest) = text.split_once("://").ok_or_else(|| UriError::NotAUri(shown()))?;
         let scheme = own_scheme(scheme).ok_or_else(|| UriError::Scheme(printable(scheme)))?;
-        if rest.contains(['?', '#']) && scheme != "file" {
-            return Err(UriError::Query(shown()));
-        }
         let (authority, path) = match rest.find('/') {
             Some(at) => rest.split_at(at),
             None => (rest, ""),
         };
-        if authority.contains('@') {
-            // Do not echo the URI, which may contain a password.
+        // A secret key may contain `/`, and no bucket has a colon.
+        let is_bucket = BUCKET_RULES.iter().any(|rule| rule.scheme == scheme);
+        if authority.contains('@') || (is_bucket && authority.contains(':') && path.contains('@')) {
             return Err(UriError::Credentials(format!("{scheme}://…")));
+        }
+        if rest.contains(['?', '#']) && scheme != "file" {
+            return Err(UriError::Query(shown()));
         }
         if scheme == "file" && (!authority.is_empty() || !path.starts_with('/')) {
             return Err(UriError::FilePath(shown()));
@@ -338,8 +356,34 @@ mod tests {
 
     #[test]
     fn errors_never_echo_credentials() {
-        let error = Uri::parse("s3://key:hunter2@bucket/x").unwrap_err();
-        assert!(!error.to_string().contains("hunter2"));
+        for (text, expected) in [
+            ("s3://key:hunter2@bucket/x", "\"s3://…\" contains a user or password"),
+            ("s3://key:hunter2@bucket/x?region=eu", "\"s3://…\" contains a user or password"),
+            ("s3://key:hunter2/K7@bucket/x", "\"s3://…\" contains a user or password"),
+            ("s3://key:123/hunter2]@bucket/x", "\"s3://…\" contains a user or password"),
+            ("https://ann:hunter2/#@host/x", "\"https://…@host/x\" has a query"),
+            ("https://host/f.bin?sig=hunter2", "\"https://host/f.bin?…\" has a query"),
+            ("ann:hunter2@host:/data", "\"…@host:/data\" is not a URI"),
+        ] {
+            let error = Uri::parse(text).unwrap_err().to_string();
+            assert!(error.starts_with(expected) && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn at_sign_in_a_path_is_no_credential() {
+        for text in ["s3://bucket/a:b@2x", "https://host:8443/a@2x", "webhdfs://nn:/user/a@REALM", "file:///a:b@c?d"] {
+            assert_eq!(Uri::parse(text).unwrap().to_string(), text);
+        }
+        for text in ["s3://bucket/a:b@2x", "file:///a:b@c?d", "/a:b@c?d"] {
+            assert_eq!(redacted(text), text);
+        }
+    }
+
+    #[test]
+    fn locations_of_other_engines_are_redacted_too() {
+        assert_eq!(redacted("ftp://ann:hunter@2@host/data"), "ftp://…@host/data");
+        assert_eq!(redacted("juicefs:///data?token=hunter2"), "juicefs:///data?…");
     }
 
     #[test]

@@ -536,4 +536,13 @@ mod tests {
             assert_eq!(errors.is_empty(), good, "{point}: {errors:?}");
         }
     }
+
+    #[test]
+    fn refused_presigned_url_is_quoted_without_its_signature() {
+        let mount = Mount { mount_point: "https://host/f.bin?sig=hunter2".into(), ..Mount::default() };
+        let mut errors = FieldErrors::default();
+        validate_mount(&mount, &Path::root("spec"), &mut errors);
+        let shown = format!("{errors:?}");
+        assert!(shown.contains("https://host/f.bin?…") && !shown.contains("hunter2"), "{shown}");
+    }
 }

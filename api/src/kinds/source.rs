@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::dialect;
 use crate::field::{FieldErrors, Path};
 use crate::names::MAX_SUBDOMAIN;
-use crate::uri::{Uri, UriError};
+use crate::uri::{Uri, UriError, redacted};
 
 /// Option names whose values are secrets, whatever the store; [`dialect`] has those of other engines.
 const SECRET_OPTIONS: &[&str] = &[
@@ -100,9 +100,9 @@ impl Mount {
 pub fn validate_uri(text: &str, path: &Path, errors: &mut FieldErrors) {
     match Uri::parse(text) {
         Ok(_) => {}
-        // Do not echo the value, which may contain a password.
+        // This error quotes nothing of the value, since it is unclear where the password ends.
         Err(error @ UriError::Credentials(_)) => errors.push(path, error.to_string()),
-        Err(error) => errors.invalid(path, text, error),
+        Err(error) => errors.invalid(path, &redacted(text), error),
     }
 }
 

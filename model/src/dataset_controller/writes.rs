@@ -11,7 +11,7 @@ use crate::engines::{Access, EngineWork};
 use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
 use crate::report::Report;
 use crate::route;
-use crate::uri::Uri;
+use crate::uri::{Uri, redacted};
 
 /// How many mounts of a dataset may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +149,7 @@ fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<WriteTargets, 
         return Err(format!(
             "{} cannot be written: a writable mount needs sources of scheme file:// or s3://; mount the dataset with \
              --read-only",
-            other.mount_point
+            redacted(&other.mount_point)
         ));
     }
     if endpoints.is_empty() {

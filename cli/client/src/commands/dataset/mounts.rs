@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_api::kinds::Mount;
+use fluvial_api::uri::{Uri, UriError, redacted};
 
 /// The mounts of one dataset.
 ///
@@ -22,7 +23,8 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
     for mount in mounts.iter_mut().filter(|mount| mount.path.is_empty()) {
         let point = mount.mount_point.trim_end_matches('/');
         let last = point.rsplit('/').next().filter(|last| !last.is_empty() && !last.ends_with(':'));
-        let last = last.with_context(|| format!("--mount {point}: specify the path in the dataset: {point}=/PATH"))?;
+        let last =
+            last.with_context(|| format!("--mount {0}: specify the path in the dataset: {0}=/PATH", redacted(point)))?;
         mount.path = format!("/{last}");
     }
     Ok(mounts)
@@ -30,7 +32,11 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
 
 fn mount(text: &str) -> Result<Mount> {
     let (location, path) = split(text);
-    let mount_point = location_uri(location).with_context(|| format!("--mount {text}"))?;
+    let mount_point = location_uri(location).with_context(|| format!("--mount {}", redacted(text)))?;
+    // The hub would refuse these too, but also quote the path and name that are derived from them.
+    if let Err(error @ (UriError::Query(_) | UriError::Credentials(_))) = Uri::parse(&mount_point) {
+        return Err(error).context("--mount");
+    }
     let path = path.map(|path| format!("/{}", path.trim_matches('/'))).unwrap_or_default();
     let name = path.trim_matches('/').replace('/', "-");
     Ok(Mount { mount_point, path, name, ..Mount::default() })
@@ -73,7 +79,8 @@ pub(crate) fn location_uri(location: &str) -> Result<String> {
     }
     let folder = Path::new(location).canonicalize();
     let folder = folder.with_context(|| {
-        format!("\"{location}\" is not a URI, and no folder here has that name: create it, or use an absolute path")
+        let shown = redacted(location);
+        format!("\"{shown}\" is not a URI, and no folder here has that name: create it, or use an absolute path")
     })?;
     let folder = folder.to_str().context("the folder's path is not UTF-8")?;
     Ok(format!("file://{folder}"))
@@ -86,6 +93,14 @@ mod tests {
     fn points(texts: &[&str]) -> Vec<(String, String)> {
         let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
         read(&texts).unwrap().into_iter().map(|mount| (mount.mount_point, mount.path)).collect()
+    }
+
+    #[test]
+    fn refusals_do_not_quote_secrets() {
+        for text in ["https://host/f.bin?sig=hunter2", "s3://key:hunter2@bucket", "ann:hunter2@host"] {
+            let error = format!("{:#}", read(&[text.to_owned(), "/data".to_owned()]).unwrap_err());
+            assert!(error.contains('…') && !error.contains("hunter2"), "{error}");
+        }
     }
 
     #[test]
