@@ -1,7 +1,7 @@
 //! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error.
 //!
-//! It has the commands that link the hub, the agent or the model's decisions. All others are in `fluvial-client`, which a
-//! change to those does not recompile.
+//! It has the commands that link the hub, the agent or the model's decisions. All others are in `fluvial-client`, which
+//! a change to those does not recompile.
 //!
 //! Deliberately absent: decisions and I/O of their own; every command calls the hub's crate or its API.
 
@@ -15,6 +15,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_client::{nouns, signals};
+use tracing_subscriber::EnvFilter;
 
 use crate::commands::{children, demo, hub, member, node, schedule, up};
 
@@ -85,6 +86,15 @@ fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
 /// The demo's log filter. Errors from stopping hubs and from the removed agent are expected.
 const QUIET_DEMO: &str = "error,openraft=off,fluvial_member_agent::uplink=off";
 
+/// The filter that the user asked for if it is valid, else `default`.
+fn log_filter(asked: Option<&str>, default: &str) -> EnvFilter {
+    // The library that signs requests logs its credential providers, including the private key of a GCS service
+    // account.
+    let without_secrets = |filter: &str| format!("{filter},reqsign_core=off");
+    let asked = asked.and_then(|asked| EnvFilter::try_new(without_secrets(asked)).ok());
+    asked.unwrap_or_else(|| EnvFilter::new(without_secrets(default)))
+}
+
 fn main() -> ExitCode {
     let arguments = parse(&command().get_matches()).unwrap_or_else(|error| error.exit());
     fluvial_mount::limit_malloc_arenas();
@@ -96,8 +106,7 @@ fn main() -> ExitCode {
         // openraft logs every failed call to a peer; `fluvial_raft` logs once when a peer goes away and once when it is back.
         "warn,kube_client=off,s3s=off,openraft=error,openraft::replication::snapshot_transmitter=off"
     };
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env()
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(default));
+    let filter = log_filter(std::env::var(EnvFilter::DEFAULT_ENV).ok().as_deref(), default);
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
     // Several libraries include a crypto provider, so choose one before any of them uses TLS.
@@ -152,5 +161,14 @@ mod tests {
     #[test]
     fn argument_definitions_are_consistent() {
         command().debug_assert();
+    }
+
+    #[test]
+    fn debug_logs_leave_out_the_credential_providers() {
+        let subscriber = tracing_subscriber::fmt().with_env_filter(log_filter(Some("debug"), "warn")).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(tracing::enabled!(target: "fluvial_transfer", tracing::Level::DEBUG));
+            assert!(!tracing::enabled!(target: "reqsign_core::api", tracing::Level::WARN));
+        });
     }
 }

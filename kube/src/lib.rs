@@ -1,13 +1,16 @@
-//! Settings for clients of Kubernetes-style APIs, shared by the operator and the command line: timeouts and proxies.
+//! Settings for clients of Kubernetes-style APIs, shared by the operator and the command line: kubeconfigs,
+//! timeouts and proxies.
 //!
 //! Callers do their own retries. A timed-out write has an unknown outcome, so all our writes are idempotent.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 use kube::client::ClientBuilder;
+use kube::config::{Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use tower::timeout::TimeoutLayer;
 
@@ -23,6 +26,23 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// When `config` has certificates or credentials that cannot be used.
 pub fn client(config: Config) -> Result<Client, kube::Error> {
     answered_within(ANSWER, config)
+}
+
+/// Reads a kubeconfig.
+///
+/// # Errors
+/// If it cannot be read or parsed. The error does not quote the file.
+pub fn read_kubeconfig(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+    Kubeconfig::read_from(path).map_err(without_excerpt)
+}
+
+/// Reduces a syntax error to its position. The parser quotes the lines around it, which may hold a token or a key.
+#[must_use]
+pub fn without_excerpt(error: KubeconfigError) -> KubeconfigError {
+    let KubeconfigError::Parse(error) = error else { return error };
+    let position = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
+    let message = format!("invalid syntax or value{}", position.unwrap_or_default());
+    KubeconfigError::Parse(Box::new(serde::de::Error::custom(message)))
 }
 
 /// Removes an environment proxy from `config` where `kubectl` would bypass it: for loopback and `NO_PROXY` hosts. The
@@ -79,6 +99,15 @@ mod tests {
         ] {
             assert_eq!(uses_proxy(&address.parse().unwrap(), exceptions), expected, "{address} {exceptions}");
         }
+    }
+
+    #[test]
+    fn syntax_error_in_a_kubeconfig_names_the_line_and_not_the_token() {
+        let error =
+            Kubeconfig::from_yaml("users:\n- name: ann\n  user:\n    token: hunter2\n   broken: [\n").unwrap_err();
+        assert!(error.to_string().contains("hunter2"), "the library no longer quotes the file: {error}");
+        let shown = without_excerpt(error).to_string();
+        assert!(shown.contains("at line 5") && !shown.contains("hunter2"), "{shown}");
     }
 
     #[tokio::test]

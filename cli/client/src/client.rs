@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use kube::client::{Body, ClientBuilder};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::KubeConfigOptions;
 use kube::core::Status;
 use kube::{Client, Config};
 use secrecy::SecretString;
@@ -135,7 +135,7 @@ pub async fn connect(named: Option<PathBuf>) -> Result<Client> {
 pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> Result<Client> {
     let path = kubeconfig(named)?;
     let shown = || format!("reading {}", path.display());
-    let file = Kubeconfig::read_from(&path).with_context(shown)?;
+    let file = fluvial_kube::read_kubeconfig(&path).with_context(shown)?;
     let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(shown)?;
     if let Some(server) = server {
         config.cluster_url = server.parse().with_context(|| format!("\"{server}\" is not a URL"))?;

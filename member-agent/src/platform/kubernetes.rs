@@ -35,7 +35,7 @@ use futures::stream::{BoxStream, StreamExt as _};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DynamicObject, ListParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::KubeConfigOptions;
 use kube::{Client, Config};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -95,7 +95,7 @@ impl Platform {
             ApiServer::InCluster => Config::incluster().map_err(Error::InCluster)?,
             ApiServer::Kubeconfig(path) => {
                 let failed = |source| Error::Kubeconfig { file: path.display().to_string(), source };
-                let file = Kubeconfig::read_from(path).map_err(failed)?;
+                let file = fluvial_kube::read_kubeconfig(path).map_err(failed)?;
                 Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(failed)?
             }
         };

@@ -9,7 +9,6 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use clap::{Args, Subcommand};
 use fluvial_api::kinds::{SecretKeySelector, SourceHook, SourceHookSpec};
 use fluvial_api::resource::Resource as _;
-use kube::config::Kubeconfig;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::json;
 
@@ -70,7 +69,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 /// The hub's URL and PEM CA certificates from a kubeconfig.
 pub(super) fn hub(path: &std::path::Path) -> Result<(String, Vec<u8>)> {
     let shown = || format!("reading {}", path.display());
-    let file = Kubeconfig::read_from(path).with_context(shown)?;
+    let file = fluvial_kube::read_kubeconfig(path).with_context(shown)?;
     let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
     let named = context.and_then(|context| context.context.as_ref()).map(|context| &context.cluster);
     let cluster = file.clusters.iter().find(|cluster| Some(&cluster.name) == named).and_then(|c| c.cluster.as_ref());

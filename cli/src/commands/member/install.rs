@@ -10,7 +10,7 @@ use fluvial_operator::crd::PART_OF;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams, TypeMeta};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::KubeConfigOptions;
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
 use kube::{Client, Config, Resource as _, ResourceExt as _};
@@ -32,11 +32,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 async fn client(kubeconfig: Option<PathBuf>) -> Result<Client> {
     let config = match kubeconfig {
         Some(path) => {
-            let file = Kubeconfig::read_from(&path).with_context(|| format!("reading {}", path.display()))?;
+            let file = fluvial_kube::read_kubeconfig(&path).with_context(|| format!("reading {}", path.display()))?;
             Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await
         }
         None => {
-            let config = Config::from_kubeconfig(&KubeConfigOptions::default()).await.context("finding the cluster")?;
+            let config = Config::from_kubeconfig(&KubeConfigOptions::default()).await;
+            let config = config.map_err(fluvial_kube::without_excerpt).context("finding the cluster")?;
             confirm(&config)?;
             Ok(config)
         }
