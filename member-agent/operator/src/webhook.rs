@@ -28,7 +28,9 @@ use futures::StreamExt as _;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::api::{Api, DeleteParams, Patch};
+use kube::runtime::WatchStreamExt as _;
 use kube::runtime::reflector::ObjectRef;
+use kube::runtime::watcher::watch_object;
 use kube::{Client, ResourceExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -231,22 +233,23 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &C
     let webhook = Arc::new(Webhook { context, nodes, profile: RwLock::default() });
     let routes = Router::new().route(PATH, post(answer)).layer(DefaultBodyLimit::max(MAX_BYTES));
     let server = axum_server::from_tcp_rustls(listener, tls.clone())?;
-    let (namespace, name) = &config.profile;
-    let profiles = kube::runtime::watcher::watch_object(Api::<ConfigMap>::namespaced(client.clone(), namespace), name);
-    let profiles = profiles.for_each(|found| {
-        match &found {
-            Ok(found) => {
-                let data = found.as_ref().and_then(|found| found.data.as_ref());
-                webhook.set_profile(data.and_then(|data| data.get(PROFILE)).map(String::as_str));
-            }
-            Err(error) => tracing::warn!(%error, "failed to watch the webhook profile"),
-        }
-        std::future::ready(())
-    });
+    let profiles = follow_profile(&client, &config.profile, |text| webhook.set_profile(text));
     tokio::select! {
         ended = server.serve(routes.with_state(webhook.clone()).into_make_service()) => ended,
         () = profiles => Ok(()),
         () = keep_registered(&client, &way, first, &tls) => Ok(()),
+    }
+}
+
+/// Passes each version of the profile in a ConfigMap to `changed`; `None` if there is none.
+async fn follow_profile(client: &Client, (namespace, name): &(String, String), changed: impl Fn(Option<&str>)) {
+    let versions = watch_object(Api::<ConfigMap>::namespaced(client.clone(), namespace), name);
+    let mut versions = versions.default_backoff().boxed();
+    while let Some(found) = versions.next().await {
+        match found {
+            Ok(found) => changed(found.and_then(|found| found.data?.remove(PROFILE)).as_deref()),
+            Err(error) => tracing::warn!(%error, "failed to watch the webhook profile; retrying"),
+        }
     }
 }
 
@@ -309,5 +312,30 @@ pub(crate) async fn forget(client: &Client) -> Result<(), Error> {
     match configurations.delete(CONFIGURATION, &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
         gone => gone.map(drop).map_err(Error::api("unregister the webhook")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_profile_watch_backs_off() {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counted = requests.clone();
+        let refuse = tower::service_fn(move |_| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            async {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                Ok::<_, Infallible>(http::Response::builder().status(403).body(kube::client::Body::empty()).unwrap())
+            }
+        });
+        let (client, profile) = (Client::new(refuse, "default"), ("default".to_owned(), "plugins".to_owned()));
+        let followed = tokio::time::timeout(Duration::from_secs(60), follow_profile(&client, &profile, |_| ())).await;
+        assert!(followed.is_err(), "it gave up");
+        assert!((2..10).contains(&requests.load(Ordering::Relaxed)), "{requests:?} requests in a minute");
     }
 }
