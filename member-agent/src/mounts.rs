@@ -391,17 +391,19 @@ impl MountSupervisor {
             self.await_reconnect(&mut slot).await;
             let now = slot.borrow_and_update().clone();
             if now.process.is_some() {
-                pause = INITIAL_BACKOFF;
+                if now.serving {
+                    pause = INITIAL_BACKOFF;
+                }
                 self.publish(now, None);
                 if slot.changed().await.is_err() {
                     return;
                 }
                 continue;
             }
-            let mut connected = false;
-            let ended = self.attempt(&mut slot, &mut connected).await;
-            if connected {
-                // The process started successfully, so reset the backoff.
+            let mut has_served = false;
+            let ended = self.attempt(&mut slot, &mut has_served).await;
+            // A process connects before it opens its sources and mounts, so connecting is no sign of success.
+            if has_served {
                 pause = INITIAL_BACKOFF;
             }
             let problem = ended.err().map(|error| error.to_string());
@@ -438,7 +440,7 @@ impl MountSupervisor {
     }
 
     /// Spawns a process and monitors it until it exits.
-    async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, connected: &mut bool) -> io::Result<()> {
+    async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, has_served: &mut bool) -> io::Result<()> {
         let prepared = self.slot.clone();
         fluvial_seams::spawn_blocking(move || prepare(&prepared))
             .await
@@ -469,9 +471,11 @@ impl MountSupervisor {
         }
         let hello = tokio::time::sleep(HELLO);
         tokio::pin!(hello);
+        let mut connected = false;
         loop {
             let now = slot.borrow_and_update().clone();
-            *connected |= now.process.is_some();
+            connected |= now.process.is_some();
+            *has_served |= now.serving;
             let problem = now.ended.clone().filter(|problem| !problem.is_empty());
             self.publish(now, problem);
             tokio::select! {
@@ -485,7 +489,7 @@ impl MountSupervisor {
                     };
                 }
                 changed = slot.changed() => if changed.is_err() { return Ok(()) },
-                () = &mut hello, if !*connected => {
+                () = &mut hello, if !connected => {
                     child.start_kill()?;
                     child.wait().await?;
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "the mount process did not send its hello message"));

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use fluvial_model::kinds::DatasetMount;
+use fluvial_model::resource::Resource as _;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, kill, mount_processes, peak, writable_dataset};
@@ -416,6 +418,31 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     assert!(peak < 160, "the mount process's memory peaked at {peak} MiB");
     drop(sparse);
     mount.end(&federation.api);
+}
+
+#[test]
+fn mount_that_cannot_start_backs_off_and_recovers() {
+    let federation = Federation::start(1, &["a"]);
+    let (api, folder) = (&federation.api, federation.folder());
+    writable_dataset(api, HomeKind::Folder, "ReadWriteMany", folder, None);
+    fs::rename(folder.join("home"), folder.join("away")).unwrap();
+    let mount = Mounted { directory: folder.join("mounted") };
+    let started = Instant::now();
+    let object = serde_json::json!({
+        "apiVersion": DatasetMount::INFO.api_version(), "kind": "DatasetMount", "metadata": { "name": "set" },
+        "spec": { "dataset": "set", "cluster": "a", "directory": mount.directory },
+    });
+    api.apply(&object.to_string()).unwrap();
+    wait_for(DEADLINE, "six attempts", || {
+        let log = federation.log("member-a");
+        (log.matches("open the sources for writing").count() >= 6).then_some(()).ok_or(log)
+    });
+    // The five pauses begin at 100 ms and double. A slow machine only adds to them.
+    assert!(started.elapsed() >= Duration::from_millis(3100), "{:?}", started.elapsed());
+
+    fs::rename(folder.join("away"), folder.join("home")).unwrap();
+    assert_eq!(wait_for(DEADLINE, "the mount", || fs::read_to_string(mount.directory.join("first"))), "first");
+    mount.end(api);
 }
 
 #[test]
