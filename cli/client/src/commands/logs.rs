@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
 use serde_json::Value;
 
-use crate::client::{self, Call, Failure, JSON};
+use crate::client::{self, Call, Failure, JSON, RESPONSE_TIMEOUT};
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const INTERRUPTED: &str = "the log was interrupted";
 
 /// Prints what the process at this API path has written; with `follow`, until it ends.
 pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Result<()> {
@@ -24,12 +25,26 @@ pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Resul
             answer => break answer?.into_body(),
         }
     };
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.context("the log was interrupted")?.into_data() {
-            output::write(&data)?;
+    // A quiet process and a dead connection look the same, until the process ends or the hub fails another call.
+    let mut is_running = follow;
+    loop {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, body.frame()).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(frame)) => {
+                if let Ok(data) = frame.context(INTERRUPTED)?.into_data() {
+                    output::write(&data)?;
+                }
+            }
+            Err(_) if is_running => match client::get(client, process, JSON).await {
+                Ok(object) => is_running = !object["status"]["finishedTime"].is_string(),
+                // The hub is there, but busy or without a leader.
+                Err(failure) if failure.code().is_some() && failure.is_transient() => {}
+                // Not a `Failure`, because a retry would print the log twice.
+                Err(failure) => bail!("{INTERRUPTED}: {failure}"),
+            },
+            Err(_) => bail!("{INTERRUPTED}: the hub sent nothing for {RESPONSE_TIMEOUT:?}"),
         }
     }
-    Ok(())
 }
 
 /// Follows the output from the moment a cluster runs the process. The caller sets the deadline.
@@ -49,5 +64,47 @@ pub(super) async fn follow_from_start(client: &Client, process: &str) -> Result<
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures::{StreamExt as _, stream};
+    use http::{Request, Response};
+    use http_body_util::{Full, StreamBody};
+    use serde_json::json;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    /// A hub whose log never sends a byte, for a process that ends after `runs`.
+    fn silent_hub(runs: Duration) -> Client {
+        let ends = Instant::now() + runs;
+        let answer = tower::service_fn(move |request: Request<_>| async move {
+            let status =
+                if Instant::now() < ends { json!({}) } else { json!({ "finishedTime": "2026-01-01T00:00:00Z" }) };
+            let mut object = Full::new(json!({ "status": status }).to_string().into());
+            let frames = if request.uri().path().ends_with("/log") {
+                stream::pending().boxed()
+            } else {
+                stream::iter(object.frame().await).boxed()
+            };
+            Ok::<_, Infallible>(Response::new(StreamBody::new(frames)))
+        });
+        Client::new(answer, "default")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_log_is_followed_only_while_the_process_runs() {
+        let hour = Duration::from_secs(3600);
+        for (follow, expected) in [(false, Duration::ZERO..hour), (true, hour..hour + 3 * RESPONSE_TIMEOUT)] {
+            let (hub, started) = (silent_hub(hour), Instant::now());
+            let printed = tokio::time::timeout(2 * hour, print(&hub, "/process", follow)).await;
+            let error = printed.expect("it waits for ever").unwrap_err();
+            assert_eq!(error.to_string(), "the log was interrupted: the hub sent nothing for 60s");
+            assert!(expected.contains(&started.elapsed()), "follow {follow}: {:?}", started.elapsed());
+        }
     }
 }
