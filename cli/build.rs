@@ -1,4 +1,4 @@
-//! Records the packages linked into the binary, for the SBOM of its container image, and sets a linker flag.
+//! Records the packages linked into the binary, for the SBOM of its container image, and sets linker flags.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -12,6 +12,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     if env::var("PROFILE")? == "debug" && env::var("CARGO_CFG_TARGET_ENV")? == "gnu" {
         // A debug binary would have 450,000 relocations, which slow down linking it and every start.
         println!("cargo:rustc-link-arg-bins=-no-pie");
+        // The build ID is a hash of the whole file.
+        println!("cargo:rustc-link-arg-bins=-Wl,--build-id=none");
     }
     let mut tree = Command::new(env::var("CARGO")?);
     // Proc macros and their dependencies are not linked. The rest is already downloaded, so this works offline.

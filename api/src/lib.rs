@@ -1,7 +1,7 @@
 //! ① The API's objects: the [`kinds`], how each is decoded and validated ([`resource`]), its [`schema`] and its rows in
 //! the [`catalog`].
 //!
-//! Other crates use these through `fluvial-model`, which re-exports them. They are a crate of their own because their
+//! Most crates use these through `fluvial-model`, which re-exports them. They are a crate of their own because their
 //! derived code takes most of the model's compile time.
 //!
 //! Deliberately absent: decisions other than validation and [`access`], I/O, clocks, randomness and logging.

@@ -1,4 +1,4 @@
-//! One file for each family of commands that run a hub or an agent, or use their data directories.
+//! One file for each family of commands that run a hub or an agent, use their data directories, or call the model.
 
 pub(crate) mod children;
 pub(crate) mod demo;

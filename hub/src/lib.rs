@@ -2,42 +2,26 @@
 //!
 //! Data flow: ① [`api`] and [`admission`] accept objects, ② the store (`fluvial-raft`) persists them and [`catalog`]
 //! serves SQL, ③ [`planner`] decides, ④ [`sessions`] sends assignments and ⑦ receives reports, ⑧ [`planner`] folds
-//! reports into status. [`audit`] logs requests. All wiring is in [`run`].
+//! reports into status. [`audit`] logs requests.
+//!
+//! This crate has the wiring ([`run`]), the server and the routes that need several parts. It re-exports the parts,
+//! which are crates of their own so that they compile in parallel.
 //!
 //! Deliberately absent: dataset contents (agents move those) and state that only one hub could have: every replica
 //! serves every call.
 
-pub mod access;
-mod address;
-pub mod admission;
-pub mod api;
-pub mod audit;
-pub mod blocks;
-pub mod catalog;
-pub mod clock;
-pub mod data_dir;
-pub mod enrol;
-pub mod error;
 pub mod hooks;
-pub mod hub_registry;
-pub mod keys;
-pub mod liveness;
 pub mod metrics;
-pub mod objects;
-pub mod oidc;
-pub mod path;
-pub mod peers;
-pub mod planner;
-pub mod quota;
-mod reads;
-pub mod recovery;
-mod registrations;
-pub mod revocations;
-pub mod rights;
 pub mod run;
 pub mod server;
-pub mod sessions;
-pub mod snapshot;
-pub mod status;
-pub mod vault;
 pub mod views;
+
+pub use fluvial_hub_api::{self as api, catalog};
+pub use fluvial_hub_core::{
+    access, admission, audit, clock, liveness, objects, oidc, path, revocations, rights, status, vault,
+};
+pub use fluvial_hub_fleet::{blocks, data_dir, enrol, error, hub_registry, keys, peers, recovery, sessions, snapshot};
+pub use fluvial_hub_planner as planner;
+
+use fluvial_hub_core::defaults;
+use fluvial_hub_fleet::{address, reads};

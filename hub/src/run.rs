@@ -329,6 +329,7 @@ fn api_state(objects: &Objects, clock: &SharedClock, store: &HubStore, namespace
         catalog,
         watches: Watches::default(),
         namespaces: namespaces.clone(),
+        check_runtimes: planner::check_runtimes,
     }
 }
 

@@ -339,7 +339,7 @@ impl Ledger {
             id,
             generation: *generation,
             sequence: *sequence,
-            report: serde_json::to_vec(report).expect("reports serialize to JSON"),
+            report: report.to_json().expect("reports serialize to JSON").into_bytes(),
         });
         unsent.take(limit).collect()
     }

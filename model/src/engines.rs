@@ -36,9 +36,7 @@ pub use self::template::contract_env;
 pub use self::topology::{Command, Role, Template, Topology};
 pub use self::vineyard::SOCKET;
 pub use self::work::{EngineMount, EngineWork};
-use crate::kinds::dataset::EngineStatus;
-pub use crate::kinds::dataset::FALLBACK;
-pub use crate::kinds::dataset::annotations::FREE_REQUESTED;
+use crate::kinds::dataset::{EngineStatus, FALLBACK};
 use crate::kinds::{
     AlluxioRuntime, CacheRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, NodeCacheRuntime,
     ThinRuntime, VineyardRuntime,

@@ -21,6 +21,7 @@ pub mod desired;
 mod endpoint;
 pub mod engines;
 pub mod job;
+mod json;
 pub mod liveness;
 pub mod metrics;
 pub mod migration;

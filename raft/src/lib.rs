@@ -48,6 +48,8 @@ mod server;
 mod shutdown_checksum;
 #[cfg(debug_assertions)]
 pub mod simulation;
+#[cfg(debug_assertions)]
+pub mod single_node;
 mod snapshot;
 pub mod store;
 mod transport;

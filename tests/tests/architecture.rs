@@ -102,8 +102,39 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "an agent reaches the hub over the wire only, never through raft or hub",
     },
     AllowedDependencies {
+        from: "fluvial-hub-core",
+        to: &["fluvial-api", "fluvial-base", "fluvial-raft", "fluvial-certs"],
+        why: "every part of the hub uses it, and a change to a decision must not recompile it",
+    },
+    AllowedDependencies {
+        from: "fluvial-hub-api",
+        to: &["fluvial-hub-core", "fluvial-api", "fluvial-base", "fluvial-raft", "fluvial-certs", "fluvial-seams"],
+        why: "the REST API stores objects and decides nothing",
+    },
+    AllowedDependencies {
+        from: "fluvial-hub-planner",
+        to: &["fluvial-hub-core", "fluvial-model", "fluvial-raft", "fluvial-certs"],
+        why: "the planner meets the API and the agents only in the store",
+    },
+    AllowedDependencies {
+        from: "fluvial-hub-fleet",
+        to: &["fluvial-hub-core", "fluvial-model", "fluvial-proto", "fluvial-raft", "fluvial-certs", "fluvial-seams"],
+        why: "sessions meet the API and the planner only in the store",
+    },
+    AllowedDependencies {
         from: "fluvial-hub",
-        to: &["fluvial-model", "fluvial-proto", "fluvial-raft", "fluvial-etcd", "fluvial-certs", "fluvial-seams"],
+        to: &[
+            "fluvial-hub-core",
+            "fluvial-hub-api",
+            "fluvial-hub-planner",
+            "fluvial-hub-fleet",
+            "fluvial-model",
+            "fluvial-proto",
+            "fluvial-raft",
+            "fluvial-etcd",
+            "fluvial-certs",
+            "fluvial-seams",
+        ],
         why: "a hub reaches its agents over the wire only, never through member-agent",
     },
     AllowedDependencies {

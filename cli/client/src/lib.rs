@@ -1,7 +1,7 @@
 //! The commands of `fluvial` that are clients of the hub's API, and what all commands share: argument parsers, the API
 //! client and output.
 //!
-//! Start with [`Command`]. The binary adds the commands that run hubs and agents.
+//! Start with [`Command`]. The binary adds the commands that run hubs and agents, and `schedule`.
 //!
 //! Deliberately absent: the hub, agent and model crates, so that changing them does not recompile this one.
 

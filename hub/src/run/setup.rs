@@ -12,10 +12,10 @@ use thiserror::Error;
 use zeroize::Zeroizing;
 
 use crate::address::advertised;
-use crate::api::defaults::{ensure_defaults, ensure_roles};
 use crate::clock::{Clock as _, SharedClock, SystemClock, fresh_uid};
 use crate::data_dir::EtcdOptions;
 use crate::data_dir::{DataDirectory, HubRecord};
+use crate::defaults::{ensure_defaults, ensure_roles};
 use crate::error::RunError;
 use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, hub_key};
 use crate::keys::own_certificate;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use fluvial_model::report::StoredReport;
+use fluvial_model::desired::Work;
+use fluvial_model::report::{Report, StoredReport};
 use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, params};
-use serde::Serialize;
 
 use super::state::{Change, LedgerState};
 use super::types::{Assignment, Error, Position};
@@ -89,7 +89,7 @@ fn assignments(connection: &Connection, held: &mut LedgerState) -> Result<(), Fa
         let content = |source| Fault::Content(id.clone(), source);
         held.apply(Change::Assign(Assignment {
             generation: read(row.get(1)?),
-            work: serde_json::from_str(&work).map_err(content)?,
+            work: Work::from_json(work.as_bytes()).map_err(content)?,
             secrets: serde_json::from_str(&secrets).map_err(content)?,
             unassigned: row.get(4)?,
             id,
@@ -106,7 +106,7 @@ fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault>
         let reported = StoredReport {
             generation: read(row.get(1)?),
             sequence: read(row.get(2)?),
-            report: serde_json::from_str(&report).map_err(|source| Fault::Content(id.clone(), source))?,
+            report: Report::from_json(report.as_bytes()).map_err(|source| Fault::Content(id.clone(), source))?,
         };
         held.apply(Change::StoreReport(id.clone(), reported));
         if row.get(4)? {
@@ -134,11 +134,17 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
     match change {
         Change::Assign(Assignment { id, generation, work, secrets, unassigned }) => execute(
             "INSERT OR REPLACE INTO assignments(id, generation, work, secrets, withdrawn) VALUES(?1, ?2, ?3, ?4, ?5)",
-            params![id, stored(*generation), json(id, work)?, json(id, secrets)?, unassigned],
+            params![
+                id,
+                stored(*generation),
+                json(id, work.to_json())?,
+                json(id, serde_json::to_string(secrets))?,
+                unassigned
+            ],
         )?,
         Change::StoreReport(id, StoredReport { generation, sequence, report }) => execute(
             "INSERT OR REPLACE INTO reports(id, generation, sequence, report, stored) VALUES(?1, ?2, ?3, ?4, 0)",
-            params![id, stored(*generation), stored(*sequence), json(id, report)?],
+            params![id, stored(*generation), stored(*sequence), json(id, report.to_json())?],
         )?,
         Change::Stored(id) => execute("UPDATE reports SET stored = 1 WHERE id = ?1", params![id])?,
         Change::Resend => execute("UPDATE reports SET stored = 0", &[])?,
@@ -155,6 +161,6 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
     Ok(())
 }
 
-fn json(id: &str, content: &impl Serialize) -> Result<String, Fault> {
-    serde_json::to_string(content).map_err(|source| Fault::Content(id.to_owned(), source))
+fn json(id: &str, written: serde_json::Result<String>) -> Result<String, Fault> {
+    written.map_err(|source| Fault::Content(id.to_owned(), source))
 }

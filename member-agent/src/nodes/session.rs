@@ -12,7 +12,7 @@ use fluvial_certs::listen::Peer;
 use fluvial_model::desired::{CacheWork, Work};
 use fluvial_model::liveness::UNREACHABLE_AFTER;
 use fluvial_model::manifest::BlockHash;
-use fluvial_model::report::{AgentReport, StoredReport};
+use fluvial_model::report::{AgentReport, Report, StoredReport};
 use fluvial_model::share::Node;
 use fluvial_proto::clients::RequestStream;
 use fluvial_proto::services::ResponseStream;
@@ -398,7 +398,7 @@ impl Session {
             if self.sent.get(&id) == Some(&sending) {
                 continue;
             }
-            let work = serde_json::to_vec(&work).map_err(|error| Status::internal(error.to_string()))?;
+            let work = work.to_json().map(String::into_bytes).map_err(|error| Status::internal(error.to_string()))?;
             let assign =
                 v1::Assign { id: id.clone(), generation, work: work.into(), secrets: secrets.0.into_iter().collect() };
             if !assign.fits_in_a_message() {
@@ -431,7 +431,7 @@ impl Session {
                 self.nodes.shared.changed.send_modify(|changes| *changes += 1);
             }
             Inbound::Report(v1::WorkReport { id, generation, sequence, report }) => {
-                let report = serde_json::from_slice(&report)
+                let report = Report::from_json(&report)
                     .map_err(|error| Status::invalid_argument(format!("a report cannot be read: {error}")))?;
                 if let Some(known) = self.nodes.table().nodes.get_mut(&self.node) {
                     known.reports.insert(id.clone(), StoredReport { generation, sequence, report });

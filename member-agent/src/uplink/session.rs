@@ -123,7 +123,7 @@ fn envelope(message: Outbound) -> AgentMessage {
 }
 
 fn profile(report: &AgentReport) -> bytes::Bytes {
-    serde_json::to_vec(report).expect("strings and numbers serialize to JSON").into()
+    report.to_json().expect("strings and numbers serialize to JSON").into()
 }
 
 impl Session<'_> {
@@ -342,7 +342,7 @@ impl Session<'_> {
             // A refused assignment is still desired, so the sync must not unassign it.
             mentioned.insert(id.clone());
         }
-        let work = match serde_json::from_slice::<Work>(&work) {
+        let work = match Work::from_json(&work) {
             Ok(work) if work.id() == id => work,
             Ok(work) => {
                 return self.acknowledge(id, generation, format!("the work's id is \"{}\"", work.id())).await;

@@ -11,6 +11,7 @@ use super::context::{Inputs, Limits, Plan, WorkById, condition, key, report};
 use super::writes::{self, WriteAccess};
 use crate::desired::Work;
 use crate::engines::{self, Access, Definition, EngineMount, EngineWork, Runtime, Sources};
+use crate::kinds::dataset::annotations::FREE_REQUESTED;
 use crate::kinds::{ClusterState, Dataset, DatasetStatus};
 use crate::report::Report;
 use crate::{registration, route};
@@ -153,7 +154,7 @@ fn assign(
         worker_nodes: Limits::of(&dataset.spec)
             .worker_nodes
             .filter(|_| registration::cluster_of(dataset) == Some(cluster)),
-        free_request: dataset.metadata.annotations.get(engines::FREE_REQUESTED).cloned().unwrap_or_default(),
+        free_request: dataset.metadata.annotations.get(FREE_REQUESTED).cloned().unwrap_or_default(),
         topology: None,
     };
     let reported = match report(inputs, cluster, &Work::Engine(work.clone())) {

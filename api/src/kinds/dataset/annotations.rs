@@ -1,4 +1,5 @@
-//! ① Dataset settings and requests that are given as annotations or labels: scans, emptying caches, and prefetching before pods start.
+//! ① Dataset settings and requests that are given as annotations or labels: scans, emptying caches, and prefetching
+//! before pods start.
 
 use jiff::SignedDuration;
 

@@ -121,7 +121,7 @@ fn start_hub(program: &Path, folder: &Path, hub: usize) -> Process {
     let mut command = Command::new(program);
     command.args(["hub", "run", "--data-dir"]).arg(folder.join(format!("hub-{hub}")));
     // Leader changes are counted from the planner's log.
-    command.env("RUST_LOG", "warn,fluvial_hub::planner=info");
+    command.env("RUST_LOG", "warn,fluvial_hub_planner=info");
     Process::start(&mut command, &folder.join(format!("hub-{hub}.log")))
 }
 

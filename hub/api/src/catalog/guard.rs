@@ -1,0 +1,326 @@
+//! ② A sandboxed SQLite connection that can only read the public tables, within SQLite's limits.
+//!
+//! Invariant: the authorizer denies by default.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use fluvial_api::catalog::TABLES;
+use fluvial_raft::database::DATABASE_VFS;
+use rusqlite::config::DbConfig;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::limits::Limit;
+use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
+
+use super::query::{Limits, QueryError};
+use super::row_filter::{FilterViews, RESERVED, TABLE_FUNCTIONS, VisibleRows};
+
+/// SQLite VM steps between deadline checks: tens of microseconds.
+const STEPS: i32 = 1_000;
+/// The page cache of a connection, KiB. It also bounds how much is sorted in memory.
+const CACHE_KIB: i32 = 4096;
+/// How long a statement waits for a lock of the writer.
+const BUSY: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// SQLite's limits, each far above what a legitimate query needs.
+const LIMITS: &[(Limit, i32)] = &[
+    (Limit::SQLITE_LIMIT_SQL_LENGTH, 64 * 1024),
+    (Limit::SQLITE_LIMIT_COLUMN, 256),
+    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 100),
+    (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 50),
+    (Limit::SQLITE_LIMIT_VDBE_OP, 50_000),
+    (Limit::SQLITE_LIMIT_FUNCTION_ARG, 64),
+    (Limit::SQLITE_LIMIT_ATTACHED, 0),
+    (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 256),
+    (Limit::SQLITE_LIMIT_VARIABLE_NUMBER, 1),
+    (Limit::SQLITE_LIMIT_TRIGGER_DEPTH, 1),
+    (Limit::SQLITE_LIMIT_WORKER_THREADS, 0),
+];
+
+/// The allowed SQLite functions, all free of side effects.
+const FUNCTIONS: &[&str] = &[
+    "->",
+    "->>",
+    "abs",
+    "acos",
+    "acosh",
+    "asin",
+    "asinh",
+    "atan",
+    "atan2",
+    "atanh",
+    "avg",
+    "ceil",
+    "ceiling",
+    "char",
+    "coalesce",
+    "concat",
+    "concat_ws",
+    "cos",
+    "cosh",
+    "count",
+    "cume_dist",
+    "current_date",
+    "current_time",
+    "current_timestamp",
+    "date",
+    "datetime",
+    "degrees",
+    "dense_rank",
+    "exp",
+    "first_value",
+    "floor",
+    "format",
+    "glob",
+    "group_concat",
+    "hex",
+    "if",
+    "ifnull",
+    "iif",
+    "instr",
+    "json",
+    "json_array",
+    "json_array_length",
+    "json_error_position",
+    "json_extract",
+    "json_group_array",
+    "json_group_object",
+    "json_object",
+    "json_patch",
+    "json_pretty",
+    "json_quote",
+    "json_type",
+    "json_valid",
+    "julianday",
+    "lag",
+    "last_value",
+    "lead",
+    "length",
+    "like",
+    "likelihood",
+    "likely",
+    "ln",
+    "log",
+    "log10",
+    "log2",
+    "lower",
+    "ltrim",
+    "max",
+    "min",
+    "mod",
+    "nth_value",
+    "ntile",
+    "nullif",
+    "octet_length",
+    "percent_rank",
+    "pi",
+    "pow",
+    "power",
+    "printf",
+    "quote",
+    "radians",
+    "random",
+    "rank",
+    "replace",
+    "round",
+    "row_number",
+    "rtrim",
+    "sign",
+    "sin",
+    "sinh",
+    "soundex",
+    "sqlite_version",
+    "sqrt",
+    "strftime",
+    "string_agg",
+    "substr",
+    "substring",
+    "subtype",
+    "sum",
+    "tan",
+    "tanh",
+    "time",
+    "timediff",
+    "total",
+    "trim",
+    "trunc",
+    "typeof",
+    "unhex",
+    "unicode",
+    "unixepoch",
+    "unlikely",
+    "upper",
+    "zeroblob",
+    "randomblob",
+];
+
+/// A guarded connection.
+pub struct GuardedConnection {
+    connection: Connection,
+    /// What the authorizer denied first.
+    denied: Arc<Mutex<Option<String>>>,
+    deadline: Arc<Mutex<Instant>>,
+}
+
+fn set<T>(cell: &Mutex<T>, value: T) {
+    *cell.lock().unwrap_or_else(PoisonError::into_inner) = value;
+}
+
+impl GuardedConnection {
+    /// Opens a catalog for reading.
+    ///
+    /// # Errors
+    /// If the file cannot be opened, or SQLite does not take a setting.
+    pub fn open(path: &Path, limits: &Limits) -> Result<Self, QueryError> {
+        Self::prepare_connection(path, limits, None)
+            .map_err(|source| QueryError::Open { path: path.to_owned(), source })
+    }
+
+    /// Opens a catalog restricted to the rows that `tables` allow. Other tables cannot be read.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub fn open_for(path: &Path, limits: &Limits, tables: &[VisibleRows]) -> Result<Self, QueryError> {
+        Self::prepare_connection(path, limits, Some(tables))
+            .map_err(|source| QueryError::Open { path: path.to_owned(), source })
+    }
+
+    fn prepare_connection(path: &Path, limits: &Limits, tables: Option<&[VisibleRows]>) -> rusqlite::Result<Self> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let mut connection = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
+        connection.busy_timeout(BUSY)?;
+        // Sorting and intermediate tables go to files: memory stays bounded, and the deadline bounds the files.
+        connection.pragma_update(None, "temp_store", "FILE")?;
+        let window = tables.map(|tables| FilterViews::put(&connection, tables)).transpose()?;
+        connection.pragma_update(None, "query_only", true)?;
+        connection.pragma_update(None, "trusted_schema", false)?;
+        connection.pragma_update(None, "cell_size_check", true)?;
+        connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
+        connection.pragma_update(None, "mmap_size", 0)?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+        for (limit, value) in LIMITS {
+            connection.set_limit(*limit, *value)?;
+        }
+        connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, limits.value_bytes)?;
+        // Load the schema before the authorizer is installed.
+        connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get::<_, i64>(0))?;
+        let denied = Arc::new(Mutex::new(None));
+        let note = Arc::clone(&denied);
+        connection.authorizer(Some(move |context: AuthContext<'_>| match problem(&context, window.as_ref()) {
+            None => Authorization::Allow,
+            Some(what) => {
+                note.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(what);
+                Authorization::Deny
+            }
+        }))?;
+        let deadline = Arc::new(Mutex::new(Instant::now()));
+        let until = Arc::clone(&deadline);
+        connection.progress_handler(
+            STEPS,
+            Some(move || Instant::now() >= *until.lock().unwrap_or_else(PoisonError::into_inner)),
+        )?;
+        Ok(Self { connection, denied, deadline })
+    }
+
+    /// Resets the connection for a query that must finish by `deadline`.
+    pub fn begin(&self, deadline: Instant) {
+        set(&self.denied, None);
+        set(&self.deadline, deadline);
+    }
+
+    /// Compiles exactly one statement.
+    ///
+    /// # Errors
+    /// SQLite's error; see [`Self::explain`].
+    pub fn prepare(&self, sql: &str) -> rusqlite::Result<Statement<'_>> {
+        self.connection.prepare(sql)
+    }
+
+    /// Translates an SQLite error into the denial or limit that caused it.
+    #[must_use]
+    pub fn explain(&self, error: rusqlite::Error, limits: &Limits) -> QueryError {
+        let limit = |limit: String| QueryError::Limit { limit };
+        if let Some(what) = self.denied.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            return QueryError::Refused { what };
+        }
+        if matches!(error, rusqlite::Error::MultipleStatement) {
+            return QueryError::Refused { what: "more than one statement".into() };
+        }
+        let message = match &error {
+            rusqlite::Error::SqliteFailure(_, Some(message)) => message.clone(),
+            rusqlite::Error::SqlInputError { msg, .. } => msg.clone(),
+            other => other.to_string(),
+        };
+        match error.sqlite_error_code() {
+            Some(ErrorCode::OperationInterrupted) => limit(format!("it ran for {:?}", limits.time)),
+            Some(ErrorCode::TooBig) => limit(format!("a value or row has more than {} bytes", limits.value_bytes)),
+            Some(ErrorCode::OutOfMemory) => limit("it needs too much memory".into()),
+            Some(ErrorCode::DiskFull) => limit("it needs too much temporary space".into()),
+            Some(ErrorCode::ReadOnly | ErrorCode::AuthorizationForStatementDenied) => {
+                QueryError::Refused { what: message }
+            }
+            Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => QueryError::Busy { running: 1, waited: BUSY },
+            _ if is_limit(&message) => limit(message),
+            _ => QueryError::Sql { message },
+        }
+    }
+}
+
+/// Recognizes SQLite's messages for oversized statements, which have no error code of their own.
+fn is_limit(message: &str) -> bool {
+    let lower = message.to_ascii_lowercase();
+    lower.starts_with("too many")
+        || lower.contains("too large")
+        || lower.contains("too big")
+        || lower.contains("too complex")
+        || lower.contains("stack overflow")
+        || lower.contains("too many arguments")
+}
+
+/// Why an action is not allowed, if so.
+fn problem(context: &AuthContext<'_>, window: Option<&FilterViews>) -> Option<String> {
+    match context.action {
+        AuthAction::Select | AuthAction::Recursive => None,
+        AuthAction::Read { table_name, column_name } => {
+            // SQLite passes some names as the statement spells them.
+            let (table, accessor) = (table_name.to_ascii_lowercase(), context.accessor.map(str::to_ascii_lowercase));
+            let in_main = context.database_name.is_some_and(|name| name.eq_ignore_ascii_case("main"));
+            let may = match window {
+                None => may_read(accessor.as_deref(), &table, column_name),
+                Some(window) => window.may_read(accessor.as_deref(), in_main, &table, column_name),
+            };
+            (!may).then(|| format!("it reads {table_name}.{column_name}"))
+        }
+        AuthAction::Function { function_name } => {
+            let known = FUNCTIONS.iter().any(|known| known.eq_ignore_ascii_case(function_name));
+            (!known).then(|| format!("it calls {function_name}()"))
+        }
+        AuthAction::Pragma { pragma_name, .. } => Some(format!("PRAGMA {pragma_name}")),
+        AuthAction::Attach { .. } | AuthAction::Detach { .. } => Some("ATTACH or DETACH".into()),
+        AuthAction::Insert { table_name } => Some(format!("INSERT into {table_name}")),
+        AuthAction::Update { table_name, .. } => Some(format!("UPDATE of {table_name}")),
+        AuthAction::Delete { table_name } => Some(format!("DELETE from {table_name}")),
+        AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => Some("a transaction".into()),
+        // DDL, maintenance, and any action that SQLite adds in future.
+        _ => Some("it changes the database or its schema".into()),
+    }
+}
+
+/// The columns of a view may be read, and, where the view itself reads them, those of the table behind it.
+fn may_read(accessor: Option<&str>, table: &str, column: &str) -> bool {
+    if TABLE_FUNCTIONS.contains(&table) {
+        return true;
+    }
+    let behind = table.strip_prefix("fv_row_");
+    if column.is_empty() {
+        // A count reads no column, and names whatever it counts: a view, the table behind it, or a part of the
+        // statement itself under a name of the user's choice.
+        let contract = |name: &str| TABLES.iter().any(|contract| contract.name == name);
+        return behind.is_some_and(contract) || !RESERVED.iter().any(|prefix| table.starts_with(prefix));
+    }
+    let name = behind.filter(|name| accessor == Some(name)).unwrap_or(table);
+    let Some(contract) = TABLES.iter().find(|contract| contract.name == name) else { return false };
+    contract.columns.iter().any(|known| known.name == column)
+}

@@ -1,0 +1,152 @@
+//! ① DELETE requests for one object or a collection: their options and responses.
+
+use axum::response::Response;
+use fluvial_api::kinds::Namespace;
+use fluvial_api::resource::{Kind, Resource as _, Writers};
+use fluvial_hub_core::copies::describe_copies;
+use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
+use fluvial_hub_core::garbage;
+use fluvial_hub_core::path::Target;
+use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
+use fluvial_hub_core::stored;
+use http::{HeaderMap, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::body::{self, BodyFormat};
+use super::negotiate::content_type;
+use super::options::Options;
+use super::read::{answer, collect};
+use super::state::ApiState;
+use super::write::warn;
+use super::{copies, protobuf};
+
+/// How many objects a namespace deletion removes before responding; the leader removes the rest.
+const MAX_INLINE_DELETES: usize = 200;
+
+/// The fields of `DeleteOptions` that matter here.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct DeleteOptions {
+    kind: Option<String>,
+    preconditions: Option<Preconditions>,
+    propagation_policy: Option<String>,
+    dry_run: Option<Vec<String>>,
+}
+
+pub(super) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<Deletion, ApiError> {
+    let body: DeleteOptions = if bytes.iter().all(u8::is_ascii_whitespace) {
+        DeleteOptions::default()
+    } else {
+        let value = match content_type(headers).as_str() {
+            protobuf::MEDIA_TYPE => protobuf::parse_delete_options(bytes).unwrap_or_default(),
+            media_type => body::parse(bytes, BodyFormat::of(media_type)?, false)?,
+        };
+        if !value.is_object() {
+            return Err(ApiError::BadRequest("invalid DeleteOptions: the body contains no object".into()));
+        }
+        serde_json::from_value(value)
+            .map_err(|error| ApiError::BadRequest(format!("the body is not valid DeleteOptions: {error}")))?
+    };
+    if body.kind.as_deref().is_some_and(|kind| kind != "DeleteOptions" && !kind.is_empty()) {
+        return Err(ApiError::BadRequest("expected DeleteOptions, but the body is another kind".into()));
+    }
+    let orphan = match body.propagation_policy.as_deref().or_else(|| options.text("propagationPolicy")) {
+        None | Some("" | "Background" | "Foreground") => false,
+        Some("Orphan") => true,
+        Some(other) => {
+            return Err(ApiError::BadRequest(format!(
+                "propagationPolicy \"{}\" must be Background, Foreground or Orphan",
+                fluvial_api::names::printable(other)
+            )));
+        }
+    };
+    let dry_run = match body.dry_run.as_deref() {
+        None | Some([]) => options.dry_run()?,
+        Some([all]) if all == "All" => true,
+        Some(_) => return Err(ApiError::BadRequest("dryRun must be [\"All\"]".into())),
+    };
+    Ok(Deletion { preconditions: body.preconditions.unwrap_or_default(), orphan, dry_run })
+}
+
+fn may_delete(kind: &Kind) -> Result<(), ApiError> {
+    let info = &kind.info;
+    if matches!(info.writers, Writers::Users | Writers::HubUntilDeleted) {
+        return Ok(());
+    }
+    Err(ApiError::MethodNotAllowed {
+        message: format!("{} can be read but not modified: only the hub writes them", info.plural),
+    })
+}
+
+/// `DELETE` of one object.
+///
+/// # Errors
+/// See [`delete_object`].
+pub async fn delete(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    headers: &HeaderMap,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    may_delete(target.kind)?;
+    let deletion = parse_deletion(options, headers, bytes)?;
+    let now = state.clock.now();
+    let mut kept = copies::within(state, &target.kind.info, name).await;
+    let fate = delete_object(&state.objects, now, target.kind, target.namespace_text(), name, &deletion).await?;
+    let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &fate;
+    kept.extend(describe_copies(&target.kind.info, object));
+    let mut response = match fate {
+        DeleteOutcome::Gone(object) => {
+            let subject = Subject::new(&target.kind.info, name);
+            json_response(StatusCode::OK, &deleted(&subject, stored::meta(&object, "uid")))
+        }
+        DeleteOutcome::Marked(object) => {
+            if target.kind.info.plural == Namespace::INFO.plural && !deletion.dry_run {
+                // Most namespaces are small enough to be fully deleted before the response.
+                garbage::empty_namespace(&state.objects, now, name, MAX_INLINE_DELETES).await?;
+            }
+            answer(state, target, headers, options, StatusCode::OK, &object)?
+        }
+    };
+    warn(&mut response, &copies::warnings(kept));
+    Ok(response)
+}
+
+/// `DELETE` of a collection: everything that is selected.
+///
+/// # Errors
+/// The first error of [`delete_object`]; what was deleted before it stays deleted.
+pub async fn delete_collection(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    headers: &HeaderMap,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    may_delete(target.kind)?;
+    let deletion = parse_deletion(options, headers, bytes)?;
+    let info = &target.kind.info;
+    let listed = collect(state, target, options).await?;
+    let (mut items, mut kept) = (Vec::new(), Vec::new());
+    for object in listed.objects {
+        let (namespace, name) = (stored::meta(&object, "namespace"), stored::meta(&object, "name"));
+        kept.extend(copies::within(state, info, name).await);
+        match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &deletion).await {
+            Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => items.push(object),
+            // Deleted concurrently.
+            Err(ApiError::NotFound(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    kept.extend(items.iter().flat_map(|object| describe_copies(info, object)));
+    let metadata = json!({ "resourceVersion": state.objects.store.revision().to_string() });
+    let list = json!({
+        "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items,
+    });
+    let mut response = json_response(StatusCode::OK, &list);
+    warn(&mut response, &copies::warnings(kept));
+    Ok(response)
+}

@@ -1,0 +1,253 @@
+//! ① The Kubernetes-style REST API: discovery, CRUD and watch for every registered kind, and catalog queries.
+//!
+//! Reading order: [`path`] parses the URL, [`fluvial_hub_core::access`] authorizes, [`body`] decodes; [`read`],
+//! [`watch`], [`mod@write`] and [`delete_request`] implement the verbs; [`fluvial_hub_core::status`] renders errors.
+//! [`discovery`], [`openapi`] and [`table`] describe the kinds to clients, and [`catalog`] answers SQL.
+//!
+//! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
+//! a `Status`.
+//!
+//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current
+//! [`AuthorizationCache`] to the request).
+
+pub mod body;
+pub mod catalog;
+mod checks;
+pub mod continuation;
+mod copies;
+mod delete_request;
+pub mod discovery;
+mod explicit_defaults;
+mod field_set;
+pub mod grants;
+pub mod impersonation;
+pub mod namespaces;
+pub mod negotiate;
+pub mod openapi;
+pub mod options;
+mod ownership;
+pub mod patch;
+pub mod protobuf;
+pub mod read;
+pub mod reviews;
+mod scale;
+pub mod selection;
+mod shared_mounts;
+mod special;
+mod state;
+mod table;
+pub mod watch;
+pub mod watches;
+pub mod write;
+
+#[cfg(test)]
+mod tests;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodRouter, any};
+use fluvial_api::access::ActionTarget;
+use fluvial_api::kinds::FLUVIAL_GROUP;
+use fluvial_api::names::printable;
+use fluvial_hub_core::access::{Caller, Verb};
+use fluvial_hub_core::path::{self, Part, Target};
+use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_hub_core::status::{ApiError, Subject, json_response};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::request::Parts;
+use http::{Method, StatusCode};
+
+use self::checks::wrong_method;
+pub use self::checks::{allowed, caller};
+use self::options::Options;
+pub use self::state::{ApiState, RuntimeCheck};
+use crate::catalog::RowFilter;
+
+/// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
+pub fn router(state: ApiState) -> Router {
+    let router = routes().into_iter().fold(Router::new(), |router, (path, handler)| router.route(path, handler));
+    router.fallback(not_found).with_state(state)
+}
+
+/// Lists every route, so that tests can check the authorization of each.
+pub fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
+    vec![
+        ("/healthz", any(|| async { "ok" })),
+        ("/livez", any(|| async { "ok" })),
+        ("/readyz", any(ready)),
+        ("/version", any(version)),
+        ("/version/", any(version)),
+        (special::QUERY_PATH, any(query)),
+        (special::SCHEMA_PATH, any(query_schema)),
+        ("/api", any(serve)),
+        ("/api/", any(serve)),
+        ("/api/{*rest}", any(serve)),
+        ("/apis", any(serve)),
+        ("/apis/", any(serve)),
+        ("/apis/{*rest}", any(serve)),
+        ("/openapi/{*rest}", any(serve)),
+    ]
+}
+
+/// Handles unmatched paths.
+pub async fn not_found(request: Request) -> Response {
+    if let Err(error) = allowed(request.extensions(), Verb::Get, ActionTarget::Path(request.uri().path()), None) {
+        return error.into_response();
+    }
+    ApiError::NoSuchPath { path: printable(request.uri().path()) }.into_response()
+}
+
+async fn ready(State(state): State<ApiState>) -> Response {
+    let message = match state.objects.store.failure() {
+        Some(failure) => format!("this hub has stopped: {failure}"),
+        None if state.objects.store.leadership().borrow().leader.is_some() => return "ok".into_response(),
+        None => "no leader is known".to_owned(),
+    };
+    let mut response = ApiError::Unavailable { message, retry_after_seconds: 1 }.into_response();
+    // With this header, kubectl retries ten times before it shows the reason.
+    response.headers_mut().remove(RETRY_AFTER);
+    response
+}
+
+async fn version() -> Response {
+    json_response(StatusCode::OK, &discovery::version())
+}
+
+/// The RBAC resource for catalog queries. Callers see only the rows that they may list.
+const QUERY_RESOURCE: ActionTarget<'_> =
+    ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
+
+async fn query(State(state): State<ApiState>, request: Request) -> Response {
+    let answer = async {
+        allowed(request.extensions(), Verb::Query, QUERY_RESOURCE, None)?;
+        if request.method() != Method::POST {
+            return Err(wrong_method(request.method(), "query: send it with POST"));
+        }
+        let (parts, body) = request.into_parts();
+        let bytes = body::read(body).await?;
+        let (caller, rights) = caller(&parts.extensions);
+        special::query(&state, &parts.headers, &bytes, &RowFilter::of(&rights, &caller)).await
+    };
+    answer.await.unwrap_or_else(ApiError::into_response)
+}
+
+async fn query_schema(State(state): State<ApiState>, request: Request) -> Response {
+    match allowed(request.extensions(), Verb::Query, QUERY_RESOURCE, None) {
+        Ok(()) => special::schema(&state),
+        Err(error) => error.into_response(),
+    }
+}
+
+async fn serve(State(state): State<ApiState>, request: Request) -> Response {
+    answer(&state, request).await.unwrap_or_else(ApiError::into_response)
+}
+
+async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError> {
+    let (parts, body) = request.into_parts();
+    let path = parts.uri.path().to_owned();
+    // Checked before parsing the path, so unauthenticated callers cannot learn which paths exist.
+    if parts.extensions.get::<Caller>().is_none_or(|caller| caller.0.is_none()) {
+        return Err(ApiError::Unauthorized);
+    }
+    let may_discover = || allowed(&parts.extensions, Verb::Get, ActionTarget::Path(&path), None);
+    let segments = path::segments(&path)?;
+    let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let (group, version, skip) = match texts.as_slice() {
+        ["api", version, _, ..] => ("", *version, 2),
+        ["apis", group, version, _, ..] => (*group, *version, 3),
+        other => {
+            may_discover()?;
+            return describe(&parts, &path, other);
+        }
+    };
+    let rest = segments.get(skip..).unwrap_or_default();
+    if let Some(review) = reviews::requested_review(group, version, &texts[skip..]) {
+        return reviews::answer(review, &parts, body).await;
+    }
+    let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;
+    let options = Options::parse(parts.uri.query())?;
+    let verb = verb(&parts.method, &target, &options)?;
+    let name = target.name.as_deref().unwrap_or_default();
+    let body = match allowed(&parts.extensions, verb, target.on(), Some(Subject::new(&target.kind.info, name))) {
+        Ok(()) => body,
+        Err(denied) => {
+            Box::pin(shared_mounts::admit(&state.objects, &parts, &target, verb, body)).await?.ok_or(denied)?
+        }
+    };
+    tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
+    let recorded = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
+    let response = act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
+    if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
+        caller(&parts.extensions).1.catch_up(&*state.objects.store).await;
+    }
+    Ok(response)
+}
+
+/// Maps an HTTP method and target to a verb.
+fn verb(method: &Method, target: &Target, options: &Options) -> Result<Verb, ApiError> {
+    let whole = target.part == Part::Whole;
+    Ok(match (method, target.name.is_some()) {
+        (&Method::GET, false) if options.flag("watch")? => Verb::Watch,
+        (&Method::GET | &Method::HEAD, false) => Verb::List,
+        (&Method::GET | &Method::HEAD, true) => Verb::Get,
+        (&Method::POST, false) => Verb::Create,
+        (&Method::PUT, true) => Verb::Update,
+        (&Method::PATCH, true) => Verb::Patch,
+        (&Method::DELETE, true) if whole => Verb::Delete,
+        (&Method::DELETE, false) => Verb::DeleteCollection,
+        _ => return Err(wrong_method(method, target.kind.info.plural)),
+    })
+}
+
+async fn act(
+    state: &ApiState,
+    target: &Target,
+    verb: Verb,
+    options: &Options,
+    parts: &Parts,
+    body: axum::body::Body,
+) -> Result<Response, ApiError> {
+    let headers = &parts.headers;
+    let name = target.name.as_deref().unwrap_or_default();
+    match verb {
+        Verb::Get => read::get(state, target, name, options, headers).await,
+        Verb::List => read::list(state, target, options, headers).await,
+        Verb::Watch => watch::watch(state, target, options, parts).await,
+        Verb::Create => write::create(state, target, options, parts, &body::read(body).await?).await,
+        Verb::Update => write::update(state, target, name, options, parts, &body::read(body).await?).await,
+        Verb::Patch => write::patch(state, target, name, options, parts, &body::read(body).await?).await,
+        Verb::Delete => delete_request::delete(state, target, name, options, headers, &body::read(body).await?).await,
+        Verb::DeleteCollection => {
+            delete_request::delete_collection(state, target, options, headers, &body::read(body).await?).await
+        }
+        Verb::Query | Verb::Bind | Verb::Escalate | Verb::Impersonate => {
+            Err(wrong_method(&Method::POST, target.kind.info.plural))
+        }
+    }
+}
+
+/// Discovery and OpenAPI.
+fn describe(parts: &Parts, path: &str, segments: &[&str]) -> Result<Response, ApiError> {
+    let method = &parts.method;
+    if !matches!(*method, Method::GET | Method::HEAD) {
+        return Err(wrong_method(method, path));
+    }
+    let found = match segments {
+        ["api"] => Some(discovery::core_versions()),
+        ["apis"] => Some(discovery::group_list()),
+        ["api", version] => discovery::resource_list("", version),
+        ["apis", group] => discovery::group(group),
+        ["apis", group, version] => discovery::resource_list(group, version),
+        ["openapi", "v2"] if negotiate::accepts(&parts.headers, openapi::VERSION_2_MESSAGE) => {
+            return Ok(([(CONTENT_TYPE, openapi::VERSION_2_ANSWER)], openapi::version_2_message()).into_response());
+        }
+        ["openapi", "v2"] => Some(openapi::version_2()),
+        ["openapi", "v3"] => Some(openapi::index().clone()),
+        ["openapi", "v3", "api", version] => openapi::document("", version),
+        ["openapi", "v3", "apis", group, version] => openapi::document(group, version),
+        _ => None,
+    };
+    let found = found.ok_or_else(|| ApiError::NoSuchPath { path: printable(path) })?;
+    Ok(json_response(StatusCode::OK, &found))
+}

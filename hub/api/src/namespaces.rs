@@ -1,0 +1,137 @@
+//! ① This replica's cache of namespaces and whether they have quotas, consulted on every create.
+//!
+//! Invariants: the cache is empty before the first list and while the watch is broken. It may be stale, so a create has
+//! the namespace's revision as a precondition and is never rejected on cached data alone.
+//!
+//! Deliberately absent: quota limits (`fluvial_hub_core::quota`).
+
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use fluvial_api::kinds::{Namespace, Quota};
+use fluvial_api::resource::Resource as _;
+use fluvial_base::store::{Event, KeyValue, Revision};
+use fluvial_hub_core::objects::follow;
+use fluvial_raft::{Store, StoreError};
+
+/// Delay before retrying after a store error.
+const RETRY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+struct NamespaceCache {
+    /// Non-terminating namespaces and their mod revisions.
+    active: HashMap<String, Revision>,
+    /// Number of quotas per namespace; absent if zero.
+    quotas: HashMap<String, usize>,
+}
+
+impl NamespaceCache {
+    fn namespace(&mut self, key: &str, kv: Option<&KeyValue>) {
+        let Some(name) = key.strip_prefix(&Namespace::INFO.prefix()) else { return };
+        let active = kv.filter(|kv| {
+            Namespace::from_bytes(&kv.value).is_ok_and(|namespace| namespace.metadata.deletion_timestamp.is_none())
+        });
+        match active {
+            Some(kv) => _ = self.active.insert(name.to_owned(), kv.mod_revision),
+            None => _ = self.active.remove(name),
+        }
+    }
+
+    fn quota(&mut self, key: &str, was: bool, is: bool) {
+        let place = key.strip_prefix(&Quota::INFO.prefix()).and_then(|place| place.split_once('/'));
+        let Some((namespace, _)) = place else { return };
+        let quotas = self.quotas.entry(namespace.to_owned()).or_default();
+        *quotas = (*quotas + usize::from(is)).saturating_sub(usize::from(was));
+        if *quotas == 0 {
+            self.quotas.remove(namespace);
+        }
+    }
+}
+
+/// The namespace cache, shared between clones.
+#[derive(Debug, Clone, Default)]
+pub struct Namespaces {
+    known: Arc<RwLock<Option<NamespaceCache>>>,
+}
+
+impl Namespaces {
+    fn with_cache<T>(&self, question: impl FnOnce(&NamespaceCache) -> T) -> Option<T> {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(question)
+    }
+
+    /// The cached mod revision of a namespace that exists and is not terminating.
+    #[must_use]
+    pub fn active_revision(&self, name: &str) -> Option<Revision> {
+        self.with_cache(|known| known.active.get(name).copied()).flatten()
+    }
+
+    /// Whether a namespace is known to have no quota.
+    #[must_use]
+    pub fn is_unlimited(&self, name: &str) -> bool {
+        self.with_cache(|known| !known.quotas.contains_key(name)).unwrap_or_default()
+    }
+
+    /// Watches the store forever.
+    pub async fn run(self, store: Arc<dyn Store>) {
+        loop {
+            if let Err(error) = self.follow(&*store).await {
+                tracing::debug!(%error, "namespaces watch failed");
+            }
+            *self.known.write().unwrap_or_else(PoisonError::into_inner) = None;
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let mut known = NamespaceCache::default();
+        let (namespaces, mut of_namespaces) = follow(store, &Namespace::INFO.prefix()).await?;
+        namespaces.iter().for_each(|kv| known.namespace(&kv.key, Some(kv)));
+        let (quotas, mut of_quotas) = follow(store, &Quota::INFO.prefix()).await?;
+        quotas.iter().for_each(|kv| known.quota(&kv.key, false, true));
+        *self.known.write().unwrap_or_else(PoisonError::into_inner) = Some(known);
+        loop {
+            let (events, take): (_, fn(&mut NamespaceCache, &Event)) = tokio::select! {
+                events = of_namespaces.next() => {
+                    (events?, |known, event| known.namespace(&event.key, event.value.as_ref()))
+                }
+                events = of_quotas.next() => (events?, |known, event| {
+                    known.quota(&event.key, event.previous.is_some(), event.value.is_some());
+                }),
+            };
+            if let Some(known) = self.known.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
+                events.iter().for_each(|event| take(known, event));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(namespace: &Namespace, revision: u64) -> KeyValue {
+        let (key, value) = (namespace.key(), serde_json::to_vec(namespace).unwrap());
+        KeyValue { key, value, create_revision: Revision(1), mod_revision: Revision(revision) }
+    }
+
+    #[test]
+    fn cache_drops_terminating_namespaces_and_counts_quotas() {
+        let mut known = NamespaceCache::default();
+        let mut namespace = Namespace::new("", "a", Default::default());
+        known.namespace(&namespace.key(), Some(&stored(&namespace, 3)));
+        assert_eq!(known.active.get("a"), Some(&Revision(3)));
+        namespace.metadata.deletion_timestamp = Some(jiff::Timestamp::UNIX_EPOCH);
+        known.namespace(&namespace.key(), Some(&stored(&namespace, 4)));
+        assert!(known.active.is_empty());
+        let keys = ["x", "y"].map(|name| Quota::INFO.key("a", name));
+        known.quota(&keys[0], false, true);
+        known.quota(&keys[1], false, true);
+        known.quota(&keys[1], true, true);
+        known.quota(&keys[0], true, false);
+        assert_eq!(known.quotas, HashMap::from([("a".to_owned(), 1)]));
+        known.quota(&keys[1], true, false);
+        assert!(known.quotas.is_empty());
+        assert!(!Namespaces::default().is_unlimited("a"), "nothing is known yet");
+    }
+}

@@ -1,0 +1,34 @@
+//! ① The `/scale` subresource: an object's replica count as an `autoscaling/v1` Scale.
+
+use fluvial_api::resource::Scale;
+use fluvial_hub_core::status::ApiError;
+use serde_json::{Value, json};
+
+/// The Scale of an object.
+pub(super) fn of(paths: Scale, object: &Value) -> Value {
+    let count = |pointer| object.pointer(pointer).and_then(Value::as_i64).unwrap_or_default();
+    let fields = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"];
+    let metadata: Value = fields.into_iter().map(|field| (field, object["metadata"][field].clone())).collect();
+    let selector = paths.selector.and_then(|pointer| object.pointer(pointer)?.as_str()).unwrap_or_default();
+    json!({
+        "apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": metadata,
+        "spec": { "replicas": count(paths.wanted) }, "status": { "replicas": count(paths.present), "selector": selector },
+    })
+}
+
+/// The object with the replica count and the preconditions of `scale`, and nothing else of it.
+pub(super) fn apply(paths: Scale, object: &Value, scale: &Value) -> Result<Value, ApiError> {
+    // Go clients leave out a count of zero.
+    let replicas = scale.pointer("/spec/replicas").map_or(Some(0), Value::as_u64).filter(|_| scale["kind"] == "Scale");
+    let replicas = replicas.ok_or_else(|| {
+        ApiError::BadRequest("expected a Scale whose spec.replicas is a whole number of at least 0".into())
+    })?;
+    let keys = paths.wanted.rsplit('/').filter(|key| !key.is_empty());
+    let mut patch = keys.fold(json!(replicas), |inner, key| json!({ key: inner }));
+    for field in ["name", "namespace", "uid", "resourceVersion"] {
+        patch["metadata"][field] = scale["metadata"][field].clone();
+    }
+    let mut object = object.clone();
+    json_patch::merge(&mut object, &patch);
+    Ok(object)
+}

@@ -1,0 +1,67 @@
+//! ① Mounts of one shared dataset, for users who may not mount the other datasets of its namespace.
+//!
+//! RBAC cannot limit `create` by a field of the object. So a rule on `datasetmounts` with the resource name
+//! `dataset:NAME`, which no mount can have, stands for the caller's own read-only mounts of that dataset. They are
+//! named `NAME-SUFFIX`.
+
+use axum::body::Body;
+use fluvial_api::access::ActionTarget;
+use fluvial_api::kinds::{Dataset, DatasetMount};
+use fluvial_api::resource::Resource as _;
+use fluvial_hub_core::access::{Verb, authorize};
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::path::{Part, Target};
+use fluvial_hub_core::status::ApiError;
+use fluvial_raft::Consistency;
+use http::request::Parts;
+use serde_json::{Value, json};
+
+use super::checks::caller;
+use super::{body, negotiate};
+
+/// The annotation in which the hub records who created such a mount.
+const MOUNTED_BY: &str = "fluvial.io/mounted-by";
+
+/// For a request that ordinary rules deny: the body to use, if a share allows the request.
+pub(super) async fn admit(
+    objects: &Objects,
+    parts: &Parts,
+    target: &Target,
+    verb: Verb,
+    request: Body,
+) -> Result<Option<Body>, ApiError> {
+    let (info, namespace) = (&DatasetMount::INFO, target.namespace_text());
+    let (caller, rights) = caller(&parts.extensions);
+    let is_mount = target.kind.info.kind == info.kind && target.part == Part::Whole;
+    let Some(user) = caller.user_info().filter(|_| is_mount).map(|who| who.user) else { return Ok(None) };
+    let shared_dataset = |mount: &str| {
+        let (dataset, _) = mount.rsplit_once('-')?;
+        let name = &format!("dataset:{dataset}");
+        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
+        authorize(&rights, &caller, verb, on).is_ok().then(|| dataset.to_owned())
+    };
+    match (verb, target.name.as_deref()) {
+        (Verb::Create, None) if negotiate::content_type(&parts.headers) == "application/json" => {
+            let Ok(bytes) = body::read(request).await else { return Ok(None) };
+            let object: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+            let Ok(DatasetMount { metadata, spec, .. }) = DatasetMount::from_value(&object) else { return Ok(None) };
+            if !spec.read_only || shared_dataset(&metadata.name).as_ref() != Some(&spec.dataset) {
+                return Ok(None);
+            }
+            let dataset = objects.get::<Dataset>(namespace, &spec.dataset, Consistency::Linearizable).await?;
+            let Some(dataset) = dataset else { return Ok(None) };
+            // Only what was checked is passed on: no finalizers, no other owners.
+            let mut mount = DatasetMount::new(namespace, &metadata.name, spec);
+            // A later dataset of this name is not shared.
+            mount.metadata.owner_references = vec![dataset.object.as_owner()];
+            mount.metadata.annotations.insert(MOUNTED_BY.to_owned(), user.to_owned());
+            Ok(Some(Body::from(json!(mount).to_string())))
+        }
+        (Verb::Get | Verb::Delete, Some(name)) if shared_dataset(name).is_some() => {
+            let found = objects.get::<DatasetMount>(namespace, name, Consistency::Linearizable).await?;
+            let is_own = |mount: DatasetMount| mount.metadata.annotations.get(MOUNTED_BY).is_some_and(|by| by == user);
+            Ok(found.is_none_or(|stored| is_own(stored.object)).then_some(request))
+        }
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,83 @@
+//! ① Non-object endpoints: SQL queries against the catalog.
+
+use axum::body::Body;
+use axum::response::Response;
+use fluvial_api::names::printable;
+use fluvial_base::causes::chain;
+use fluvial_hub_core::status::{ApiError, Subject, json_response};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
+use serde::Deserialize;
+
+use super::body::{self, BodyFormat};
+use super::negotiate::content_type;
+use super::state::ApiState;
+use crate::catalog::{Format, QueryError, RowFilter};
+
+/// The query endpoint.
+pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";
+/// Where the catalog's tables and columns are listed.
+pub const SCHEMA_PATH: &str = "/apis/fluvial.io/v1alpha1/query/schema";
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct QueryRequest {
+    sql: String,
+    #[serde(default)]
+    consistency: Freshness,
+    #[serde(default)]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Freshness {
+    #[default]
+    Linearizable,
+    Stale,
+}
+
+/// `POST` of a query: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `row_filter` is
+/// the caller's row-level filter.
+///
+/// # Errors
+/// 400 for a forbidden or invalid statement, 422 if it exceeds a limit, 429 if too many queries are running.
+pub async fn query(
+    state: &ApiState,
+    headers: &HeaderMap,
+    bytes: &[u8],
+    row_filter: &RowFilter,
+) -> Result<Response, ApiError> {
+    let value = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
+    let question: QueryRequest = serde_json::from_value(value)
+        .map_err(|error| ApiError::BadRequest(format!("the body is not a valid query: {error}")))?;
+    if question.consistency == Freshness::Linearizable {
+        // Once this read is answered, everything acknowledged before has been applied here.
+        state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
+    }
+    let answer = state.catalog.query(&question.sql, question.format, row_filter).await?;
+    let mut response = Response::new(Body::from(answer.bytes));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.media_type));
+    Ok(response)
+}
+
+/// `GET` of the tables and their columns.
+pub fn schema(state: &ApiState) -> Response {
+    json_response(http::StatusCode::OK, &state.catalog.schema())
+}
+
+impl From<QueryError> for ApiError {
+    fn from(error: QueryError) -> Self {
+        match error {
+            QueryError::Busy { .. } => Self::TooManyRequests { message: error.to_string() },
+            QueryError::Limit { .. } => {
+                let subject = Subject { group: "fluvial.io", kind: "Query", plural: "query", name: String::new() };
+                Self::invalid(subject, "sql", error.to_string())
+            }
+            QueryError::Refused { .. } => Self::BadRequest(error.to_string()),
+            QueryError::Sql { message } => Self::BadRequest(format!("invalid statement: {}", printable(&message))),
+            QueryError::Open { .. } => Self::Unavailable { message: chain(&error), retry_after_seconds: 1 },
+            QueryError::Encode { .. } | QueryError::Ended => Self::Internal { message: chain(&error) },
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! ① The state that the API handlers share.
+
+use std::sync::Arc;
+
+use fluvial_api::resource::KindInfo;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::admission::AdmissionError;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::path::{Part, Target};
+use futures::future::BoxFuture;
+use http::{Extensions, StatusCode};
+use serde_json::Value;
+
+use super::namespaces::Namespaces;
+use super::watches::Watches;
+use crate::catalog::QueryEngine;
+
+/// Returns the warnings for an object that replaces another, if any, or refuses it because no engine can serve the
+/// dataset. The planner provides it, since this crate does not know the engines.
+pub type RuntimeCheck = for<'a> fn(
+    &'a Objects,
+    &'a KindInfo,
+    &'a Value,
+    Option<&'a Value>,
+) -> BoxFuture<'a, Result<Vec<String>, AdmissionError>>;
+
+/// State shared by all handlers.
+#[derive(Clone)]
+pub struct ApiState {
+    pub objects: Objects,
+    pub clock: SharedClock,
+    pub catalog: Arc<QueryEngine>,
+    pub watches: Watches,
+    pub namespaces: Namespaces,
+    pub check_runtimes: RuntimeCheck,
+}
+
+impl ApiState {
+    /// A per-request copy whose writes are audited as `verb` on `target`.
+    pub(super) fn recorded(&self, extensions: &Extensions, verb: Verb, target: &Target) -> Self {
+        let origin = Origin::of(extensions);
+        let part = match target.part {
+            Part::Whole => "",
+            Part::Status => "/status",
+            Part::Scale => "/scale",
+        };
+        let act = AuditAction {
+            verb: verb.as_str().to_owned(),
+            api_group: target.kind.info.group.to_owned(),
+            resource: format!("{}{part}", target.kind.info.plural),
+            namespace: target.namespace_text().to_owned(),
+            name: target.name.clone().unwrap_or_default(),
+        };
+        let code = if verb == Verb::Create { StatusCode::CREATED } else { StatusCode::OK };
+        let objects = self.objects.recorded(&origin, act, u32::from(code.as_u16()), &self.clock);
+        Self { objects, ..self.clone() }
+    }
+}

@@ -1,0 +1,124 @@
+//! ① `Table` and `PartialObjectMetadata` answers, from the columns in the table of kinds.
+
+use fluvial_api::display::age;
+use fluvial_api::resource::{KindInfo, PrinterColumn};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+/// The column that every table begins with.
+const NAME: PrinterColumn = PrinterColumn { name: "Name", kind: "string", pointer: "/metadata/name", priority: 0 };
+
+/// The object data included in a row besides its cells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Include {
+    Nothing,
+    Metadata,
+    Object,
+}
+
+impl Include {
+    /// Reads `includeObject`; defaults to metadata.
+    #[must_use]
+    pub fn parse(text: Option<&str>) -> Self {
+        match text {
+            Some("None") => Self::Nothing,
+            Some("Object") => Self::Object,
+            _ => Self::Metadata,
+        }
+    }
+}
+
+/// A `Table` of objects. `list_metadata` is the list's, or empty.
+#[must_use]
+pub fn table(info: &KindInfo, objects: &[Value], list_metadata: &Value, include: Include, now: Timestamp) -> Value {
+    let columns = || std::iter::once(&NAME).chain(info.columns);
+    let definitions: Vec<Value> = columns()
+        .map(|column| {
+            let format = if column.name == "Name" { "name" } else { "" };
+            // Ages are shown as text, ready to read.
+            let kind = if column.kind == "date" { "string" } else { column.kind };
+            json!({ "name": column.name, "type": kind, "format": format, "priority": column.priority, "description": describe(column) })
+        })
+        .collect();
+    let rows: Vec<Value> = objects
+        .iter()
+        .map(|object| {
+            let cells: Vec<Value> = columns().map(|column| cell(column, object, now)).collect();
+            match include {
+                Include::Nothing => json!({ "cells": cells }),
+                Include::Metadata => json!({ "cells": cells, "object": metadata(object) }),
+                Include::Object => json!({ "cells": cells, "object": object }),
+            }
+        })
+        .collect();
+    json!({
+        "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": list_metadata,
+        "columnDefinitions": definitions, "rows": rows,
+    })
+}
+
+fn describe(column: &PrinterColumn) -> String {
+    format!("The value at {}.", column.pointer.trim_start_matches('/').replace('/', "."))
+}
+
+fn cell(column: &PrinterColumn, object: &Value, now: Timestamp) -> Value {
+    let value = object.pointer(column.pointer).unwrap_or(&Value::Null);
+    match (column.kind, value) {
+        ("date", Value::String(text)) => match text.parse::<Timestamp>() {
+            Ok(time) => json!(age(time, now)),
+            Err(_) => json!("<invalid>"),
+        },
+        ("date", _) => json!("<unknown>"),
+        (_, Value::Null) => json!(""),
+        ("string", Value::Array(items)) => {
+            let texts: Vec<String> =
+                items.iter().map(|item| item.as_str().map_or_else(|| item.to_string(), Into::into)).collect();
+            json!(texts.join(","))
+        }
+        ("string", Value::Object(_)) => json!(value.to_string()),
+        (_, value) => value.clone(),
+    }
+}
+
+/// Only an object's metadata.
+#[must_use]
+pub fn metadata(object: &Value) -> Value {
+    json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object.get("metadata") })
+}
+
+/// A list with only metadata.
+#[must_use]
+pub fn metadata_list(objects: &[Value], list_metadata: &Value) -> Value {
+    let items: Vec<Value> = objects.iter().map(metadata).collect();
+    json!({ "kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "metadata": list_metadata, "items": items })
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_api::kinds::{Placement, Storage};
+    use fluvial_api::resource::Resource as _;
+
+    use super::*;
+
+    #[test]
+    fn rows_follow_the_kinds_columns() {
+        let now = Timestamp::from_second(1_000).unwrap();
+        let object = json!({
+            "metadata": { "name": "s", "creationTimestamp": "1970-01-01T00:16:00Z" },
+            "spec": { "cluster": "a", "uri": "file:///x" }, "status": { "homes": 2, "usedBytes": 7 },
+        });
+        let table = table(&Storage::INFO, std::slice::from_ref(&object), &json!({}), Include::Nothing, now);
+        let names: Vec<&str> =
+            table["columnDefinitions"].as_array().unwrap().iter().map(|c| c["name"].as_str().unwrap()).collect();
+        assert_eq!(names, ["Name", "Cluster", "Uri", "Homes", "Used", "Age"]);
+        assert_eq!(table["rows"], json!([{ "cells": ["s", "a", "file:///x", 2, 7, "40s"] }]));
+    }
+
+    #[test]
+    fn missing_values_and_lists_are_shown_as_text() {
+        let object = json!({ "metadata": { "name": "p" }, "status": { "clusters": ["a", "b"] } });
+        let table = table(&Placement::INFO, &[object], &json!({}), Include::Metadata, Timestamp::UNIX_EPOCH);
+        assert_eq!(table["rows"][0]["cells"], json!(["p", "", "a,b", "<unknown>"]));
+        assert_eq!(table["rows"][0]["object"]["kind"], "PartialObjectMetadata");
+    }
+}

@@ -1,0 +1,13 @@
+//! The API from outside: requests into the router, over a real single-node store.
+
+mod bad_input;
+mod clients;
+mod deletion;
+mod harness;
+mod objects;
+mod quota;
+mod references;
+mod rights;
+mod roles;
+mod runtimes;
+mod watching;

@@ -1,0 +1,35 @@
+//! ① Describes the copies that stay in Storages when a dataset is deleted.
+
+use fluvial_api::display::human_bytes;
+use fluvial_api::kinds::{Dataset, Home};
+use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_base::audit::Entry;
+use jiff::Timestamp;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use crate::audit::{AuditAction, Origin};
+use crate::stored;
+
+/// One line for each copy of `object`, if it is a dataset.
+pub fn describe_copies(info: &KindInfo, object: &Value) -> Vec<String> {
+    let homes = object.pointer("/status/homes").filter(|_| info.kind == Dataset::INFO.kind);
+    let homes = homes.and_then(|homes| Vec::<Home>::deserialize(homes).ok()).unwrap_or_default();
+    let line = |Home { uri, storage, cluster, bytes, .. }| {
+        let (name, size) = (stored::meta(object, "name"), human_bytes(bytes));
+        format!("a copy of dataset {name} stays at {uri} ({size}, Storage {storage}, cluster {cluster})")
+    };
+    homes.into_iter().map(line).collect()
+}
+
+/// The same for the audit trail, which also covers datasets that are deleted with their owner or namespace.
+pub(crate) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entry> {
+    let entry = |line: String| {
+        let namespace = stored::meta(object, "namespace").to_owned();
+        let act = AuditAction { namespace, ..AuditAction::of_fleet("keep", "copies", stored::meta(object, "name")) };
+        let mut entry = Origin::system("copies").entry(&act, 200, now);
+        entry.add(&line);
+        entry
+    };
+    describe_copies(info, object).into_iter().map(entry).collect()
+}

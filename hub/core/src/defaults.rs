@@ -1,0 +1,67 @@
+//! ① The default objects of every fleet.
+
+use fluvial_api::default_roles;
+use fluvial_api::kinds::core::{NamespaceSpec, NamespaceStatus};
+use fluvial_api::kinds::{ClusterRole, Namespace};
+use fluvial_api::resource::Resource;
+use fluvial_base::store::Txn;
+use fluvial_raft::Consistency;
+
+use crate::admission::NAMESPACE_FINALIZER;
+use crate::clock::{Clock, begin, fresh_uid};
+use crate::objects::Objects;
+use crate::status::ApiError;
+
+/// The namespace that always exists.
+pub const DEFAULT_NAMESPACE: &str = "default";
+
+/// Builds a hub-created namespace without storing it.
+pub(crate) fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
+    let mut namespace = Namespace::new("", name, NamespaceSpec::default());
+    begin(&mut namespace.metadata, clock.now());
+    namespace.metadata.finalizers = vec![NAMESPACE_FINALIZER.to_owned()];
+    namespace.status = Some(NamespaceStatus { phase: "Active".to_owned() });
+    namespace
+}
+
+/// Creates the `default` namespace if absent. Idempotent, and safe on several hubs concurrently.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn ensure_defaults(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
+    let namespace = namespace(DEFAULT_NAMESPACE, clock);
+    let value = objects.encode(&namespace)?;
+    // A conflict means it already exists.
+    objects.store.txn(Txn::create(namespace.key(), value)).await?;
+    Ok(())
+}
+
+/// Creates missing default roles and bindings, and adds the rules that a newer hub version defines. Idempotent, and
+/// safe on several hubs concurrently: a conflict means another hub did it.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn ensure_roles(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
+    for role in default_roles::roles() {
+        match objects.get::<ClusterRole>("", &role.metadata.name, Consistency::Linearizable).await? {
+            None => create(objects, clock, role).await?,
+            Some(held) => {
+                if let Some(full) = default_roles::completed(&held.object, &role) {
+                    objects.store.txn(Txn::replace(full.key(), held.revision, objects.encode(&full)?)).await?;
+                }
+            }
+        }
+    }
+    for binding in default_roles::bindings() {
+        create(objects, clock, binding).await?;
+    }
+    Ok(())
+}
+
+async fn create<R: Resource>(objects: &Objects, clock: &dyn Clock, mut object: R) -> Result<(), ApiError> {
+    let meta = object.meta_mut();
+    meta.uid = fresh_uid();
+    meta.creation_timestamp = jiff::Timestamp::from_second(clock.now().as_second()).ok();
+    objects.store.txn(Txn::create(object.key(), objects.encode(&object)?)).await?;
+    Ok(())
+}

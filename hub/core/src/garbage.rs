@@ -1,0 +1,293 @@
+//! ① Garbage collection of dependents whose owners are gone, of the contents of terminating namespaces, and of expired
+//! user tokens.
+//!
+//! The leader runs it periodically. Concurrent runs are safe because every deletion is conditional on what was read.
+//!
+//! Invariant: a dependent is deleted only after a linearizable read shows each of its owners to be gone. Owners of
+//! unknown kinds count as alive. An object that cannot be deleted does not hold up the others.
+
+use std::collections::BTreeSet;
+
+use fluvial_api::kinds::{DataMigrate, DataRestore, KINDS, Namespace, UserToken};
+use fluvial_api::meta::OwnerReference;
+use fluvial_api::resource::{Kind, Resource as _, Scope};
+use fluvial_base::store::{KeyValue, Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+use jiff::{SignedDuration, Timestamp};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::admission::NAMESPACE_FINALIZER;
+use crate::clock::Clock;
+use crate::delete::{Deletion, ORPHAN_FINALIZER, Preconditions, delete_object};
+use crate::objects::{Objects, visit_all};
+use crate::status::ApiError;
+use crate::stored;
+
+/// For this long, a request with an expired token gets the error "expired" instead of "unknown".
+const KEEP_EXPIRED_TOKENS: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+/// Counts from one garbage collection pass.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Collected {
+    /// Dependents whose owners are gone, deleted or marked.
+    pub dependents: usize,
+    /// Namespaces that are gone.
+    pub namespaces: usize,
+}
+
+/// The metadata needed for garbage collection, decoded without the rest of the object.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Meta {
+    name: String,
+    namespace: String,
+    uid: String,
+    finalizers: Vec<String>,
+    owner_references: Vec<OwnerReference>,
+    deletion_timestamp: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct OnlyMeta {
+    metadata: Meta,
+}
+
+struct Found {
+    kind: &'static Kind,
+    meta: Meta,
+}
+
+fn read(objects: &Objects, kind: &'static Kind, kv: &KeyValue) -> Option<Found> {
+    let read: OnlyMeta = if kind.info.secret {
+        let plain = objects.vault.open(&kv.key, &kv.value).ok()?;
+        serde_json::from_slice(&plain).ok()?
+    } else {
+        serde_json::from_slice(&kv.value).ok()?
+    };
+    Some(Found { kind, meta: read.metadata })
+}
+
+/// Deletes dependents whose owners are all gone, orphans those whose owner was deleted with `Orphan`, and continues
+/// namespace deletions.
+///
+/// # Errors
+/// If the store is unavailable. Progress is kept and the next call resumes.
+pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Collected, ApiError> {
+    let now = clock.now();
+    let mut collected = Collected::default();
+    let mut dependents = Vec::new();
+    let mut orphaning = Vec::new();
+    let mut terminating = Vec::new();
+    for kind in KINDS {
+        visit(objects, kind, |found| {
+            let deleting = found.meta.deletion_timestamp.is_some();
+            if deleting && kind.info.plural == Namespace::INFO.plural {
+                terminating.push(found.meta.name.clone());
+            }
+            if deleting && found.meta.finalizers.iter().any(|finalizer| finalizer == ORPHAN_FINALIZER) {
+                orphaning.push(found);
+            } else if !found.meta.owner_references.is_empty() && !deleting {
+                dependents.push(found);
+            }
+        })
+        .await?;
+    }
+    // Keep only the uids referenced as owners: the store may hold millions of other objects.
+    let asked: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
+    let mut uids = BTreeSet::new();
+    for kind in KINDS.iter().filter(|_| !asked.is_empty()) {
+        visit(objects, kind, |found| uids.extend(asked.contains(&found.meta.uid).then_some(found.meta.uid))).await?;
+    }
+    for owner in &orphaning {
+        let outcome = orphan(objects, owner, &dependents).await;
+        skip_failure(outcome, &owner.kind.info.key(&owner.meta.namespace, &owner.meta.name))?;
+    }
+    for dependent in &dependents {
+        let meta = &dependent.meta;
+        if meta.owner_references.iter().any(|owner| uids.contains(&owner.uid)) {
+            continue;
+        }
+        let outcome = delete_if_ownerless(objects, now, dependent).await;
+        collected.dependents +=
+            usize::from(skip_failure(outcome, &dependent.kind.info.key(&meta.namespace, &meta.name))?);
+    }
+    for namespace in terminating {
+        let outcome = empty_namespace(objects, now, &namespace, usize::MAX).await;
+        collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
+    }
+    delete_expired_tokens(objects, now).await?;
+    Ok(collected)
+}
+
+async fn delete_expired_tokens(objects: &Objects, now: Timestamp) -> Result<(), ApiError> {
+    let is_expired = |kv: &KeyValue| {
+        let expires_at = UserToken::from_bytes(&kv.value).ok().and_then(|token| token.spec.expires_at);
+        expires_at.is_some_and(|time| now.duration_since(time) > KEEP_EXPIRED_TOKENS)
+    };
+    let mut expired = Vec::new();
+    let pages = |page: Vec<KeyValue>| expired.extend(page.into_iter().filter(is_expired));
+    visit_all(&*objects.store, &UserToken::INFO.prefix(), Consistency::Stale, pages).await?;
+    for token in expired {
+        objects.store.txn(Txn::delete(token.key, token.mod_revision)).await?;
+    }
+    Ok(())
+}
+
+/// Logs an error that concerns only the object at `key`, which the next pass tries again.
+fn skip_failure<T: Default>(outcome: Result<T, ApiError>, key: &str) -> Result<T, ApiError> {
+    match outcome {
+        Ok(_) | Err(ApiError::Unavailable { .. } | ApiError::Timeout { .. }) => outcome,
+        Err(error) => {
+            tracing::warn!(key, %error, "cannot garbage-collect an object");
+            Ok(T::default())
+        }
+    }
+}
+
+/// Removes an owner from its dependents, and then lets it go.
+async fn orphan(objects: &Objects, owner: &Found, dependents: &[Found]) -> Result<(), ApiError> {
+    let is_owner = |reference: &OwnerReference| reference.uid == owner.meta.uid;
+    for dependent in dependents.iter().filter(|found| found.meta.owner_references.iter().any(is_owner)) {
+        edit(objects, dependent.kind, &dependent.meta, |object| drop_owner(object, &owner.meta.uid)).await?;
+    }
+    edit(objects, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await
+}
+
+/// Deletes a dependent if all its owners are gone. Returns whether it did.
+async fn delete_if_ownerless(
+    objects: &Objects,
+    now: Timestamp,
+    Found { kind, meta }: &Found,
+) -> Result<bool, ApiError> {
+    for owner in &meta.owner_references {
+        if is_alive(objects, &meta.namespace, owner).await? {
+            return Ok(false);
+        }
+    }
+    let preconditions = Preconditions { uid: Some(meta.uid.clone()), resource_version: None };
+    let how = Deletion { preconditions, ..Deletion::default() };
+    match delete_object(objects, now, kind, &meta.namespace, &meta.name, &how).await {
+        Ok(_) => Ok(true),
+        Err(ApiError::NotFound(_) | ApiError::Conflict { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Visits the metadata of every object of a kind, one page at a time.
+async fn visit(objects: &Objects, kind: &'static Kind, mut show: impl FnMut(Found) + Send) -> Result<(), ApiError> {
+    let prefix = kind.info.prefix();
+    let pages = |page: Vec<KeyValue>| page.iter().filter_map(|kv| read(objects, kind, kv)).for_each(&mut show);
+    Ok(visit_all(&*objects.store, &prefix, Consistency::Linearizable, pages).await.map(drop)?)
+}
+
+fn owner_uids(meta: &Meta) -> impl Iterator<Item = String> + '_ {
+    meta.owner_references.iter().map(|owner| owner.uid.clone())
+}
+
+async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) -> Result<bool, ApiError> {
+    let same = |kind: &&Kind| kind.info.kind == owner.kind && kind.info.api_version() == owner.api_version;
+    let Some(kind) = KINDS.iter().find(same) else { return Ok(true) };
+    // The owner's name is user input: it must not escape its kind's key prefix.
+    if kind.info.name_rule.problem(&owner.name).is_some() {
+        return Ok(false);
+    }
+    let key = kind.info.key(namespace, &owner.name);
+    let held = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
+    Ok(held.is_some_and(|held| stored::meta(&held.object, "uid") == owner.uid))
+}
+
+/// Updates an object if it still exists. A write conflict is left to the next pass.
+async fn edit(objects: &Objects, kind: &Kind, meta: &Meta, change: impl Fn(&mut Value)) -> Result<(), ApiError> {
+    let key = kind.info.key(&meta.namespace, &meta.name);
+    let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(()) };
+    if stored::meta(&held.object, "uid") != meta.uid {
+        return Ok(());
+    }
+    let mut object = held.object;
+    change(&mut object);
+    let txn = if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
+        Txn::delete(key, held.revision)
+    } else {
+        let value = stored::encode(objects, kind, &key, &object)?;
+        Txn::replace(key, held.revision, value)
+    };
+    objects.store.txn(txn).await?;
+    Ok(())
+}
+
+fn retain(object: &mut Value, list: &str, keep: impl Fn(&Value) -> bool) {
+    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
+    let Some(Value::Array(items)) = metadata.get_mut(list) else { return };
+    items.retain(keep);
+    if items.is_empty() {
+        metadata.remove(list);
+    }
+}
+
+fn drop_owner(object: &mut Value, uid: &str) {
+    retain(object, "ownerReferences", |owner| owner.get("uid").and_then(Value::as_str) != Some(uid));
+}
+
+fn drop_finalizer(object: &mut Value, finalizer: &str) {
+    retain(object, "finalizers", |held| held.as_str() != Some(finalizer));
+}
+
+/// Deletes up to `max` objects of a terminating namespace, and the namespace itself once empty. Returns whether it is
+/// gone.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max: usize) -> Result<bool, ApiError> {
+    let key = Namespace::INFO.key("", name);
+    let namespaces = fluvial_api::kinds::find("", Namespace::INFO.plural);
+    let Some(kind) = namespaces else { return Ok(false) };
+    // Read before the contents: a later create has the namespace's pre-deletion revision as a precondition, and fails.
+    let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(true) };
+    if !stored::is_deleting(&held.object) {
+        return Ok(false);
+    }
+    let mut left = 0;
+    let mut budget = max;
+    // Secrets go last, and only after the operations that need them to remove their partial copies.
+    let mut kinds: Vec<&Kind> = KINDS.iter().filter(|kind| kind.info.scope == Scope::Namespaced).collect();
+    kinds.sort_by_key(|kind| kind.info.secret);
+    let mut is_cleaning_up = false;
+    for kind in kinds {
+        if kind.info.secret && is_cleaning_up {
+            break;
+        }
+        let left_before = left;
+        let prefix = kind.info.namespace_prefix(name);
+        let (items, _) = stored::list_all(&objects.store, &prefix, Consistency::Linearizable).await?;
+        for kv in items {
+            let Some(object) = kv.key.strip_prefix(&prefix) else { continue };
+            left += 1;
+            if budget == 0 {
+                continue;
+            }
+            budget -= 1;
+            match delete_object(objects, now, kind, name, object, &Deletion::default()).await {
+                Ok(crate::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => left -= 1,
+                Ok(crate::delete::DeleteOutcome::Marked(_)) => {}
+                Err(error) => skip_failure(Err(error), &kv.key)?,
+            }
+        }
+        is_cleaning_up |=
+            left > left_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
+    }
+    if left > 0 {
+        return Ok(false);
+    }
+    let mut object = held.object;
+    drop_finalizer(&mut object, NAMESPACE_FINALIZER);
+    let gone = stored::finalizers(&object).is_empty();
+    let txn = if gone {
+        Txn::delete(key, held.revision)
+    } else {
+        let value = stored::encode(objects, kind, &key, &object)?;
+        Txn::replace(key, held.revision, value)
+    };
+    Ok(gone && matches!(objects.store.txn(txn).await?, TxnOutcome::Committed { .. }))
+}

@@ -1,0 +1,26 @@
+//! What all parts of the hub share: stored objects and the rules for writing them.
+//!
+//! Start with [`objects`] (typed reads and writes) and [`stored`] (the same for any kind, as JSON). A write passes
+//! [`access`], [`admission`] and [`quota`], and is recorded by [`audit`]. [`status`] has the errors that clients see.
+//!
+//! Deliberately absent: servers and decisions, so that a change to the model does not recompile this crate.
+
+pub mod access;
+pub mod admission;
+pub mod audit;
+pub mod clock;
+pub mod copies;
+pub mod defaults;
+pub mod delete;
+pub mod garbage;
+pub mod liveness;
+pub mod objects;
+pub mod oidc;
+pub mod path;
+pub mod quota;
+pub mod registrations;
+pub mod revocations;
+pub mod rights;
+pub mod status;
+pub mod stored;
+pub mod vault;

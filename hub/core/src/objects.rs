@@ -1,0 +1,219 @@
+//! ② Typed access to stored objects, for the hub's own components.
+//!
+//! Invariants: `resourceVersion` is never stored but taken from the value's revision; the vault encrypts Secrets on
+//! write and decrypts them on read; every write is conditional on the revision it was computed from.
+//!
+//! Nothing here is an `async fn`: its state would be part of every caller's, and each change would recompile them all.
+
+use std::sync::Arc;
+
+use fluvial_api::kinds::Secret;
+use fluvial_api::resource::{DecodeError, Resource};
+use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_raft::store::check_key;
+use fluvial_raft::{Consistency, ListRequest, Store, StoreError, Watch};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use thiserror::Error;
+
+use crate::vault::{Vault, VaultError};
+
+/// Why an object could not be read or written.
+#[derive(Debug, Error)]
+pub enum ObjectError {
+    #[error("reading or writing {key}")]
+    Store {
+        key: String,
+        #[source]
+        source: StoreError,
+    },
+    #[error("the object stored at {key} cannot be read")]
+    Decode {
+        key: String,
+        #[source]
+        source: DecodeError,
+    },
+    #[error("decrypting the secret at {key}")]
+    Vault {
+        key: String,
+        #[source]
+        source: VaultError,
+    },
+    #[error("the object for {key} cannot be written as JSON")]
+    Encode {
+        key: String,
+        #[source]
+        source: serde_json::Error,
+    },
+}
+
+impl ObjectError {
+    /// Whether the cause is the object itself, so that the same call would fail again while others succeed.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::Store { source, .. } => matches!(source, StoreError::TooLarge { .. } | StoreError::Malformed { .. }),
+            Self::Decode { .. } | Self::Vault { .. } | Self::Encode { .. } => true,
+        }
+    }
+}
+
+/// Page size for store reads: 1,000 objects of a few KB each.
+pub const PAGE: usize = 1000;
+
+/// An object and the revision it was read at.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Stored<T> {
+    pub object: T,
+    pub revision: Revision,
+}
+
+/// Reads and writes typed objects.
+#[derive(Clone)]
+pub struct Objects {
+    pub store: Arc<dyn Store>,
+    pub vault: Arc<Vault>,
+}
+
+impl Objects {
+    /// Reads one object.
+    ///
+    /// # Errors
+    /// If the store is unavailable or the value cannot be decoded.
+    pub fn get<'a, R: Resource>(
+        &'a self,
+        namespace: &str,
+        name: &str,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Option<Stored<R>>, ObjectError>> + use<'a, R> {
+        self.read(R::INFO.key(namespace, name), consistency).map(|found| found?.map(|kv| self.decode(&kv)).transpose())
+    }
+
+    fn read(&self, key: String, consistency: Consistency) -> BoxFuture<'_, Result<Option<KeyValue>, ObjectError>> {
+        Box::pin(async move {
+            // Names come from references in other objects, and nothing can be stored under an invalid key.
+            if check_key(&key).is_err() {
+                return Ok(None);
+            }
+            self.store.get(&key, consistency).await.map_err(|source| ObjectError::Store { key, source })
+        })
+    }
+
+    /// Lists all objects of a kind.
+    ///
+    /// # Errors
+    /// If the store is unavailable or a value cannot be decoded.
+    pub fn list<R: Resource>(
+        &self,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Vec<Stored<R>>, ObjectError>> {
+        let prefix = R::INFO.prefix();
+        let request = ListRequest { prefix: prefix.clone(), consistency, ..ListRequest::default() };
+        self.store.list(request).map(|listing| {
+            let listing = listing.map_err(|source| ObjectError::Store { key: prefix, source })?;
+            listing.items.iter().map(|kv| self.decode(kv)).collect()
+        })
+    }
+
+    /// The transaction's outcome; callers read again on a conflict.
+    ///
+    /// # Errors
+    /// If the store does not answer. The outcome may be unknown: see [`StoreError::UnknownOutcome`].
+    pub fn txn(&self, txn: Txn) -> impl Future<Output = Result<TxnOutcome, ObjectError>> {
+        let key = txn.ops.first().map(|op| op.key().to_owned()).unwrap_or_default();
+        self.store.txn(txn).map(|outcome| outcome.map_err(|source| ObjectError::Store { key, source }))
+    }
+
+    /// Encodes an object for the store.
+    ///
+    /// # Errors
+    /// If serialization or encryption fails.
+    pub fn encode<R: Resource>(&self, object: &R) -> Result<Vec<u8>, ObjectError> {
+        let key = object.key();
+        let mut object = object.clone();
+        object.meta_mut().resource_version.clear();
+        let bytes = object.to_bytes().map_err(|source| ObjectError::Encode { key: key.clone(), source })?;
+        if R::INFO.secret {
+            return self.vault.seal(&key, &bytes).map_err(|source| ObjectError::Vault { key, source });
+        }
+        Ok(bytes)
+    }
+
+    /// Decodes a stored value.
+    ///
+    /// # Errors
+    /// If it is not an object of this kind.
+    pub fn decode<R: Resource>(&self, kv: &KeyValue) -> Result<Stored<R>, ObjectError> {
+        let key = || kv.key.clone();
+        let mut object = if R::INFO.secret {
+            let plain =
+                self.vault.open(&kv.key, &kv.value).map_err(|source| ObjectError::Vault { key: key(), source })?;
+            R::from_bytes(&plain)
+        } else {
+            R::from_bytes(&kv.value)
+        }
+        .map_err(|source| ObjectError::Decode { key: key(), source })?;
+        object.meta_mut().resource_version = kv.mod_revision.to_string();
+        Ok(Stored { object, revision: kv.mod_revision })
+    }
+
+    /// The plain value of one key of a Secret, if both exist.
+    ///
+    /// # Errors
+    /// If the store does not answer or the Secret cannot be opened.
+    pub fn secret_value<'a>(
+        &'a self,
+        namespace: &'a str,
+        name: &'a str,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, ObjectError>> {
+        Box::pin(async move {
+            use base64::Engine as _;
+            let found = self.get::<Secret>(namespace, name, Consistency::Stale).await?;
+            Ok(found.and_then(|secret| {
+                let text = secret.object.data.get(key)?;
+                let bytes = base64::engine::general_purpose::STANDARD.decode(text).ok()?;
+                String::from_utf8(bytes).ok()
+            }))
+        })
+    }
+}
+
+/// Visits every object under a prefix at one revision, holding one page at a time.
+///
+/// # Errors
+/// If the store is unavailable.
+pub fn visit_all<'a>(
+    store: &'a dyn Store,
+    prefix: &'a str,
+    consistency: Consistency,
+    mut visit: impl FnMut(Vec<KeyValue>) + Send + 'a,
+) -> BoxFuture<'a, Result<Revision, StoreError>> {
+    Box::pin(async move {
+        let mut request =
+            ListRequest { prefix: prefix.to_owned(), limit: Some(PAGE), consistency, ..ListRequest::default() };
+        loop {
+            let page = store.list(request.clone()).await?;
+            request.after = page.items.last().map(|kv| kv.key.clone());
+            request.revision = Some(page.revision);
+            // That revision has been applied here.
+            request.consistency = Consistency::Stale;
+            visit(page.items);
+            if !page.more {
+                return Ok(page.revision);
+            }
+        }
+    })
+}
+
+/// Lists a prefix from the local replica and watches it from that revision.
+///
+/// # Errors
+/// If the store is unavailable.
+pub fn follow<'a>(store: &'a dyn Store, prefix: &'a str) -> BoxFuture<'a, Result<(Vec<KeyValue>, Watch), StoreError>> {
+    Box::pin(async move {
+        let mut items = Vec::new();
+        let at = visit_all(store, prefix, Consistency::Stale, |page| items.extend(page)).await?;
+        Ok((items, store.watch(prefix, at).await?))
+    })
+}

@@ -1,0 +1,229 @@
+//! ① OpenID Connect authentication: verifies token signatures and extracts the identity.
+//!
+//! Signing keys are fetched on demand and cached, so a provider outage does not lock out tokens signed with known keys.
+//!
+//! Invariants: only asymmetric signatures are accepted; a provider is contacted at most once per
+//! [`MIN_FETCH_INTERVAL`], whatever tokens arrive; its responses are limited in size and time.
+//!
+//! Deliberately absent: claim validation (`fluvial-api`), login (done by the client), and introspection.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_api::kinds::IdentityProvider;
+use fluvial_base::causes::chain;
+use fluvial_certs::Identity;
+use futures::StreamExt as _;
+use jiff::Timestamp;
+use jsonwebtoken::jwk::{Jwk, JwkSet, PublicKeyUse};
+use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use thiserror::Error;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::rights::AuthorizationCache;
+
+/// Minimum interval between key fetches, even if tokens with unknown keys keep arriving.
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
+/// Key cache TTL, so that a retired key is not trusted forever.
+const CACHE_TTL: Duration = Duration::from_secs(10 * 60);
+/// Timeout for one request to a provider.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of a provider's response.
+const MAX_ANSWER: usize = 256 * 1024;
+/// Maximum token length: about the size limit of a header.
+const MAX_TOKEN: usize = 12 * 1024;
+
+/// The accepted signature algorithms, all asymmetric.
+const ALGORITHMS: &[Algorithm] = &[
+    Algorithm::RS256,
+    Algorithm::RS384,
+    Algorithm::RS512,
+    Algorithm::PS256,
+    Algorithm::PS384,
+    Algorithm::PS512,
+    Algorithm::ES256,
+    Algorithm::ES384,
+    Algorithm::EdDSA,
+];
+
+/// Why a token was rejected. Never quotes the token.
+#[derive(Debug, Error)]
+pub enum Problem {
+    #[error("the bearer token is not a token of this hub or of a known identity provider")]
+    Unknown,
+    #[error("the bearer token is signed with {0:?}, which is not an accepted algorithm")]
+    Algorithm(Algorithm),
+    #[error("the bearer token is signed with a key that its identity provider does not publish")]
+    Key,
+    #[error("the bearer token's signature is wrong")]
+    Signature,
+    #[error(transparent)]
+    Claims(#[from] fluvial_api::kinds::ClaimProblem),
+    #[error("cannot fetch the keys of identity provider \"{name}\": {why}")]
+    Unreachable { name: String, why: String },
+}
+
+/// The identity proven by a token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OidcIdentity {
+    pub identity: Identity,
+    pub until: Timestamp,
+    /// The provider's uid. Deleting the provider invalidates the token.
+    pub provider: String,
+}
+
+/// The cached keys of one provider.
+#[derive(Debug, Default)]
+struct Keys {
+    set: Option<JwkSet>,
+    fetched: Option<Instant>,
+    tried: Option<Instant>,
+    /// Why the last fetch failed.
+    problem: Option<String>,
+}
+
+/// The key caches of all providers, by uid and generation, so that changing a provider resets its cache.
+#[derive(Debug, Default)]
+pub struct Providers {
+    keys: Mutex<HashMap<String, Arc<Mutex<Keys>>>>,
+}
+
+#[derive(Deserialize)]
+struct Issued {
+    iss: String,
+}
+
+#[derive(Deserialize)]
+struct Discovery {
+    issuer: String,
+    jwks_uri: String,
+}
+
+impl Providers {
+    /// Authenticates a token.
+    ///
+    /// # Errors
+    /// See [`Problem`].
+    pub async fn authenticate(
+        &self,
+        rights: &AuthorizationCache,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<OidcIdentity, Problem> {
+        if token.len() > MAX_TOKEN {
+            return Err(Problem::Unknown);
+        }
+        let header = jsonwebtoken::decode_header(token).map_err(|_| Problem::Unknown)?;
+        if !ALGORITHMS.contains(&header.alg) {
+            return Err(Problem::Algorithm(header.alg));
+        }
+        // Unverified, and used only to select the provider.
+        let claimed: Issued = jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Problem::Unknown)?;
+        let provider = rights.provider(&claimed.iss).ok_or(Problem::Unknown)?;
+        let key = self.key(&provider, header.kid.as_deref(), header.alg).await?;
+        let mut validation = Validation::new(header.alg);
+        // Expiry and audience are validated with the other claims, using the hub's clock.
+        validation.validate_exp = false;
+        validation.validate_aud = false;
+        validation.required_spec_claims.clear();
+        let claims = jsonwebtoken::decode::<Value>(token, &key, &validation).map_err(|_| Problem::Signature)?.claims;
+        let vouched = provider.user(&claims, now)?;
+        let identity = Identity::User { name: vouched.user, groups: vouched.groups };
+        Ok(OidcIdentity { identity, until: vouched.until, provider: provider.metadata.uid })
+    }
+
+    /// The key that a token says it is signed with.
+    async fn key(
+        &self,
+        provider: &IdentityProvider,
+        kid: Option<&str>,
+        alg: Algorithm,
+    ) -> Result<DecodingKey, Problem> {
+        let meta = &provider.metadata;
+        let slot = {
+            let mut all = self.keys.lock().await;
+            let id = format!("{}/{}", meta.uid, meta.generation);
+            if !all.contains_key(&id) {
+                // Evict earlier generations of this provider.
+                all.retain(|other, _| !other.starts_with(&format!("{}/", meta.uid)));
+            }
+            all.entry(id).or_default().clone()
+        };
+        let mut keys = slot.lock().await;
+        let now = Instant::now();
+        let found = keys.set.as_ref().and_then(|set| find(set, kid, alg));
+        let stale = keys.fetched.is_none_or(|at| now.duration_since(at) >= CACHE_TTL);
+        let may_ask = keys.tried.is_none_or(|at| now.duration_since(at) >= MIN_FETCH_INTERVAL);
+        if (found.is_none() || stale) && may_ask {
+            keys.tried = Some(now);
+            match fetch(provider).await {
+                Ok(set) => *keys = Keys { set: Some(set), fetched: Some(now), tried: Some(now), problem: None },
+                Err(why) => {
+                    tracing::warn!(provider = %meta.name, why, "cannot read the keys of an identity provider");
+                    keys.problem = Some(why);
+                }
+            }
+        }
+        match (keys.set.as_ref().and_then(|set| find(set, kid, alg)), &keys.set, &keys.problem) {
+            (Some(key), ..) => Ok(key),
+            (None, None, Some(why)) => Err(Problem::Unreachable { name: meta.name.clone(), why: why.clone() }),
+            (None, ..) => Err(Problem::Key),
+        }
+    }
+}
+
+/// The key with this id, or, for a token without one, the only key.
+fn find(set: &JwkSet, kid: Option<&str>, alg: Algorithm) -> Option<DecodingKey> {
+    let usable = |key: &&Jwk| {
+        let signs = key.common.public_key_use.as_ref().is_none_or(|usage| *usage == PublicKeyUse::Signature);
+        let fits = key.common.key_algorithm.is_none_or(|known| known.to_string() == format!("{alg:?}"));
+        signs && fits
+    };
+    let mut usable = set.keys.iter().filter(usable);
+    let key = match kid {
+        Some(kid) => usable.find(|key| key.common.key_id.as_deref() == Some(kid)),
+        None => usable.next().filter(|_| usable.next().is_none()),
+    };
+    DecodingKey::from_jwk(key?).ok()
+}
+
+/// Asks a provider for its keys.
+async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
+    let spec = &provider.spec;
+    let mut builder = reqwest::Client::builder()
+        .https_only(true)
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        .connect_timeout(RESPONSE_TIMEOUT)
+        .timeout(RESPONSE_TIMEOUT);
+    if !spec.ca_bundle.is_empty() {
+        let roots = reqwest::Certificate::from_pem_bundle(spec.ca_bundle.as_bytes());
+        builder = builder.tls_certs_only(roots.map_err(|error| format!("spec.caBundle: {error}"))?);
+    }
+    let client = builder.build().map_err(|error| chain(&error))?;
+    let url = format!("{}/.well-known/openid-configuration", spec.issuer.trim_end_matches('/'));
+    let discovery: Discovery = get(&client, &url).await?;
+    if discovery.issuer != spec.issuer {
+        return Err(format!("{url} describes a different issuer"));
+    }
+    get(&client, &discovery.jwks_uri).await
+}
+
+async fn get<T: DeserializeOwned>(client: &reqwest::Client, url: &str) -> Result<T, String> {
+    let failed = |error: reqwest::Error| chain(&error);
+    let answer = client.get(url).send().await.map_err(failed)?.error_for_status().map_err(failed)?;
+    let mut bytes = Vec::new();
+    let mut body = answer.bytes_stream();
+    while let Some(part) = body.next().await {
+        bytes.extend_from_slice(&part.map_err(failed)?);
+        if bytes.len() > MAX_ANSWER {
+            return Err(format!("{url} returned more than {MAX_ANSWER} bytes"));
+        }
+    }
+    serde_json::from_slice(&bytes).map_err(|error| format!("{url}: {error}"))
+}

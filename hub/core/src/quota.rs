@@ -1,0 +1,134 @@
+//! ① Quotas: limits on a namespace's object counts. The planner charges the cost of migrations.
+//!
+//! A counted create updates the quota's status in its own transaction, conditional on the revision it read. Of two
+//! concurrent creates the second retries, so together they never exceed the limit.
+//!
+//! Deliberately absent: deletions (the leader recounts periodically) and byte limits.
+
+use std::collections::BTreeMap;
+
+use fluvial_api::kinds::quota::counted;
+use fluvial_api::kinds::{KINDS, Quota, QuotaStatus};
+use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_base::store::{Compare, Op, Txn};
+use fluvial_raft::store::REMAINING_CAP;
+use fluvial_raft::{Consistency, ListRequest};
+
+use crate::objects::{ObjectError, Objects, Stored};
+use crate::status::{ApiError, Subject};
+
+/// Maximum quotas evaluated per namespace.
+const MAX_QUOTAS: usize = 100;
+/// Objects that are read at once in order to count them.
+const PAGE: usize = 5_000;
+
+/// Checks a create against its namespace's quotas and returns the preconditions and writes for its transaction. Stale
+/// reads are safe: a concurrent create on any hub changes the quota's revision.
+///
+/// # Errors
+/// 403 naming the exhausted quota, or a store error.
+pub async fn admit(
+    objects: &Objects,
+    info: &KindInfo,
+    namespace: &str,
+    name: &str,
+) -> Result<(Vec<Compare>, Vec<Op>), ApiError> {
+    if counted(KINDS, info.plural).is_none_or(|known| known.group != info.group) {
+        return Ok(Default::default());
+    }
+    match admit_by(objects, info, namespace, name, Consistency::Stale).await {
+        Err(_) => admit_by(objects, info, namespace, name, Consistency::Linearizable).await,
+        admitted => admitted,
+    }
+}
+
+async fn admit_by(
+    objects: &Objects,
+    info: &KindInfo,
+    namespace: &str,
+    name: &str,
+    consistency: Consistency,
+) -> Result<(Vec<Compare>, Vec<Op>), ApiError> {
+    let (mut compares, mut ops) = (Vec::new(), Vec::new());
+    for Stored { object: mut quota, revision } in in_namespace(objects, namespace, consistency).await? {
+        let Some(max) = quota.spec.objects.get(info.plural).copied() else { continue };
+        let existing = count(objects, info, namespace, consistency).await?;
+        if existing >= max {
+            let subject = Subject::new(info, name);
+            let message = format!(
+                "{}forbidden: quota \"{}\" of namespace \"{namespace}\" allows {max} {}, and {existing} exist",
+                subject.described(),
+                quota.metadata.name,
+                info.plural
+            );
+            return Err(ApiError::Forbidden { subject: Some(subject), message });
+        }
+        let status = quota.status.get_or_insert_default();
+        status.objects.insert(info.plural.to_owned(), existing + 1);
+        let key = quota.key();
+        compares.push(Compare::UnchangedSince { key: key.clone(), revision });
+        ops.push(Op::Put { key, value: objects.encode(&quota)? });
+    }
+    Ok((compares, ops))
+}
+
+/// Recounts the usage of every quota and updates its status.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn refresh(objects: &Objects) -> Result<(), ObjectError> {
+    for Stored { object: mut quota, revision } in objects.list::<Quota>(Consistency::Linearizable).await? {
+        let mut existing = BTreeMap::new();
+        for plural in quota.spec.objects.keys() {
+            if let Some(info) = counted(KINDS, plural) {
+                existing.insert(
+                    plural.clone(),
+                    count(objects, info, &quota.metadata.namespace, Consistency::Linearizable).await?,
+                );
+            }
+        }
+        let status = Some(QuotaStatus { objects: existing, ..quota.status.clone().unwrap_or_default() });
+        if quota.status != status {
+            quota.status = status;
+            // A conflict is left to the next round.
+            objects.txn(Txn::replace(quota.key(), revision, objects.encode(&quota)?)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The quotas of a namespace.
+pub async fn in_namespace(
+    objects: &Objects,
+    namespace: &str,
+    consistency: Consistency,
+) -> Result<Vec<Stored<Quota>>, ObjectError> {
+    let prefix = Quota::INFO.namespace_prefix(namespace);
+    let request =
+        ListRequest { prefix: prefix.clone(), limit: Some(MAX_QUOTAS), consistency, ..ListRequest::default() };
+    let listing = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
+    listing.items.iter().map(|kv| objects.decode(kv)).collect()
+}
+
+/// How many objects of a kind a namespace has. The store counts up to [`REMAINING_CAP`] keys, so more are paged
+/// through.
+pub async fn count(
+    objects: &Objects,
+    info: &KindInfo,
+    namespace: &str,
+    consistency: Consistency,
+) -> Result<u64, ObjectError> {
+    let prefix = info.namespace_prefix(namespace);
+    let mut request = ListRequest { prefix: prefix.clone(), limit: Some(1), consistency, ..ListRequest::default() };
+    let mut listed = 0;
+    loop {
+        let page = objects.store.list(request.clone()).await;
+        let mut page = page.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
+        listed += page.items.len() as u64;
+        if page.remaining < REMAINING_CAP {
+            return Ok(listed + page.remaining);
+        }
+        request.after = page.items.pop().map(|last| last.key);
+        request.limit = Some(PAGE);
+    }
+}

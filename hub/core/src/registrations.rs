@@ -1,0 +1,278 @@
+//! ① Registers datasets from member clusters' API servers under free names, and deregisters them.
+//!
+//! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset it
+//! did not register, whatever its name; replicas of record survive deregistration.
+//!
+//! Deliberately absent: caching decisions (`model::dataset_controller`).
+
+mod operation;
+
+use std::collections::BTreeSet;
+
+use fluvial_api::field::Path;
+use fluvial_api::kinds::{Dataset, Namespace};
+use fluvial_api::names::NameRule;
+use fluvial_api::registration::operation::prefix as operations_prefix;
+use fluvial_api::registration::{
+    CLUSTER_LABEL, DatasetRegistration, RegistrationRecord, registration_key, registrations_prefix,
+};
+use fluvial_api::resource::{Kind, Resource};
+use fluvial_base::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+use futures::future::BoxFuture;
+
+use crate::clock::{SharedClock, begin};
+use crate::defaults;
+use crate::delete::{Deletion, Preconditions, delete_object};
+use crate::objects::{Objects, Stored, visit_all};
+use crate::quota;
+use crate::status::{ApiError, Subject};
+use crate::stored::MAX_ATTEMPTS;
+
+const DATASET: Kind = Kind::of::<Dataset>();
+
+/// Namespaces and names of objects.
+pub(crate) type Names = BTreeSet<(String, String)>;
+
+/// The registrations of one cluster.
+pub struct Registrar<'a> {
+    pub objects: &'a Objects,
+    pub clock: &'a SharedClock,
+    pub cluster: &'a str,
+}
+
+/// Decodes a registration record.
+fn read(record: &KeyValue) -> Option<RegistrationRecord> {
+    serde_json::from_slice(&record.value).ok()
+}
+
+impl Registrar<'_> {
+    /// Creates or updates the hub's Dataset for a registration.
+    ///
+    /// # Errors
+    /// If the Dataset is rejected, or both candidate names are taken.
+    pub fn take<'a>(
+        &'a self,
+        registration: &'a DatasetRegistration,
+    ) -> BoxFuture<'a, Result<RegistrationRecord, ApiError>> {
+        Box::pin(async move {
+            let mut dataset =
+                Dataset::new(&registration.namespace, &registration.name, registration.spec(self.cluster));
+            dataset.metadata.labels = registration.labels(self.cluster);
+            registration.annotate(&mut dataset.metadata.annotations);
+            valid(&dataset, None)?;
+            for _ in 0..MAX_ATTEMPTS {
+                let registered = match self.find_record(registration).await? {
+                    (record, Some(existing)) => self.change(record, existing, registration, &dataset).await?,
+                    (record, None) => self.make(record, registration, dataset.clone()).await?,
+                };
+                if let Some(registered) = registered {
+                    return Ok(registered);
+                }
+            }
+            let message = format!("the object changed {MAX_ATTEMPTS} times during this update; try again");
+            Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, &registration.name), message })
+        })
+    }
+
+    /// A registration's record and its Dataset, if that still exists.
+    async fn find_record(
+        &self,
+        registration: &DatasetRegistration,
+    ) -> Result<(Option<KeyValue>, Option<(RegistrationRecord, Stored<Dataset>)>), ApiError> {
+        let key = registration_key(self.cluster, &registration.namespace, &registration.name);
+        let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
+        let Some(registered) = record.as_ref().and_then(read) else { return Ok((record, None)) };
+        let existing = self.read_registered(&registration.namespace, &registered).await?;
+        Ok((record, existing.map(|existing| (registered, existing))))
+    }
+
+    /// Reads the registered object, ignoring one with the same name but another uid.
+    async fn read_registered<R: Resource>(
+        &self,
+        namespace: &str,
+        registered: &RegistrationRecord,
+    ) -> Result<Option<Stored<R>>, ApiError> {
+        let found = self.objects.get::<R>(namespace, &registered.name, Consistency::Linearizable).await?;
+        Ok(found.filter(|found| found.object.meta().uid == registered.uid))
+    }
+
+    /// Updates the Dataset. Returns `None` on a conflict.
+    async fn change(
+        &self,
+        record: Option<KeyValue>,
+        (registered, Stored { object: mut existing, revision }): (RegistrationRecord, Stored<Dataset>),
+        registration: &DatasetRegistration,
+        desired: &Dataset,
+    ) -> Result<Option<RegistrationRecord>, ApiError> {
+        let before = existing.clone();
+        // Each new generation triggers a rescan, so a change of runtimes must not bump it.
+        existing.spec.runtimes.clone_from(&desired.spec.runtimes);
+        if existing.spec != desired.spec {
+            existing.spec = desired.spec.clone();
+            existing.metadata.generation += 1;
+        }
+        // Keep labels added on the hub.
+        existing.metadata.labels.extend(desired.metadata.labels.clone());
+        registration.annotate(&mut existing.metadata.annotations);
+        if existing == before {
+            return Ok(Some(registered));
+        }
+        let mut txn = Txn::replace(existing.key(), revision, self.objects.encode(&existing)?);
+        txn.compares.extend(record.map(|kv| Compare::UnchangedSince { key: kv.key, revision: kv.mod_revision }));
+        let done = self.objects.store.txn(txn).await?;
+        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
+    }
+
+    /// Creates the Dataset. Returns `None` on a conflict.
+    async fn make(
+        &self,
+        record: Option<KeyValue>,
+        registration: &DatasetRegistration,
+        mut dataset: Dataset,
+    ) -> Result<Option<RegistrationRecord>, ApiError> {
+        let namespace = self.namespace(&registration.namespace).await?;
+        let names = registration.names(self.cluster);
+        let mut free = None;
+        for name in &names {
+            if self.objects.get::<Dataset>(&registration.namespace, name, Consistency::Linearizable).await?.is_none() {
+                free = Some(name.clone());
+                break;
+            }
+        }
+        let Some(name) = free else {
+            return Err(ApiError::AlreadyExists(Subject::new(&Dataset::INFO, &names.join("\" and \""))));
+        };
+        dataset.metadata.name.clone_from(&name);
+        begin(&mut dataset.metadata, self.clock.now());
+        let registered = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
+        let key = registration_key(self.cluster, &registration.namespace, &registration.name);
+        let unchanged = match record {
+            Some(kv) => Compare::UnchangedSince { key: key.clone(), revision: kv.mod_revision },
+            None => Compare::Absent { key: key.clone() },
+        };
+        let mut txn = Txn::create(dataset.key(), self.objects.encode(&dataset)?);
+        let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &registered.name).await?;
+        txn.compares.extend([unchanged, namespace].into_iter().chain(counted.0));
+        txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
+        txn.ops.extend(counted.1);
+        let done = self.objects.store.txn(txn).await?;
+        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
+    }
+
+    /// Creates the namespace if needed and returns a precondition that it is unchanged.
+    async fn namespace(&self, name: &str) -> Result<Compare, ApiError> {
+        let found = self.objects.get::<Namespace>("", name, Consistency::Linearizable).await?;
+        if let Some(Stored { object, revision }) = found {
+            if object.metadata.deletion_timestamp.is_some() {
+                let message =
+                    format!("namespace {name} is being terminated on the hub: nothing new can be created there");
+                return Err(ApiError::Forbidden { subject: Some(Subject::new(&Namespace::INFO, name)), message });
+            }
+            return Ok(Compare::UnchangedSince { key: object.key(), revision });
+        }
+        let namespace = defaults::namespace(name, self.clock.as_ref());
+        let key = namespace.key();
+        match self.objects.store.txn(Txn::create(key.clone(), self.objects.encode(&namespace)?)).await? {
+            TxnOutcome::Committed { revision } => Ok(Compare::UnchangedSince { key, revision }),
+            // Created concurrently: this precondition will fail, causing a retry.
+            TxnOutcome::Conflict { .. } => Ok(Compare::Absent { key }),
+        }
+    }
+
+    /// Deregisters everything not in `datasets` or `operations` (namespaces and names). Returns the count.
+    ///
+    /// # Errors
+    /// A store error.
+    pub fn retain<'a>(&'a self, datasets: &'a Names, operations: &'a Names) -> BoxFuture<'a, Result<u64, ApiError>> {
+        Box::pin(async move {
+            let mut let_go = 0;
+            for (record, namespace) in self.gone(&operations_prefix(self.cluster), operations).await? {
+                if let Ok(registered) = serde_json::from_slice(&record.value) {
+                    self.end_operation(&namespace, &registered).await?;
+                }
+                self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
+                let_go += 1;
+            }
+            for (record, namespace) in self.gone(&registrations_prefix(self.cluster), datasets).await? {
+                if let Some(registered) = read(&record) {
+                    self.deregister(&namespace, &registered).await?;
+                }
+                self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
+                let_go += 1;
+            }
+            Ok(let_go)
+        })
+    }
+
+    /// The records under `prefix` that are not in `names`, with their namespaces.
+    async fn gone(&self, prefix: &str, names: &Names) -> Result<Vec<(KeyValue, String)>, ApiError> {
+        let mut gone = Vec::new();
+        visit_all(self.objects.store.as_ref(), prefix, Consistency::Linearizable, |page| {
+            let unnamed = |kv: KeyValue| {
+                let (namespace, name) = kv.key.strip_prefix(prefix)?.split_once('/')?;
+                let (namespace, name) = (namespace.to_owned(), name.to_owned());
+                (!names.contains(&(namespace.clone(), name))).then_some((kv, namespace))
+            };
+            gone.extend(page.into_iter().filter_map(unnamed));
+        })
+        .await?;
+        Ok(gone)
+    }
+
+    /// Deletes a registered Dataset, or detaches it from its cluster if it has homes.
+    async fn deregister(&self, namespace: &str, registered: &RegistrationRecord) -> Result<(), ApiError> {
+        let RegistrationRecord { name, uid } = registered;
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(Stored { object: mut dataset, revision }) =
+                self.read_registered::<Dataset>(namespace, registered).await?
+            else {
+                return Ok(());
+            };
+            if dataset.status.as_ref().is_none_or(|status| status.homes.is_empty()) {
+                let this = Preconditions { uid: Some(uid.clone()), resource_version: Some(revision.to_string()) };
+                let how = Deletion { preconditions: this, ..Deletion::default() };
+                match delete_object(self.objects, self.clock.now(), &DATASET, namespace, name, &how).await {
+                    Err(ApiError::Conflict { .. }) => continue,
+                    Err(ApiError::NotFound(_)) | Ok(_) => return Ok(()),
+                    Err(error) => return Err(error),
+                }
+            }
+            dataset.metadata.labels.remove(CLUSTER_LABEL);
+            dataset.spec.runtimes.clear();
+            dataset.metadata.generation += 1;
+            let txn = Txn::replace(dataset.key(), revision, self.objects.encode(&dataset)?);
+            if let TxnOutcome::Committed { .. } = self.objects.store.txn(txn).await? {
+                tracing::info!(
+                    self.cluster,
+                    namespace,
+                    name,
+                    "the dataset has homes, so it stays registered without its cluster"
+                );
+                return Ok(());
+            }
+        }
+        let message = format!("the object changed {MAX_ATTEMPTS} times while being unregistered; try again");
+        Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, name), message })
+    }
+}
+
+fn no_json(error: serde_json::Error) -> ApiError {
+    ApiError::BadRequest(error.to_string())
+}
+
+/// Validates an object; `old` is the one it would replace.
+fn valid<R: Resource>(object: &R, old: Option<&R>) -> Result<(), ApiError> {
+    let json = object.to_value().map_err(no_json)?;
+    let old = old.map(R::to_value).transpose().map_err(no_json)?;
+    let errors = (Kind::of::<R>().validate)(&json, old.as_ref());
+    let mut errors = errors.map_err(|error| ApiError::BadRequest(error.to_string()))?;
+    let namespace = &object.meta().namespace;
+    if let Some(problem) = NameRule::Dns1123Label.problem(namespace) {
+        errors.invalid(&Path::root("metadata").key("namespace"), namespace, problem);
+    }
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::Invalid { subject: Subject::new(&R::INFO, &object.meta().name), errors })
+}

@@ -1,0 +1,258 @@
+//! ① This replica's authorization cache: roles, bindings, users, tokens and identity providers.
+//!
+//! Requests consult only this cache, so authorization costs no round trip. A change takes effect on each hub as soon as
+//! that hub applies it. The hub that takes the write responds only then ([`AuthorizationCache::catch_up`]).
+//!
+//! Invariants: nothing is granted before the first sync; undecodable objects grant nothing;
+//! [`AuthorizationCache::changed`] signals every change.
+//!
+//! Deliberately absent: the decisions (`fluvial_api::access`) and certificates, which the TLS layer verifies.
+
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
+
+use fluvial_api::access::Policy;
+use fluvial_api::kinds::rbac;
+use fluvial_api::kinds::{IdentityProvider, User, UserToken, UserTokenSpec};
+use fluvial_api::resource::Resource as _;
+use fluvial_base::store::Revision;
+use fluvial_certs::{Identity, UserSecret};
+use fluvial_raft::{Consistency, Store, StoreError};
+use jiff::Timestamp;
+use thiserror::Error;
+use tokio::sync::{Notify, watch};
+
+use crate::objects::follow;
+
+/// The key prefix that matches exactly User and UserToken.
+const USERS: &str = "/registry/fluvial.io/user";
+/// Delay before retrying after a store error.
+const RETRY: Duration = Duration::from_millis(500);
+/// How long the response to a write waits for this cache.
+const CATCH_UP: Duration = Duration::from_secs(2);
+
+/// Why a bearer token was rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum TokenProblem {
+    #[error("the bearer token matches none issued by this hub")]
+    Unknown,
+    #[error("the bearer token has expired: request another one")]
+    Expired,
+}
+
+#[derive(Debug, Default)]
+struct AuthCache {
+    policy: Policy,
+    /// By name: uid and groups.
+    users: HashMap<String, (String, Vec<String>)>,
+    /// By id.
+    tokens: HashMap<String, UserTokenSpec>,
+    /// By name.
+    providers: HashMap<String, IdentityProvider>,
+}
+
+impl AuthCache {
+    /// Applies the current value of `key`.
+    fn follow(&mut self, key: &str, value: Option<&[u8]>) {
+        rbac::follow(&mut self.policy, key, value);
+        if let Some(name) = key.strip_prefix(&User::INFO.prefix()) {
+            match value.and_then(|bytes| User::from_bytes(bytes).ok()) {
+                Some(user) => self.users.insert(name.to_owned(), (user.metadata.uid, user.spec.groups)),
+                None => self.users.remove(name),
+            };
+        } else if let Some(id) = key.strip_prefix(&UserToken::INFO.prefix()) {
+            match value.and_then(|bytes| UserToken::from_bytes(bytes).ok()) {
+                Some(token) => self.tokens.insert(id.to_owned(), token.spec),
+                None => self.tokens.remove(id),
+            };
+        } else if let Some(name) = key.strip_prefix(&IdentityProvider::INFO.prefix()) {
+            match value.and_then(|bytes| IdentityProvider::from_bytes(bytes).ok()) {
+                Some(provider) => self.providers.insert(name.to_owned(), provider),
+                None => self.providers.remove(name),
+            };
+        }
+    }
+}
+
+/// The authorization cache, shared between clones.
+#[derive(Debug, Clone, Default)]
+pub struct AuthorizationCache {
+    known: Arc<RwLock<AuthCache>>,
+    changed: watch::Sender<u64>,
+    /// The cache has every change up to this revision.
+    revision: watch::Sender<Revision>,
+    /// Asks for `revision` to be updated: watches do not wake for commits under other prefixes.
+    revision_wanted: Arc<Notify>,
+}
+
+impl AuthorizationCache {
+    /// The RBAC policy. Hold the guard briefly: it blocks updates.
+    pub fn policy(&self) -> impl std::ops::Deref<Target = Policy> + '_ {
+        struct Guard<'a>(RwLockReadGuard<'a, AuthCache>);
+        impl std::ops::Deref for Guard<'_> {
+            type Target = Policy;
+            fn deref(&self) -> &Policy {
+                &self.0.policy
+            }
+        }
+        Guard(self.known.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns a token's identity and expiry.
+    ///
+    /// # Errors
+    /// If the token is unknown or expired, or its user was deleted.
+    pub fn authenticate(&self, token: &str, now: Timestamp) -> Result<(Identity, Timestamp), TokenProblem> {
+        let secret: UserSecret = token.parse().map_err(|_| TokenProblem::Unknown)?;
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let spec = known.tokens.get(secret.id()).filter(|spec| secret.has_hash(&spec.secret_hash));
+        let spec = spec.ok_or(TokenProblem::Unknown)?;
+        let user = known.users.get(&spec.user).filter(|(uid, _)| *uid == spec.user_uid);
+        let (_, groups) = user.ok_or(TokenProblem::Unknown)?;
+        let until = spec.expires_at.filter(|until| *until > now).ok_or(TokenProblem::Expired)?;
+        Ok((Identity::User { name: spec.user.clone(), groups: groups.clone() }, until))
+    }
+
+    /// The identity provider of an issuer, if there is exactly one.
+    #[must_use]
+    pub fn provider(&self, issuer: &str) -> Option<IdentityProvider> {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let mut of_issuer = known.providers.values().filter(|provider| provider.spec.issuer == issuer);
+        let found = of_issuer.next().cloned();
+        found.filter(|_| of_issuer.next().is_none())
+    }
+
+    /// Whether the identity provider with this uid still exists.
+    #[must_use]
+    pub fn has_provider(&self, uid: &str) -> bool {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        known.providers.values().any(|provider| provider.metadata.uid == uid)
+    }
+
+    /// A counter incremented on every change; 0 until the first sync.
+    #[must_use]
+    pub fn changed(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// Whether the first sync has completed.
+    #[must_use]
+    pub fn are_known(&self) -> bool {
+        *self.changed.borrow() > 0
+    }
+
+    /// Whether the cache holds the objects with this key prefix.
+    #[must_use]
+    pub fn holds(prefix: &str) -> bool {
+        [&rbac::prefix(), USERS, &IdentityProvider::INFO.prefix()].iter().any(|held| prefix.starts_with(held))
+    }
+
+    /// Waits until the cache has every acknowledged write, so that a client's next request sees what it just granted or
+    /// revoked. The write itself has succeeded, so this gives up silently after [`CATCH_UP`].
+    pub async fn catch_up(&self, store: &dyn Store) {
+        let caught_up = async {
+            // A linearizable read brings this replica up to date.
+            if self.are_known() && store.get(USERS, Consistency::Linearizable).await.is_ok() {
+                let newest = store.revision();
+                self.revision_wanted.notify_one();
+                let _ = self.revision.subscribe().wait_for(|revision| *revision >= newest).await;
+            }
+        };
+        if tokio::time::timeout(CATCH_UP, caught_up).await.is_err() {
+            tracing::debug!("the authorization cache is behind a write");
+        }
+    }
+
+    /// Watches the store forever.
+    pub async fn run(self, store: Arc<dyn Store>) {
+        loop {
+            if let Err(error) = self.follow(&*store).await {
+                tracing::debug!(%error, "watch on roles and users failed");
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let mut known = AuthCache::default();
+        let roles = rbac::prefix();
+        let (items, mut of_roles) = follow(store, &roles).await?;
+        items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
+        let (items, mut of_users) = follow(store, USERS).await?;
+        items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
+        let providers = IdentityProvider::INFO.prefix();
+        let (items, mut of_providers) = follow(store, &providers).await?;
+        items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
+        self.change(|old| *old = known);
+        loop {
+            self.revision.send_replace(of_roles.revision().min(of_users.revision()).min(of_providers.revision()));
+            let events = tokio::select! {
+                // A watch advances its revision when it is polled.
+                biased;
+                events = of_roles.next() => events?,
+                events = of_users.next() => events?,
+                events = of_providers.next() => events?,
+                () = self.revision_wanted.notified() => continue,
+            };
+            self.change(|known| {
+                for event in &events {
+                    known.follow(&event.key, event.value.as_ref().map(|kv| kv.value.as_slice()));
+                }
+            });
+        }
+    }
+
+    fn change(&self, make: impl FnOnce(&mut AuthCache)) {
+        make(&mut self.known.write().unwrap_or_else(PoisonError::into_inner));
+        self.changed.send_modify(|n| *n += 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_api::kinds::UserSpec;
+    use fluvial_certs::USER_SECRET_BYTES;
+    use secrecy::ExposeSecret as _;
+
+    use super::*;
+
+    fn store<R: fluvial_api::resource::Resource>(rights: &AuthorizationCache, object: &R) {
+        let bytes = serde_json::to_vec(object).unwrap();
+        rights.change(|known| known.follow(&object.key(), Some(&bytes)));
+    }
+
+    #[test]
+    fn token_has_its_users_current_groups_until_either_is_gone() {
+        let rights = AuthorizationCache::default();
+        let now = Timestamp::from_second(1_800_000_000).unwrap();
+        let secret = UserSecret::mint(&[7; USER_SECRET_BYTES]);
+        let text = secret.text().expose_secret().to_owned();
+        let expires_at = Timestamp::from_second(1_800_000_060).ok();
+        let spec =
+            UserTokenSpec { user: "ann".into(), user_uid: "u1".into(), secret_hash: secret.secret_hash(), expires_at };
+        let token = UserToken::new("", secret.id(), spec);
+        let mut ann = User::new("", "ann", UserSpec { groups: vec!["team".into()] });
+        ann.metadata.uid = "u1".into();
+
+        store(&rights, &token);
+        assert_eq!(rights.authenticate(&text, now), Err(TokenProblem::Unknown), "the user is not there");
+        store(&rights, &ann);
+        let expected = Identity::User { name: "ann".into(), groups: vec!["team".into()] };
+        assert_eq!(rights.authenticate(&text, now), Ok((expected, expires_at.unwrap())));
+        let late = Timestamp::from_second(1_800_000_060).unwrap();
+        assert_eq!(rights.authenticate(&text, late), Err(TokenProblem::Expired));
+        let other = UserSecret::mint(&[8; USER_SECRET_BYTES]);
+        assert_eq!(rights.authenticate(other.text().expose_secret(), now), Err(TokenProblem::Unknown));
+        // The id alone, with another secret.
+        let mut forged = [8; USER_SECRET_BYTES];
+        forged[..8].fill(7);
+        let forged = UserSecret::mint(&forged);
+        assert_eq!(forged.id(), secret.id());
+        assert_eq!(rights.authenticate(forged.text().expose_secret(), now), Err(TokenProblem::Unknown));
+        // Another user of the same name.
+        ann.metadata.uid = "u2".into();
+        store(&rights, &ann);
+        assert_eq!(rights.authenticate(&text, now), Err(TokenProblem::Unknown));
+    }
+}

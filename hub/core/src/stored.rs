@@ -1,0 +1,149 @@
+//! ① Untyped objects in the store: the API reads and writes every kind the same way.
+//!
+//! Invariant: `resourceVersion` is never stored; the vault encrypts Secrets on write and decrypts them on read.
+
+use std::sync::Arc;
+
+use fluvial_api::resource::Kind;
+use fluvial_base::causes::chain;
+use fluvial_base::store::{KeyValue, Revision};
+use fluvial_raft::Consistency;
+use serde_json::{Value, json};
+
+use crate::objects::{Objects, visit_all};
+use crate::status::{ApiError, Subject};
+use crate::vault::VaultError;
+
+/// Maximum attempts before a conflict is returned. Each retry means that another write succeeded.
+pub const MAX_ATTEMPTS: usize = 16;
+
+/// The error after [`MAX_ATTEMPTS`].
+pub fn too_busy(subject: Subject) -> ApiError {
+    let message = format!("the object changed {MAX_ATTEMPTS} times while this write was computed; try again");
+    ApiError::Conflict { subject, message }
+}
+
+/// A stored object.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StoredObject {
+    pub key: String,
+    pub object: Value,
+    pub revision: Revision,
+    /// The stored bytes.
+    pub bytes: Vec<u8>,
+}
+
+/// Decodes a stored value, with `revision` as its resourceVersion.
+///
+/// # Errors
+/// If the value is corrupt or encrypted with another key.
+pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision) -> Result<Value, ApiError> {
+    let broken = |error: &dyn std::error::Error| ApiError::Internal {
+        message: format!("the object stored at {} cannot be read: {}", kv.key, chain(error)),
+    };
+    let mut object: Value = if kind.info.secret {
+        let plain = objects.vault.open(&kv.key, &kv.value).map_err(|error| match error {
+            // Current values are re-encrypted before a key is retired, so this one comes from history.
+            VaultError::WrongKey { .. } => ApiError::Expired {
+                message: format!(
+                    "{error}: if it was read from history, its encryption key has since been rotated; list again"
+                ),
+            },
+            error => broken(&error),
+        })?;
+        serde_json::from_slice(&plain).map_err(|error| broken(&error))?
+    } else {
+        serde_json::from_slice(&kv.value).map_err(|error| broken(&error))?
+    };
+    stamp(kind, &mut object, revision);
+    Ok(object)
+}
+
+/// Sets `apiVersion`, `kind` and `resourceVersion` on an outgoing object.
+pub fn stamp(kind: &Kind, object: &mut Value, revision: Revision) {
+    let Value::Object(fields) = object else { return };
+    fields.insert("apiVersion".into(), json!(kind.info.api_version()));
+    fields.insert("kind".into(), json!(kind.info.kind));
+    if let Value::Object(metadata) = fields.entry("metadata").or_insert_with(|| json!({})) {
+        metadata.insert("resourceVersion".into(), json!(revision.to_string()));
+    }
+}
+
+/// Encodes an object for the store.
+///
+/// # Errors
+/// If a Secret cannot be encrypted.
+pub fn encode(objects: &Objects, kind: &Kind, key: &str, object: &Value) -> Result<Vec<u8>, ApiError> {
+    let plain = if object.pointer("/metadata/resourceVersion").is_none() {
+        serde_json::to_vec(object)
+    } else {
+        serde_json::to_vec(&unversioned(object))
+    };
+    let plain = plain.map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    if kind.info.secret {
+        return objects.vault.seal(key, &plain).map_err(|error| ApiError::Internal { message: error.to_string() });
+    }
+    Ok(plain)
+}
+
+fn unversioned(object: &Value) -> Value {
+    let mut object = object.clone();
+    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.remove("resourceVersion");
+    }
+    object
+}
+
+/// Whether two objects are equal, ignoring field order and revision.
+#[must_use]
+pub fn same(one: &Value, other: &Value) -> bool {
+    unversioned(one) == unversioned(other)
+}
+
+/// The object at a key, if there is one.
+///
+/// # Errors
+/// If the store does not answer or the value is damaged.
+pub async fn get(
+    objects: &Objects,
+    kind: &Kind,
+    key: &str,
+    consistency: Consistency,
+) -> Result<Option<StoredObject>, ApiError> {
+    let Some(kv) = objects.store.get(key, consistency).await? else { return Ok(None) };
+    let object = decode(objects, kind, &kv, kv.mod_revision)?;
+    Ok(Some(StoredObject { key: kv.key, object, revision: kv.mod_revision, bytes: kv.value }))
+}
+
+/// Every object under a prefix, page by page, all at one revision.
+///
+/// # Errors
+/// If the store does not answer or a value is damaged.
+pub async fn list_all(
+    store: &Arc<dyn fluvial_raft::Store>,
+    prefix: &str,
+    consistency: Consistency,
+) -> Result<(Vec<KeyValue>, Revision), ApiError> {
+    let mut items = Vec::new();
+    let revision = visit_all(&**store, prefix, consistency, |page| items.extend(page)).await?;
+    Ok((items, revision))
+}
+
+/// A text field of an object's metadata, empty if absent.
+#[must_use]
+pub fn meta<'a>(object: &'a Value, field: &str) -> &'a str {
+    object.get("metadata").and_then(|metadata| metadata.get(field)).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// The finalizers of an object.
+#[must_use]
+pub fn finalizers(object: &Value) -> Vec<&str> {
+    let list = object.pointer("/metadata/finalizers").and_then(Value::as_array);
+    list.map(|items| items.iter().filter_map(Value::as_str).collect()).unwrap_or_default()
+}
+
+/// Whether the object has a deletion timestamp.
+#[must_use]
+pub fn is_deleting(object: &Value) -> bool {
+    !meta(object, "deletionTimestamp").is_empty()
+}

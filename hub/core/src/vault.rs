@@ -1,0 +1,215 @@
+//! ② Encrypts Secrets before they reach the store, so that no log, catalog or snapshot holds plaintext.
+//!
+//! A stored value is exactly `{"fluvial.io/encrypted":base64(nonce ‖ ciphertext),"key":ID}`. XChaCha20-Poly1305 binds
+//! it to its store key and the data key's id, so a moved or altered value fails to decrypt. All hubs share the data
+//! key, in their data directories. During a rotation (`keys` in `hub/fleet`) both keys decrypt and the active one
+//! encrypts.
+//! Legacy values without a key id are tried with every key.
+//!
+//! Deliberately absent: key storage and rotation.
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use chacha20poly1305::aead::{Aead, Payload};
+use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
+use serde_json::{Value, json};
+use thiserror::Error;
+use zeroize::Zeroizing;
+
+const FIELD: &str = "fluvial.io/encrypted";
+const KEY_FIELD: &str = "key";
+const NONCE_BYTES: usize = 24;
+/// The BLAKE3 key derivation context for key ids.
+const ID_CONTEXT: &str = "fluvial.io 2026-11-25 id of a data key";
+/// Digits of an id: enough to tell a handful of keys apart.
+const ID_DIGITS: usize = 16;
+
+/// Length of a data key in bytes.
+pub const KEY_BYTES: usize = 32;
+
+/// A data key.
+pub type DataKey = Zeroizing<[u8; KEY_BYTES]>;
+
+/// A data key's id, which reveals nothing about its 256 random bits.
+#[must_use]
+pub fn key_id(key: &DataKey) -> String {
+    let derived = blake3::Hash::from(blake3::derive_key(ID_CONTEXT, key.as_slice()));
+    derived.to_hex()[..ID_DIGITS].to_owned()
+}
+
+/// Why a Secret cannot be encrypted or decrypted. Never includes its content.
+#[derive(Debug, Error)]
+pub enum VaultError {
+    #[error("the secret stored at {key} is not in the expected form")]
+    Malformed { key: String },
+    #[error("the secret stored at {key} cannot be decrypted with this hub's data key")]
+    WrongKey { key: String },
+    #[error("the secret to be stored at {key} cannot be encrypted")]
+    Encrypt { key: String },
+}
+
+struct KeyedCipher {
+    id: String,
+    cipher: XChaCha20Poly1305,
+}
+
+/// A value's associated data: its store key and, if present, the data key's id.
+fn associated_data(key: &str, id: Option<&str>) -> Vec<u8> {
+    id.map_or_else(|| key.to_owned(), |id| format!("{key}\0{id}")).into_bytes()
+}
+
+/// The canonical encoding of an encrypted value.
+fn written(sealed: &[u8], id: Option<&str>) -> String {
+    let text = STANDARD.encode(sealed);
+    match id {
+        Some(id) => json!({ FIELD: text, KEY_FIELD: id }),
+        None => json!({ FIELD: text }),
+    }
+    .to_string()
+}
+
+impl KeyedCipher {
+    fn new(key: &DataKey) -> Self {
+        Self { id: key_id(key), cipher: XChaCha20Poly1305::new(&(**key).into()) }
+    }
+}
+
+/// Encrypts and decrypts Secrets.
+pub struct Vault {
+    /// The ciphers; the first one encrypts.
+    locks: RwLock<Arc<Vec<KeyedCipher>>>,
+}
+
+impl std::fmt::Debug for Vault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Vault(..)")
+    }
+}
+
+impl Vault {
+    #[must_use]
+    pub fn new(key: &DataKey) -> Self {
+        Self { locks: RwLock::new(Arc::new(vec![KeyedCipher::new(key)])) }
+    }
+
+    /// Replaces the keys: `sealing` encrypts and decrypts, `others` only decrypt.
+    pub fn replace<'a>(&self, sealing: &'a DataKey, others: impl IntoIterator<Item = &'a DataKey>) {
+        let locks = std::iter::once(sealing).chain(others).map(KeyedCipher::new).collect();
+        *self.locks.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(locks);
+    }
+
+    fn locks(&self) -> Arc<Vec<KeyedCipher>> {
+        self.locks.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Encrypts `plain` for storage at `key`.
+    ///
+    /// # Errors
+    /// If the value is too large for the cipher.
+    pub fn seal(&self, key: &str, plain: &[u8]) -> Result<Vec<u8>, VaultError> {
+        let refused = || VaultError::Encrypt { key: key.to_owned() };
+        let locks = self.locks();
+        let KeyedCipher { id, cipher } = locks.first().ok_or_else(refused)?;
+        let mut sealed = rand::random::<[u8; NONCE_BYTES]>().to_vec();
+        let nonce = XNonce::try_from(sealed.as_slice()).map_err(|_| refused())?;
+        let text = cipher
+            .encrypt(&nonce, Payload { msg: plain, aad: &associated_data(key, Some(id)) })
+            .map_err(|_| refused())?;
+        sealed.extend_from_slice(&text);
+        Ok(written(&sealed, Some(id)).into_bytes())
+    }
+
+    /// Decrypts the value stored at `key`.
+    ///
+    /// # Errors
+    /// Unless `seal` produced it for this key with one of the vault's data keys.
+    pub fn open(&self, key: &str, stored: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError> {
+        let malformed = || VaultError::Malformed { key: key.to_owned() };
+        let value: Value = serde_json::from_slice(stored).map_err(|_| malformed())?;
+        let text = value.get(FIELD).and_then(Value::as_str).ok_or_else(malformed)?;
+        let id = value.get(KEY_FIELD).and_then(Value::as_str);
+        let sealed = STANDARD.decode(text).map_err(|_| malformed())?;
+        if written(&sealed, id).as_bytes() != stored {
+            return Err(malformed());
+        }
+        let beside = associated_data(key, id);
+        let (nonce, text) = sealed.split_at_checked(NONCE_BYTES).ok_or_else(malformed)?;
+        let nonce = XNonce::try_from(nonce).map_err(|_| malformed())?;
+        let locks = self.locks();
+        let fitting = locks.iter().filter(|lock| id.is_none_or(|id| id == lock.id));
+        let opened = fitting
+            .into_iter()
+            .find_map(|lock| lock.cipher.decrypt(&nonce, Payload { msg: text, aad: &beside }).map(Zeroizing::new).ok());
+        opened.ok_or_else(|| VaultError::WrongKey { key: key.to_owned() })
+    }
+
+    /// Re-encrypts a value with the active key; `None` if it already uses that key.
+    ///
+    /// # Errors
+    /// As [`Vault::open`] and [`Vault::seal`].
+    pub fn reseal(&self, key: &str, stored: &[u8]) -> Result<Option<Vec<u8>>, VaultError> {
+        let id = serde_json::from_slice::<Value>(stored).ok();
+        let id = id.as_ref().and_then(|value| value.get(KEY_FIELD)).and_then(Value::as_str);
+        if id.is_some() && id == self.locks().first().map(|lock| lock.id.as_str()) {
+            return Ok(None);
+        }
+        let plain = self.open(key, stored)?;
+        self.seal(key, &plain).map(Some)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secret_decrypts_only_with_its_data_key_and_store_key() {
+        let vault = Vault::new(&Zeroizing::new([7; KEY_BYTES]));
+        let stored = vault.seal("/registry/core/secrets/default/a", b"hunter2").unwrap();
+        assert!(!String::from_utf8_lossy(&stored).contains("hunter2"));
+        assert_eq!(&**vault.open("/registry/core/secrets/default/a", &stored).unwrap(), b"hunter2");
+        assert!(matches!(vault.open("/registry/core/secrets/default/b", &stored), Err(VaultError::WrongKey { .. })));
+        let other = Vault::new(&Zeroizing::new([8; KEY_BYTES]));
+        assert!(matches!(other.open("/registry/core/secrets/default/a", &stored), Err(VaultError::WrongKey { .. })));
+        assert!(matches!(vault.open("/registry/core/secrets/default/a", b"{}"), Err(VaultError::Malformed { .. })));
+    }
+
+    #[test]
+    fn during_rotation_both_keys_decrypt_and_the_new_one_encrypts() {
+        let (former, next) = (Zeroizing::new([7; KEY_BYTES]), Zeroizing::new([8; KEY_BYTES]));
+        let (vault, key) = (Vault::new(&former), "/registry/core/secrets/default/a");
+        let before = vault.seal(key, b"hunter2").unwrap();
+        // A legacy value without a key id.
+        let nonce = [9; NONCE_BYTES];
+        let payload = Payload { msg: b"hunter2", aad: key.as_bytes() };
+        let text = KeyedCipher::new(&former).cipher.encrypt(&nonce.into(), payload).unwrap();
+        let nameless = written(&[&nonce[..], &text].concat(), None).into_bytes();
+        vault.replace(&next, [&former]);
+        for stored in [&before, &nameless] {
+            assert_eq!(&**vault.open(key, stored).unwrap(), b"hunter2");
+            let anew = vault.reseal(key, stored).unwrap().unwrap();
+            assert_eq!(vault.reseal(key, &anew).unwrap(), None);
+            assert_eq!(&**Vault::new(&next).open(key, &anew).unwrap(), b"hunter2");
+        }
+        vault.replace(&next, []);
+        assert!(matches!(vault.open(key, &before), Err(VaultError::WrongKey { .. })));
+    }
+
+    #[test]
+    fn non_canonical_value_is_rejected() {
+        let (vault, key) = (Vault::new(&Zeroizing::new([7; KEY_BYTES])), "/registry/core/secrets/default/a");
+        let stored = String::from_utf8(vault.seal(key, b"hunter2").unwrap()).unwrap();
+        let mut nameless: Value = serde_json::from_str(&stored).unwrap();
+        nameless.as_object_mut().unwrap().remove(KEY_FIELD);
+        for altered in [
+            nameless.to_string(),
+            stored.replace("\"key\"", "\"kez\""),
+            format!("{stored} "),
+            stored.replace(':', ": "),
+        ] {
+            assert!(vault.open(key, altered.as_bytes()).is_err(), "{altered}");
+        }
+    }
+}

@@ -1,0 +1,395 @@
+//! A hub's data directory.
+//!
+//! | file | content |
+//! |---|---|
+//! | `hub.json` | the hub's identity ([`HubRecord`]); written last, so it marks a complete directory |
+//! | `ca.pem` | the fleet's CA; during a rotation, both CAs and the cross-signed certificate |
+//! | `ca-key.pem` | the active CA's key, which also identifies the active CA |
+//! | `data.key` | the active Secret encryption key, base64 |
+//! | `keys/` | the former and next keys during a rotation ([`crate::keys`]) |
+//! | `cert.pem`, `key.pem` | the hub's own certificate |
+//! | `store/` | its replica of the store |
+//! | `store.made` | marks that `store/` existed, so that it is never recreated |
+//! | `replica/` | with etcd, replaces `store/`: the catalog replicated from etcd |
+//! | `blocks/` | manifest blocks |
+//!
+//! Invariant: secret files are readable only by their owner.
+
+use std::fs;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use fluvial_certs::{Authority, KeyPair, authority, files, keys};
+use fluvial_hub_core::vault::{DataKey, KEY_BYTES};
+use fluvial_model::rotation::SharedKey;
+use secrecy::{ExposeSecret as _, SecretString};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use zeroize::Zeroizing;
+
+/// The data directory's format version, in `hub.json`. Directories without one have the same layout.
+pub const FORMAT: u32 = 1;
+
+/// Why a data directory cannot be used.
+#[derive(Debug, Error)]
+pub enum DataDirError {
+    #[error("{path} contains no hub: run `fluvial hub init` or `fluvial hub join` first")]
+    NoHub { path: PathBuf },
+    #[error("{path} already contains a hub")]
+    Taken { path: PathBuf },
+    #[error("creating the directory {path}")]
+    Create {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("listing the keys in {path}")]
+    List {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("removing the key {path}")]
+    Forget {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("reading or writing the hub's files")]
+    File(#[from] files::Error),
+    #[error("{path} is not a valid hub identity record")]
+    Record {
+        path: PathBuf,
+        #[source]
+        source: serde_json::Error,
+    },
+    #[error(
+        "the data directory {path} has format {found}, and this version of Fluvial reads formats up to {FORMAT}: use the version that wrote it, or a newer one"
+    )]
+    Newer { path: PathBuf, found: u32 },
+    #[error("{path} must hold {KEY_BYTES} bytes in base64")]
+    DataKey { path: PathBuf },
+    #[error(
+        "{path} has lost its replica of the store: it must not rejoin under its old id without the record of what \
+         it voted for; remove this hub from the federation (`fluvial hub remove`) and let a new one join with an \
+         empty directory"
+    )]
+    StoreLost { path: PathBuf },
+    #[error("reading the authority")]
+    Authority(#[source] authority::Error),
+    #[error("reading the hub's key")]
+    Key(#[source] keys::Error),
+}
+
+/// Encodes a Secret encryption key for its file.
+pub fn data_key_text(key: &DataKey) -> SecretString {
+    STANDARD.encode(key.as_slice()).into()
+}
+
+/// Decodes a Secret encryption key from its file.
+pub(crate) fn read_data_key(text: &SecretString) -> Option<DataKey> {
+    let bytes = STANDARD.decode(text.expose_secret().trim()).map(Zeroizing::new).ok()?;
+    <[u8; KEY_BYTES]>::try_from(bytes.as_slice()).ok().map(Zeroizing::new)
+}
+
+/// etcd connection settings. Never contains the password.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EtcdOptions {
+    /// `https://HOST:PORT` of some or all members.
+    pub endpoints: Vec<String>,
+    /// The CA of the etcd members, in PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<PathBuf>,
+    /// This hub's certificate and key: PEM. Both or none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PathBuf>,
+    /// The user name, if etcd requires authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The password file, used if no password is given at startup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<PathBuf>,
+    /// The prefix of all the fleet's keys.
+    pub prefix: String,
+}
+
+/// A hub's persistent identity and addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HubRecord {
+    /// The hub id, never reused.
+    pub node_id: u64,
+    /// The fleet's id.
+    pub cluster_id: String,
+    /// The listen address.
+    pub listen: SocketAddr,
+    /// Where others reach it, `host:port`.
+    pub advertise: String,
+    /// Whether this hub bootstrapped the fleet.
+    pub first: bool,
+    /// The etcd that keeps the fleet's state, if it replaces the built-in Raft store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd: Option<EtcdOptions>,
+}
+
+/// `hub.json`: the record and its format version, which is read first.
+#[derive(Serialize, Deserialize)]
+struct Formatted<T> {
+    #[serde(default = "first_format")]
+    format: u32,
+    #[serde(flatten)]
+    record: T,
+}
+
+fn first_format() -> u32 {
+    1
+}
+
+/// A hub's data directory.
+#[derive(Debug, Clone)]
+pub struct DataDirectory {
+    directory: PathBuf,
+}
+
+impl DataDirectory {
+    #[must_use]
+    pub fn new(directory: &Path) -> Self {
+        Self { directory: directory.to_owned() }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    /// Where the store is kept.
+    #[must_use]
+    pub fn store(&self) -> PathBuf {
+        self.file("store")
+    }
+
+    /// The directory of the catalog replicated from etcd.
+    #[must_use]
+    pub fn replica(&self) -> PathBuf {
+        self.file("replica")
+    }
+
+    /// Where blocks are kept.
+    #[must_use]
+    pub fn blocks(&self) -> PathBuf {
+        self.file("blocks")
+    }
+
+    /// Prevents recreating a lost store.
+    ///
+    /// # Errors
+    /// If a store existed and is missing.
+    pub fn check_store(&self) -> Result<(), DataDirError> {
+        let path = self.store();
+        if self.file("store.made").exists() && !path.join("node.json").exists() {
+            return Err(DataDirError::StoreLost { path });
+        }
+        Ok(())
+    }
+
+    /// Records that the store was created.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn record_store(&self) -> Result<(), DataDirError> {
+        let path = self.file("store.made");
+        if path.exists() {
+            return Ok(());
+        }
+        Ok(files::write_public(&path, "")?)
+    }
+
+    /// Whether the directory holds a hub.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.file("hub.json").exists()
+    }
+
+    /// Creates the directory for a new hub.
+    ///
+    /// # Errors
+    /// If it already holds one or cannot be created.
+    pub fn prepare(&self) -> Result<(), DataDirError> {
+        if self.exists() {
+            return Err(DataDirError::Taken { path: self.directory.clone() });
+        }
+        let failed = |source| DataDirError::Create { path: self.directory.clone(), source };
+        files::create_private_dir(&self.directory).map_err(failed)
+    }
+
+    /// Reads the hub's record.
+    ///
+    /// # Errors
+    /// If it is missing or corrupt.
+    pub fn record(&self) -> Result<HubRecord, DataDirError> {
+        let path = self.file("hub.json");
+        if !self.exists() {
+            return Err(DataDirError::NoHub { path: self.directory.clone() });
+        }
+        let text = files::read_public(&path)?;
+        let failed = |source| DataDirError::Record { path: path.clone(), source };
+        // Its format first: a newer record may have other fields.
+        let format = serde_json::from_str::<Formatted<serde_json::Value>>(&text).map_err(failed)?.format;
+        if format > FORMAT {
+            return Err(DataDirError::Newer { path: self.directory.clone(), found: format });
+        }
+        serde_json::from_str::<Formatted<HubRecord>>(&text).map(|formatted| formatted.record).map_err(failed)
+    }
+
+    /// Writes the hub's record. Call it after writing all other files.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn write_record(&self, record: &HubRecord) -> Result<(), DataDirError> {
+        let path = self.file("hub.json");
+        let text = serde_json::to_string_pretty(&Formatted { format: FORMAT, record })
+            .map_err(|source| DataDirError::Record { path: path.clone(), source })?;
+        Ok(files::write_public(&path, &text)?)
+    }
+
+    /// Reads the fleet's CA.
+    ///
+    /// # Errors
+    /// If it is missing or corrupt.
+    pub fn authority(&self) -> Result<Authority, DataDirError> {
+        let certificate = files::read_public(&self.file("ca.pem"))?;
+        let key = files::read_secret(&self.file("ca-key.pem"))?;
+        Authority::from_pem(&certificate, &key).map_err(DataDirError::Authority)
+    }
+
+    /// Reads all trusted CA certificates, in PEM.
+    ///
+    /// # Errors
+    /// If they are missing.
+    pub fn certificates(&self) -> Result<String, DataDirError> {
+        Ok(files::read_public(&self.file("ca.pem"))?)
+    }
+
+    /// Writes the active CA's key and the trust bundle, which must include that CA.
+    ///
+    /// # Errors
+    /// If a write fails.
+    pub fn write_authority(&self, authority: &Authority, certificates: &str) -> Result<(), DataDirError> {
+        // Write the bundle first, so that during a rotation it contains the certificate for either key.
+        if self.certificates().ok().as_deref() != Some(certificates) {
+            files::write_public(&self.file("ca.pem"), certificates)?;
+        }
+        Ok(files::write_secret(&self.file("ca-key.pem"), &authority.key_pem())?)
+    }
+
+    fn kept(&self, key: SharedKey, id: &str) -> PathBuf {
+        self.file("keys").join(format!("{key}-{id}"))
+    }
+
+    /// Reads a key from `keys/`, if present: PEM for a CA, base64 for a Secret encryption key.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn stored_key(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
+        let path = self.kept(key, id);
+        if path.exists() { Ok(Some(files::read_secret(&path)?)) } else { Ok(None) }
+    }
+
+    /// Writes a key to `keys/`.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn store_key(&self, key: SharedKey, id: &str, secret: &SecretString) -> Result<(), DataDirError> {
+        let path = self.file("keys");
+        fs::create_dir_all(&path).map_err(|source| DataDirError::Create { path, source })?;
+        Ok(files::write_secret(&self.kept(key, id), secret)?)
+    }
+
+    /// The ids of the keys of this type in `keys/`.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub fn stored_key_ids(&self, key: SharedKey) -> Result<Vec<String>, DataDirError> {
+        let path = self.file("keys");
+        let failed = |source| DataDirError::List { path: path.clone(), source };
+        let entries = match fs::read_dir(&path) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(failed(error)),
+        };
+        let mut ids = Vec::new();
+        for entry in entries {
+            let name = entry.map_err(failed)?.file_name();
+            let id = name.to_str().and_then(|name| name.strip_prefix(key.as_str())?.strip_prefix('-'));
+            ids.extend(id.map(str::to_owned));
+        }
+        Ok(ids)
+    }
+
+    /// Deletes the keys of this type from `keys/`, except `ids`.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub fn forget_keys(&self, key: SharedKey, ids: &[&str]) -> Result<(), DataDirError> {
+        for id in self.stored_key_ids(key)?.iter().filter(|id| !ids.contains(&id.as_str())) {
+            let path = self.kept(key, id);
+            fs::remove_file(&path).map_err(|source| DataDirError::Forget { path, source })?;
+        }
+        Ok(())
+    }
+
+    /// Reads the Secret encryption key.
+    ///
+    /// # Errors
+    /// If it is missing or corrupt.
+    pub fn data_key(&self) -> Result<DataKey, DataDirError> {
+        let path = self.file("data.key");
+        let text = files::read_secret(&path)?;
+        read_data_key(&text).ok_or(DataDirError::DataKey { path })
+    }
+
+    /// Writes the Secret encryption key.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn write_data_key(&self, key: &DataKey) -> Result<(), DataDirError> {
+        Ok(files::write_secret(&self.file("data.key"), &data_key_text(key))?)
+    }
+
+    /// Reads the hub's certificate and key.
+    ///
+    /// # Errors
+    /// If they are missing or corrupt.
+    pub fn leaf(&self) -> Result<(String, KeyPair), DataDirError> {
+        Ok((files::read_public(&self.file("cert.pem"))?, self.key()?))
+    }
+
+    /// Reads the hub's private key.
+    ///
+    /// # Errors
+    /// If it is missing or corrupt.
+    pub fn key(&self) -> Result<KeyPair, DataDirError> {
+        KeyPair::from_pem(&files::read_secret(&self.file("key.pem"))?).map_err(DataDirError::Key)
+    }
+
+    /// Writes the hub's private key.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn write_key(&self, key: &KeyPair) -> Result<(), DataDirError> {
+        Ok(files::write_secret(&self.file("key.pem"), &key.to_pem())?)
+    }
+
+    /// Writes the hub's certificate.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn write_certificate(&self, pem: &str) -> Result<(), DataDirError> {
+        Ok(files::write_public(&self.file("cert.pem"), pem)?)
+    }
+}

@@ -1,0 +1,161 @@
+//! Issues certificates to enrolled identities.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::authority;
+use fluvial_certs::listen::Peer;
+use fluvial_certs::{Csr, Identity, csr};
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::revocations::{self, Revocation, RevocationError, revocation_key};
+use fluvial_model::store::Txn;
+use fluvial_raft::{Consistency, StoreError};
+use jiff::{SignedDuration, Timestamp};
+use thiserror::Error;
+use tonic::{Request, Status};
+
+use crate::address::server_names;
+use crate::keys::Keys;
+
+/// Why a certificate was not issued.
+#[derive(Debug, Error)]
+pub enum IssueError {
+    #[error("invalid certificate signing request")]
+    Request(#[source] csr::Error),
+    #[error("issuing a certificate for {identity}")]
+    Issue {
+        identity: String,
+        #[source]
+        source: authority::Error,
+    },
+    #[error("checking whether {identity} was revoked")]
+    Revocation {
+        identity: String,
+        #[source]
+        source: RevocationError,
+    },
+    #[error("checking whether {identity} was revoked, or recording its certificate")]
+    Store {
+        identity: String,
+        #[source]
+        source: StoreError,
+    },
+}
+
+impl From<IssueError> for Status {
+    fn from(error: IssueError) -> Self {
+        match &error {
+            IssueError::Request(source) => Self::invalid_argument(format!("{error}: {source}")),
+            IssueError::Store { .. } => Self::unavailable(error.to_string()),
+            IssueError::Issue { .. } | IssueError::Revocation { .. } => {
+                tracing::error!(error = &error as &dyn std::error::Error, "no certificate was issued");
+                Self::internal(error.to_string())
+            }
+        }
+    }
+}
+
+/// Issues certificates from the fleet's CA.
+#[derive(Clone)]
+pub struct Issuer {
+    pub keys: Arc<Keys>,
+    pub objects: Objects,
+    pub clock: SharedClock,
+    /// Lifetime of issued certificates.
+    pub lifetime: Duration,
+}
+
+impl Issuer {
+    /// A copy that issues certificates with this lifetime.
+    #[must_use]
+    pub fn with_lifetime(&self, lifetime: Duration) -> Self {
+        Self { lifetime, ..self.clone() }
+    }
+
+    /// Parses a certificate signing request.
+    ///
+    /// # Errors
+    /// If it is malformed or not signed by its own key.
+    pub fn read(&self, request: &str) -> Result<Csr, IssueError> {
+        Csr::from_pem(request).map_err(IssueError::Request)
+    }
+
+    /// Issues a PEM certificate for `identity`. `address` is a hub's listen address and `origin` the requester.
+    ///
+    /// The certificate is dated after any revocation of the identity, so a hub with a slow clock cannot issue one that
+    /// is already revoked.
+    ///
+    /// # Errors
+    /// If signing fails or the store is unavailable.
+    pub async fn issue(
+        &self,
+        csr: &Csr,
+        identity: &Identity,
+        address: Option<&str>,
+        origin: &Origin,
+    ) -> Result<String, IssueError> {
+        let name = || identity.path();
+        let key = revocation_key(identity);
+        let stored = self.objects.store.get(&key, Consistency::Linearizable).await;
+        let revoked = stored.map_err(|source| IssueError::Store { identity: name(), source })?;
+        let revoked = revoked.map(|kv| Revocation::read(&kv.key, &kv.value)).transpose();
+        let revoked = revoked.map_err(|source| IssueError::Revocation { identity: name(), source })?;
+        let now = issue_time_after(self.clock.now(), revoked.map(|r| r.before));
+        let names = address.map(server_names).unwrap_or_default();
+        let leaf = self.keys.trust().issuing.issue(csr, identity, &names, now, self.lifetime);
+        let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
+        if let Identity::User { name: user, .. } = identity {
+            let recorded = revocations::record_issue(&*self.objects.store, user, now).await;
+            recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
+        }
+        // Audit before returning; an undelivered certificate is harmless.
+        let mut entry = origin.entry(&AuditAction::of_fleet("issue", "certificates", &name()), 201, self.clock.now());
+        entry.add(&format!("serial {}, until {}", leaf.serial, leaf.not_after));
+        let recorded = self.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
+        recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
+        Ok(leaf.cert_pem)
+    }
+
+    /// A new certificate, in PEM, for the agent or node that sent `request`.
+    ///
+    /// # Errors
+    /// If its current certificate is revoked, and as [`Self::issue`].
+    pub async fn renew<T>(&self, csr: &Csr, request: &Request<T>) -> Result<String, Status> {
+        let leaf = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_deref());
+        let leaf = leaf.ok_or_else(|| Status::unauthenticated("a renewal needs a client certificate"))?;
+        let certificate = self.issue(csr, &leaf.identity, None, &Origin::of(request.extensions())).await?;
+        // Checked last: the new certificate is dated after every revocation so far, and would escape it.
+        let denied = revocations::for_certificate(&*self.objects.store, leaf).await;
+        let denied = denied.map_err(|source| IssueError::Store { identity: leaf.identity.path(), source })?;
+        denied.check(leaf).map_err(|revoked| Status::permission_denied(revoked.to_string()))?;
+        Ok(certificate)
+    }
+
+    /// The trusted CA certificates, in PEM.
+    #[must_use]
+    pub fn roots(&self) -> String {
+        self.keys.trust().certificates.to_string()
+    }
+}
+
+fn issue_time_after(now: Timestamp, revoked: Option<Timestamp>) -> Timestamp {
+    match revoked.and_then(|before| before.checked_add(SignedDuration::from_nanos(1)).ok()) {
+        Some(after) => now.max(after),
+        None => now,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_is_dated_after_the_revocation() {
+        let at = |s| Timestamp::from_second(s).unwrap();
+        assert_eq!(issue_time_after(at(100), None), at(100));
+        assert_eq!(issue_time_after(at(100), Some(at(50))), at(100));
+        assert!(issue_time_after(at(100), Some(at(200))) > at(200));
+    }
+}

@@ -1,0 +1,380 @@
+//! JoinService: redeems a single-use join token.
+//!
+//! One transaction consumes the token and creates the Cluster object or allocates the hub id. A client that loses the
+//! reply can retry with the same key for ten minutes and gets the same identity.
+//!
+//! Invariants: every rejection does the same work (CSR signature check, store read, secret comparison), so timing
+//! reveals nothing; hub ids are never reused.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use fluvial_certs::listen::Peer;
+use fluvial_certs::token::{Refusal, Use};
+use fluvial_certs::{Csr, Identity, JoinToken, Purpose, TokenRecord, Verdict, verdict};
+use fluvial_hub_core::audit::call::http_code;
+use fluvial_hub_core::audit::{AuditAction, AuditBuffer, Origin};
+use fluvial_hub_core::clock::fresh_uid;
+use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_model::kinds::cluster::{CLUSTER_FINALIZER, ClusterStatus};
+use fluvial_model::kinds::{self, Cluster, ClusterSpec, JoinTokenStatus};
+use fluvial_model::names::{NameRule, printable};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
+use fluvial_proto::v1;
+use fluvial_proto::v1::join_service_server::JoinService;
+use fluvial_raft::{Consistency, StoreError};
+use jiff::Timestamp;
+use secrecy::ExposeSecret as _;
+use tonic::{Request, Response, Status};
+
+use super::issuer::Issuer;
+use super::rate::JoinRate;
+use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, admitted_hubs, hub_key};
+use crate::peers::{Membership, split_address};
+
+/// Attempts for a join that loses a race. A token has one legitimate holder, so one retry would do.
+const TRIES: usize = 5;
+/// The service.
+pub struct Joins {
+    objects: Objects,
+    issuer: Issuer,
+    membership: Arc<dyn Membership>,
+    cluster_id: String,
+    rate: JoinRate,
+    audit: AuditBuffer,
+}
+
+/// The identity admitted by a valid token.
+enum Admitted {
+    Cluster { name: String },
+    Node { cluster: String, name: String },
+    Hub { id: u64, address: String },
+}
+
+/// A valid token about to be consumed.
+struct Consumption<'a> {
+    token: Stored<kinds::JoinToken>,
+    csr: &'a Csr,
+    now: Timestamp,
+    origin: &'a Origin,
+}
+
+impl Admitted {
+    /// The identity to issue a certificate for.
+    fn identity(&self) -> Identity {
+        match self {
+            Self::Cluster { name } => Identity::Cluster { name: name.clone() },
+            Self::Node { cluster, name } => Identity::Node { cluster: cluster.clone(), name: name.clone() },
+            Self::Hub { id, .. } => Identity::Hub { id: *id },
+        }
+    }
+}
+
+/// The audit action for consuming a token.
+fn audit_action(token: &str) -> AuditAction {
+    AuditAction::of_fleet("consume", "jointokens", token)
+}
+
+/// The outcome of one join attempt.
+enum Step {
+    Done(Admitted),
+    /// A conflict or unknown outcome: retry.
+    Retry,
+}
+
+impl Joins {
+    #[must_use]
+    pub fn new(issuer: Issuer, membership: Arc<dyn Membership>, cluster_id: String, audit: AuditBuffer) -> Self {
+        Self { objects: issuer.objects.clone(), issuer, membership, cluster_id, rate: JoinRate::default(), audit }
+    }
+
+    async fn admit(&self, request: &v1::JoinRequest, origin: &Origin) -> Result<(Csr, Admitted), Status> {
+        let token: JoinToken =
+            request.token.parse().map_err(|e: fluvial_certs::token::Error| Status::invalid_argument(e.to_string()))?;
+        let csr = self.issuer.read(&request.csr)?;
+        let purpose = purpose(request)?;
+        for _ in 0..TRIES {
+            match self.try_admit(&token, &csr, purpose.as_ref(), request, origin).await? {
+                Step::Done(admitted) => return Ok((csr, admitted)),
+                Step::Retry => {}
+            }
+        }
+        Err(Status::aborted("the token is being used by several callers at once: try again"))
+    }
+
+    async fn try_admit(
+        &self,
+        token: &JoinToken,
+        csr: &Csr,
+        asked: Option<&Purpose>,
+        request: &v1::JoinRequest,
+        origin: &Origin,
+    ) -> Result<Step, Status> {
+        let address = request.hub_address.as_str();
+        let found = self.objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
+        let stored = found.map_err(unavailable)?;
+        let now = self.issuer.clock.now();
+        // Treat an unknown token like a wrong secret, with the same timing and response.
+        let record = stored.as_ref().map_or_else(unknown, |stored| record(&stored.object));
+        let purpose = asked.cloned().unwrap_or_else(|| named_by(&record));
+        let judged = verdict(&record, token, &csr.key_hash(), &purpose, now).map_err(refused)?;
+        let Some(stored) = stored else { return Err(refused(Refusal::WrongSecret)) };
+        let with = Consumption { token: stored, csr, now, origin };
+        match (judged, &purpose) {
+            (Verdict::Consume, Purpose::Cluster(name)) if request.node.is_empty() => {
+                let writes = self.cluster_writes(name, now).await?;
+                self.consume(with, Admitted::Cluster { name: name.clone() }, writes).await
+            }
+            (Verdict::Consume, Purpose::Cluster(name)) => {
+                let writes = self.node_writes(name).await?;
+                self.consume(with, node(name, request), writes).await
+            }
+            (Verdict::Consume, Purpose::Hub) => {
+                let (id, writes) = self.hub_writes(token.id(), address).await?;
+                self.consume(with, Admitted::Hub { id, address: address.to_owned() }, writes).await
+            }
+            (Verdict::Reissue, Purpose::Cluster(name)) if !request.node.is_empty() => {
+                Ok(Step::Done(node(name, request)))
+            }
+            (Verdict::Reissue, Purpose::Cluster(name)) => Ok(Step::Done(Admitted::Cluster { name: name.clone() })),
+            (Verdict::Reissue, Purpose::Hub) => self.same_hub(token.id()).await,
+        }
+    }
+
+    /// Atomically marks the token as used and applies `writes`.
+    async fn consume(&self, with: Consumption<'_>, admitted: Admitted, mut writes: Txn) -> Result<Step, Status> {
+        let Consumption { token, csr, now, origin } = with;
+        let mut entry = origin.entry(&audit_action(&token.object.metadata.name), 200, now);
+        entry.add(&admitted.identity().path());
+        writes.audit.push(entry);
+        let mut used = token.object;
+        used.status = Some(JoinTokenStatus { used_by: csr.key_hash(), used_at: Some(now) });
+        let key = used.key();
+        let value = self.objects.encode(&used).map_err(unavailable)?;
+        writes.compares.push(Compare::UnchangedSince { key: key.clone(), revision: token.revision });
+        writes.ops.push(Op::Put { key, value });
+        match self.objects.txn(writes).await {
+            Ok(TxnOutcome::Committed { .. }) => Ok(Step::Done(admitted)),
+            // If the write did commit, the retry finds the caller's key and reissues.
+            Ok(TxnOutcome::Conflict { .. })
+            | Err(ObjectError::Store { source: StoreError::UnknownOutcome { .. }, .. }) => Ok(Step::Retry),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    /// The writes that create the Cluster object if absent and add its finalizer.
+    async fn cluster_writes(&self, name: &str, now: Timestamp) -> Result<Txn, Status> {
+        let stored = self.objects.get::<Cluster>("", name, Consistency::Linearizable).await.map_err(unavailable)?;
+        let (mut cluster, known) = match stored {
+            Some(Stored { object, .. }) if object.metadata.deletion_timestamp.is_some() => {
+                return Err(Status::failed_precondition(format!(
+                    "cluster \"{name}\" is being removed: wait until it is gone, then join again"
+                )));
+            }
+            Some(Stored { object, revision }) => (object, Some(revision)),
+            None => {
+                let mut fresh = Cluster::new("", name, ClusterSpec::default());
+                fresh.metadata.uid = fresh_uid();
+                fresh.metadata.creation_timestamp = Some(now);
+                fresh.metadata.generation = 1;
+                (fresh, None)
+            }
+        };
+        let key = cluster.key();
+        let compare = match known {
+            Some(revision) => Compare::UnchangedSince { key: key.clone(), revision },
+            None => Compare::Absent { key: key.clone() },
+        };
+        if !cluster.metadata.finalizers.iter().any(|f| f == CLUSTER_FINALIZER) {
+            cluster.metadata.finalizers.push(CLUSTER_FINALIZER.to_owned());
+        }
+        cluster
+            .status
+            .get_or_insert_with(|| ClusterStatus { platform: "unknown".to_owned(), ..ClusterStatus::default() });
+        let value = self.objects.encode(&cluster).map_err(unavailable)?;
+        Ok(Txn { compares: vec![compare], ops: vec![Op::Put { key, value }], ..Txn::default() })
+    }
+
+    /// A node's join writes nothing, but its cluster must already have joined.
+    async fn node_writes(&self, cluster: &str) -> Result<Txn, Status> {
+        let stored = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await.map_err(unavailable)?;
+        match stored {
+            Some(Stored { object, revision }) if object.metadata.deletion_timestamp.is_none() => {
+                let compare = Compare::UnchangedSince { key: object.key(), revision };
+                Ok(Txn { compares: vec![compare], ops: Vec::new(), ..Txn::default() })
+            }
+            Some(_) => Err(Status::failed_precondition(format!("cluster \"{cluster}\" is being removed"))),
+            None => Err(Status::failed_precondition(format!(
+                "cluster \"{cluster}\" has no agent yet: join one with `fluvial member join`, then join its nodes"
+            ))),
+        }
+    }
+
+    /// The next hub id and the writes that allocate it.
+    async fn hub_writes(&self, token: &str, address: &str) -> Result<(u64, Txn), Status> {
+        let found = self.objects.store.get(NEXT_HUB_KEY, Consistency::Linearizable).await.map_err(unavailable)?;
+        let counter = found.ok_or_else(|| Status::unavailable("this fleet is not set up yet: try again"))?;
+        let id: u64 = std::str::from_utf8(&counter.value)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| Status::internal(format!("{NEXT_HUB_KEY} holds an invalid number")))?;
+        let hub = AdmittedHub {
+            id,
+            address: address.to_owned(),
+            token: token.to_owned(),
+            leaving: false,
+            removal_deadline: None,
+        };
+        let hub = serde_json::to_vec(&hub).map_err(unavailable)?;
+        let mut writes = Txn::replace(NEXT_HUB_KEY, counter.mod_revision, (id + 1).to_string().into_bytes());
+        writes.compares.push(Compare::Absent { key: hub_key(id) });
+        writes.ops.push(Op::Put { key: hub_key(id), value: hub });
+        Ok((id, writes))
+    }
+
+    /// The hub previously admitted with this token.
+    async fn same_hub(&self, token: &str) -> Result<Step, Status> {
+        let hubs = admitted_hubs(&self.objects, Consistency::Linearizable).await.map_err(unavailable)?;
+        let hub = hubs.into_iter().find(|hub| hub.token == token && !hub.leaving);
+        let hub = hub
+            .ok_or_else(|| Status::failed_precondition("the hub that used this token was removed: create a new one"))?;
+        Ok(Step::Done(Admitted::Hub { id: hub.id, address: hub.address }))
+    }
+
+    /// Audits a rejected token.
+    fn audit_rejection(&self, origin: &Origin, token: &str, status: &Status) {
+        let code = http_code(status.code());
+        let mut entry = origin.entry(&audit_action(token), code, self.issuer.clock.now());
+        entry.add(status.message());
+        self.audit.put(entry);
+    }
+
+    async fn welcome(&self, csr: &Csr, admitted: Admitted, origin: &Origin) -> Result<v1::JoinResponse, Status> {
+        let identity = admitted.identity();
+        let hubs = self.membership.hubs().into_iter().map(|hub| hub.address).collect();
+        let mut response = v1::JoinResponse {
+            trust_domain: self.issuer.keys.trust_domain().to_string(),
+            hubs,
+            ..v1::JoinResponse::default()
+        };
+        // Take one snapshot, so that the trust bundle and the CA key are consistent.
+        let trust = self.issuer.keys.trust();
+        match admitted {
+            Admitted::Cluster { name } => {
+                response.certificate = self.issuer.issue(csr, &identity, None, origin).await?;
+                response.cluster = name;
+            }
+            Admitted::Node { cluster, name } => {
+                response.certificate = self.issuer.issue(csr, &identity, None, origin).await?;
+                (response.cluster, response.node) = (cluster, name);
+            }
+            Admitted::Hub { id, address } => {
+                response.certificate = self.issuer.issue(csr, &identity, Some(&address), origin).await?;
+                let data_key = self.issuer.keys.data_key().map_err(unavailable)?;
+                response.hub = Some(v1::HubGrant {
+                    node_id: id,
+                    ca_key: trust.issuing.key_pem().expose_secret().to_owned(),
+                    data_key: bytes::Bytes::copy_from_slice(data_key.as_slice()),
+                    cluster_id: self.cluster_id.clone(),
+                });
+            }
+        }
+        response.ca = trust.certificates.to_string();
+        Ok(response)
+    }
+}
+
+#[tonic::async_trait]
+impl JoinService for Joins {
+    async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
+        let peer = request.extensions().get::<Peer>().cloned();
+        let peer = peer.ok_or_else(|| Status::internal("the caller's address is not known"))?;
+        let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
+        if let Err(wait) = self.rate.take(peer.address.ip(), Instant::now()) {
+            let seconds = wait.as_secs() + 1;
+            let message = format!("too many join attempts from {}: try again in {seconds} s", peer.address.ip());
+            let status = Status::resource_exhausted(message);
+            self.audit_rejection(&origin, "", &status);
+            return Err(status);
+        }
+        let request = request.into_inner();
+        let (csr, admitted) = self.admit(&request, &origin).await.inspect_err(|status| {
+            let token = request.token.parse::<JoinToken>().ok();
+            self.audit_rejection(&origin, token.as_ref().map_or("", JoinToken::id), status);
+            tracing::info!(address = %peer.address, code = ?status.code(), why = status.message(), "join refused");
+        })?;
+        let response = self.welcome(&csr, admitted, &origin).await?;
+        tracing::info!(address = %peer.address, cluster = response.cluster, hub = response.hub.as_ref().map(|h| h.node_id), "joined");
+        Ok(Response::new(response))
+    }
+}
+
+/// The node identity that the caller requests.
+fn node(cluster: &str, request: &v1::JoinRequest) -> Admitted {
+    Admitted::Node { cluster: cluster.to_owned(), name: request.node.clone() }
+}
+
+/// The purpose requested by the caller; `None` means the token's own cluster or one of its nodes.
+fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
+    if !request.node.is_empty() {
+        let named = Identity::Node { cluster: "any".to_owned(), name: request.node.clone() };
+        named.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if !request.hub_address.is_empty() {
+            return Err(Status::invalid_argument("cannot join as both a node and a hub"));
+        }
+    }
+    match (request.cluster.as_str(), request.hub_address.as_str()) {
+        ("", "") => Ok(None),
+        ("", address) => match split_address(address) {
+            Some(_) if address.len() <= 300 => Ok(Some(Purpose::Hub)),
+            _ => Err(Status::invalid_argument(format!("hub address \"{}\" is not HOST:PORT", printable(address)))),
+        },
+        (name, "") => match NameRule::Dns1035Label.problem(name) {
+            Some(problem) => Err(Status::invalid_argument(format!("cluster \"{}\": {problem}", printable(name)))),
+            None => Ok(Some(Purpose::Cluster(name.to_owned()))),
+        },
+        _ => Err(Status::invalid_argument("cannot join as both a cluster and a hub")),
+    }
+}
+
+/// The token's cluster. For a hub token, returns a purpose that cannot match.
+fn named_by(record: &TokenRecord) -> Purpose {
+    match &record.purpose {
+        Purpose::Cluster(name) => Purpose::Cluster(name.clone()),
+        Purpose::Hub => Purpose::Cluster(String::new()),
+    }
+}
+
+fn record(token: &kinds::JoinToken) -> TokenRecord {
+    let purpose = if token.spec.hub { Purpose::Hub } else { Purpose::Cluster(token.spec.cluster.clone()) };
+    let used = token.status.as_ref().and_then(|s| s.used_at.map(|at| Use { key_hash: s.used_by.clone(), at }));
+    TokenRecord {
+        secret_hash: token.spec.secret_hash.clone(),
+        purpose,
+        // The hub always sets an expiry, so treat a record without one as expired.
+        expires_at: token.spec.expires_at.unwrap_or(Timestamp::MIN),
+        used,
+    }
+}
+
+/// A record that matches no token.
+fn unknown() -> TokenRecord {
+    let secret_hash = "0".repeat(64);
+    TokenRecord { secret_hash, purpose: Purpose::Hub, expires_at: Timestamp::MIN, used: None }
+}
+
+fn refused(refusal: Refusal) -> Status {
+    let message = refusal.to_string();
+    match refusal {
+        Refusal::WrongSecret => Status::unauthenticated(message),
+        Refusal::OtherPurpose { .. } => Status::permission_denied(message),
+        Refusal::Used { .. } | Refusal::Expired { .. } => Status::failed_precondition(message),
+    }
+}
+
+fn unavailable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Status {
+    let error: Box<dyn std::error::Error + Send + Sync> = error.into();
+    tracing::warn!(error = &*error as &dyn std::error::Error, "failed to process a join request");
+    Status::unavailable("the store did not answer: try again")
+}

@@ -1,0 +1,46 @@
+//! The store's record of the hubs that were admitted to the fleet.
+
+use fluvial_hub_core::objects::Objects;
+use fluvial_raft::{Consistency, StoreError};
+use jiff::Timestamp;
+
+/// Store key of the next hub id, as decimal text.
+pub const NEXT_HUB_KEY: &str = "/system/next-hub-id";
+/// Key prefix of admitted hubs: id → JSON of [`AdmittedHub`].
+pub const HUBS: &str = "/system/hubs/";
+
+/// An admitted hub, which should be a member of the Raft group.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AdmittedHub {
+    pub id: u64,
+    pub address: String,
+    /// The token it joined with, so that a retry gets the same id.
+    #[serde(default)]
+    pub token: String,
+    /// Whether it should be removed from the group.
+    #[serde(default)]
+    pub leaving: bool,
+    /// A removal that has not begun by this time is cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removal_deadline: Option<Timestamp>,
+}
+
+/// The key of an admitted hub.
+#[must_use]
+pub fn hub_key(id: u64) -> String {
+    format!("{HUBS}{id}")
+}
+
+/// Lists the admitted hubs.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn admitted_hubs(objects: &Objects, consistency: Consistency) -> Result<Vec<AdmittedHub>, StoreError> {
+    let request = fluvial_raft::ListRequest { prefix: HUBS.to_owned(), consistency, ..Default::default() };
+    let listing = objects.store.list(request).await?;
+    let read = |kv: &fluvial_model::store::KeyValue| {
+        serde_json::from_slice(&kv.value).map_err(|_| StoreError::Corrupt { what: format!("the hub at {}", kv.key) })
+    };
+    listing.items.iter().map(read).collect()
+}

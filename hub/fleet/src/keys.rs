@@ -1,0 +1,231 @@
+//! ① This hub's copy of the keys shared by all hubs: the fleet's CA and the Secret encryption key.
+//!
+//! Both can be rotated online, as decided by [`fluvial_model::rotation`]. The rotation record is stored at
+//! [`rotation_key`]. Private keys are never in the store: a hub fetches missing ones over its peer connections. Each
+//! hub watches the records ([`follower`]), saves the keys in its data directory, and reports which it holds and uses at
+//! [`key_report_key`]. The leader advances the rotation and re-encrypts Secrets ([`leader`]).
+//!
+//! Invariants: a key is on disk before it is used, and is deleted only after a linearizable read shows that no rotation
+//! needs it.
+//!
+//! Deliberately absent: the private keys of users and agents.
+
+pub mod follower;
+pub mod leader;
+pub mod own_certificate;
+
+use std::sync::Arc;
+
+use fluvial_certs::{Authority, SpkiPin, TrustDomain};
+use fluvial_hub_core::audit::AuditAction;
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_core::vault::{DataKey, KEY_BYTES, Vault, key_id};
+use fluvial_model::rotation::{Rotation, SharedKey};
+use fluvial_model::store::{Revision, Txn, TxnOutcome};
+use fluvial_raft::{Consistency, StoreError};
+use secrecy::SecretString;
+use thiserror::Error;
+use tokio::sync::{Mutex, watch};
+use zeroize::Zeroizing;
+
+use crate::data_dir::{DataDirError, DataDirectory, data_key_text, read_data_key};
+
+/// Store prefix of all key rotation state.
+pub const KEYS: &str = "/system/keys/";
+/// Store prefix of the hubs' key reports.
+pub const KEY_REPORTS: &str = "/system/keys/held/";
+
+/// Store key of a rotation, as JSON of [`Rotation`].
+#[must_use]
+pub fn rotation_key(key: SharedKey) -> String {
+    format!("{KEYS}{key}")
+}
+
+/// Store key of a hub's key report, as a JSON map from [`SharedKey`] to a `Holding`.
+#[must_use]
+pub fn key_report_key(hub: u64) -> String {
+    format!("{KEY_REPORTS}{hub}")
+}
+
+/// Why a key could not be activated or rotated.
+#[derive(Debug, Error)]
+pub enum KeyError {
+    #[error("cannot use the hub's data directory")]
+    DataDirectory(#[from] DataDirError),
+    #[error("reading or writing the store")]
+    Store(#[from] StoreError),
+    #[error("the authority cannot be used")]
+    Authority(#[source] fluvial_certs::authority::Error),
+    #[error("no hub provided the {key} key {id}")]
+    KeyUnavailable { key: SharedKey, id: String },
+    #[error("the stored {key} key {id} is invalid")]
+    Damaged { key: SharedKey, id: String },
+    #[error("the hub's certificate")]
+    Certificate(#[source] Box<crate::error::RunError>),
+    #[error("writing JSON")]
+    Json(#[source] serde_json::Error),
+}
+
+/// The active CA and trust bundle.
+#[derive(Debug, Clone)]
+pub struct Trust {
+    /// The issuing CA.
+    pub issuing: Arc<Authority>,
+    /// All trusted CA certificates, in PEM.
+    pub certificates: Arc<str>,
+}
+
+/// The active shared keys.
+#[derive(Debug)]
+pub struct Keys {
+    data_dir: DataDirectory,
+    trust: watch::Sender<Trust>,
+    vault: Arc<Vault>,
+    trust_domain: TrustDomain,
+    /// Held while keys on the disk change.
+    disk_lock: Mutex<()>,
+}
+
+impl Keys {
+    /// Loads the keys from the data directory.
+    ///
+    /// # Errors
+    /// If a key is missing or corrupt.
+    pub fn open(data_dir: DataDirectory) -> Result<Self, DataDirError> {
+        let issuing = Arc::new(data_dir.authority()?);
+        let trust_domain = issuing.trust_domain().clone();
+        let trust = Trust { issuing, certificates: data_dir.certificates()?.into() };
+        // During a rotation, Secrets can be encrypted with either key.
+        let (active, mut others) = (data_dir.data_key()?, Vec::new());
+        for id in data_dir.stored_key_ids(SharedKey::Secrets)? {
+            others.extend(data_dir.stored_key(SharedKey::Secrets, &id)?.as_ref().and_then(read_data_key));
+        }
+        let vault = Arc::new(Vault::new(&active));
+        vault.replace(&active, &others);
+        Ok(Self { trust: watch::channel(trust).0, vault, trust_domain, disk_lock: Mutex::default(), data_dir })
+    }
+
+    /// The fleet's domain, which no rotation changes.
+    #[must_use]
+    pub fn trust_domain(&self) -> &TrustDomain {
+        &self.trust_domain
+    }
+
+    /// The active CA and trust bundle.
+    #[must_use]
+    pub fn trust(&self) -> Trust {
+        self.trust.borrow().clone()
+    }
+
+    /// Subscribes to changes of the issuing CA or trust bundle.
+    #[must_use]
+    pub fn changed(&self) -> watch::Receiver<Trust> {
+        self.trust.subscribe()
+    }
+
+    /// The vault that encrypts and decrypts Secrets.
+    #[must_use]
+    pub fn vault(&self) -> Arc<Vault> {
+        self.vault.clone()
+    }
+
+    /// The active Secret encryption key.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn data_key(&self) -> Result<DataKey, DataDirError> {
+        self.data_dir.data_key()
+    }
+
+    /// The id of the key in use.
+    pub fn in_use(&self, key: SharedKey) -> Result<String, DataDirError> {
+        Ok(match key {
+            SharedKey::Authority => self.trust.borrow().issuing.spki_pin().to_hex(),
+            SharedKey::Secrets => key_id(&self.data_dir.data_key()?),
+        })
+    }
+
+    /// The key with this id, if held locally, encoded for transfer between hubs.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
+        if self.in_use(key)? != id {
+            return self.data_dir.stored_key(key, id);
+        }
+        Ok(Some(match key {
+            SharedKey::Authority => self.trust.borrow().issuing.key_pem(),
+            SharedKey::Secrets => data_key_text(&self.data_dir.data_key()?),
+        }))
+    }
+
+    /// Starts a rotation: generates the next key, saves it locally, and writes the record that makes other hubs fetch
+    /// it.
+    ///
+    /// # Errors
+    /// 409 if a rotation is in progress, or a store or disk error.
+    pub async fn rotate(&self, key: SharedKey, objects: &Objects, clock: &SharedClock) -> Result<(), ApiError> {
+        let _guard = self.disk_lock.lock().await;
+        if stored(objects, key).await?.is_some() {
+            return Err(ApiError::NotNow { message: format!("the {key} key is already being rotated") });
+        }
+        let now = clock.now();
+        let former = self.in_use(key).map_err(internal)?;
+        let (next, secret, certificates) = match key {
+            SharedKey::Authority => {
+                let issuing = self.trust().issuing;
+                let next = Authority::generate(self.trust_domain.clone(), now).map_err(internal)?;
+                let word = issuing.cross_sign(&next, now).map_err(internal)?;
+                let certificates = format!("{}{word}{}", next.cert_pem(), issuing.cert_pem());
+                (next.spki_pin().to_hex(), next.key_pem(), certificates)
+            }
+            SharedKey::Secrets => {
+                let next = Zeroizing::new(rand::random::<[u8; KEY_BYTES]>());
+                (key_id(&next), data_key_text(&next), String::new())
+            }
+        };
+        self.data_dir.store_key(key, &next, &secret).map_err(internal)?;
+        let rotation = Rotation::begin(former, next, certificates, now);
+        let value = serde_json::to_vec(&rotation).map_err(internal)?;
+        match objects.store.txn(Txn::create(rotation_key(key), value)).await? {
+            TxnOutcome::Committed { .. } => Ok(()),
+            TxnOutcome::Conflict { .. } => {
+                Err(ApiError::NotNow { message: format!("the {key} key is already being rotated") })
+            }
+        }
+    }
+}
+
+/// The audit action for a key operation.
+pub fn audit_action(verb: &str, key: SharedKey) -> AuditAction {
+    AuditAction::of_fleet(verb, "keys", key.as_str())
+}
+
+fn internal(error: impl std::error::Error + 'static) -> ApiError {
+    ApiError::Internal { message: fluvial_model::causes::chain(&error) }
+}
+
+/// The key's rotation in progress, and its revision.
+///
+/// # Errors
+/// If the store is unavailable or the record is corrupt.
+pub async fn stored(objects: &Objects, key: SharedKey) -> Result<Option<(Rotation, Revision)>, StoreError> {
+    let at = rotation_key(key);
+    let Some(kv) = objects.store.get(&at, Consistency::Linearizable).await? else { return Ok(None) };
+    let rotation = serde_json::from_slice(&kv.value);
+    let rotation =
+        rotation.map_err(|_| StoreError::Corrupt { what: format!("{at} holds an invalid rotation record") })?;
+    Ok(Some((rotation, kv.mod_revision)))
+}
+
+/// Whether `secret`, encoded for transfer between hubs, is the key with this id.
+fn is_of(key: SharedKey, id: &str, secret: &SecretString) -> bool {
+    match key {
+        SharedKey::Authority => {
+            fluvial_certs::KeyPair::from_pem(secret).is_ok_and(|pair| SpkiPin::to_hex(pair.pin()) == id)
+        }
+        SharedKey::Secrets => read_data_key(secret).is_some_and(|data_key| key_id(&data_key) == id),
+    }
+}

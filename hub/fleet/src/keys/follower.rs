@@ -1,0 +1,185 @@
+//! Each hub's part in a rotation: fetches the keys, activates the right one, and reports that.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::Authority;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::vault::DataKey;
+use fluvial_model::rotation::{HubKeyState, Rotation, SharedKey};
+use fluvial_model::store::{Op, Txn};
+use fluvial_raft::Consistency;
+use secrecy::SecretString;
+
+use super::{KEYS, KeyError, Keys, Trust, is_of, key_report_key, stored};
+use crate::data_dir::read_data_key;
+use crate::keys::own_certificate::OwnCertificate;
+use crate::peers::Peers;
+
+/// Resync interval.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay before retrying after an error.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Applies key rotations on one hub.
+pub struct Follower {
+    pub own: u64,
+    pub keys: Arc<Keys>,
+    pub objects: Objects,
+    pub peers: Arc<Peers>,
+    pub certificate: Arc<OwnCertificate>,
+}
+
+impl fmt::Debug for Follower {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Follower").field("own", &self.own).finish_non_exhaustive()
+    }
+}
+
+impl Follower {
+    /// Follows key rotations. Never returns.
+    pub async fn run(self) {
+        loop {
+            if let Err(error) = self.follow().await {
+                tracing::debug!(error = &error as &dyn std::error::Error, "the key rotation watch failed");
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn follow(&self) -> Result<(), KeyError> {
+        let mut watch = self.objects.store.watch(KEYS, self.objects.store.revision()).await?;
+        loop {
+            self.reconcile_once().await?;
+            if let Ok(events) = tokio::time::timeout(POLL_INTERVAL, watch.next()).await {
+                events?;
+            }
+        }
+    }
+
+    async fn reconcile_once(&self) -> Result<(), KeyError> {
+        let _guard = self.keys.disk_lock.lock().await;
+        let mut holdings = BTreeMap::new();
+        for key in SharedKey::ALL {
+            match stored(&self.objects, key).await? {
+                None => self.settle(key)?,
+                Some((rotation, _)) => {
+                    holdings.insert(key, self.apply_rotation(key, &rotation).await?);
+                }
+            }
+        }
+        if !holdings.is_empty() {
+            // Renew the hub's certificate first, so that the report is true for it too.
+            self.certificate.refresh().map_err(|error| KeyError::Certificate(Box::new(error)))?;
+            self.publish(&holdings).await?;
+        }
+        Ok(())
+    }
+
+    /// With no rotation in progress, trusts and keeps only the active key.
+    fn settle(&self, key: SharedKey) -> Result<(), KeyError> {
+        let data_dir = &self.keys.data_dir;
+        match key {
+            SharedKey::Authority => {
+                let Trust { issuing, certificates } = self.keys.trust();
+                let own: Arc<str> = issuing.cert_pem().into();
+                if own != certificates {
+                    data_dir.write_authority(&issuing, &own)?;
+                    self.keys.trust.send_replace(Trust { issuing, certificates: own });
+                    tracing::info!("the previous CA is no longer trusted");
+                }
+            }
+            SharedKey::Secrets => self.keys.vault.replace(&data_dir.data_key()?, []),
+        }
+        Ok(data_dir.forget_keys(key, &[])?)
+    }
+
+    /// Applies a rotation and returns which keys this hub holds.
+    async fn apply_rotation(&self, key: SharedKey, rotation: &Rotation) -> Result<HubKeyState, KeyError> {
+        let mut held = Vec::new();
+        for id in [&rotation.next, &rotation.former] {
+            if self.get(key, id).await? {
+                held.push(id.clone());
+            }
+        }
+        if !held.iter().any(|id| id == rotation.in_use()) {
+            return Err(KeyError::KeyUnavailable { key, id: rotation.in_use().to_owned() });
+        }
+        // The active key also has a separate file, since the rotation may switch back to the other key.
+        match key {
+            SharedKey::Authority => self.trust(rotation)?,
+            SharedKey::Secrets => self.seal(rotation)?,
+        }
+        self.keys.data_dir.forget_keys(key, &[&rotation.next, &rotation.former])?;
+        Ok(HubKeyState {
+            held,
+            uses: rotation.in_use().to_owned(),
+            lifetime_seconds: self.certificate.lifetime().as_secs(),
+        })
+    }
+
+    /// Saves a key locally, fetching it from a peer if needed. Returns whether it is available.
+    async fn get(&self, key: SharedKey, id: &str) -> Result<bool, KeyError> {
+        let data_dir = &self.keys.data_dir;
+        if data_dir.stored_key(key, id)?.is_some() {
+            return Ok(true);
+        }
+        let here = self.keys.secret(key, id)?;
+        let secret = match here {
+            Some(secret) => Some(secret),
+            None => self.peers.key(key, id).await.map(SecretString::from),
+        };
+        let Some(secret) = secret.filter(|secret| is_of(key, id, secret)) else { return Ok(false) };
+        data_dir.store_key(key, id, &secret)?;
+        Ok(true)
+    }
+
+    fn kept(&self, key: SharedKey, id: &str) -> Result<SecretString, KeyError> {
+        let damaged = || KeyError::Damaged { key, id: id.to_owned() };
+        self.keys.data_dir.stored_key(key, id)?.ok_or_else(damaged)
+    }
+
+    fn trust(&self, rotation: &Rotation) -> Result<(), KeyError> {
+        let Trust { issuing, certificates } = self.keys.trust();
+        if issuing.spki_pin().to_hex() == rotation.in_use() && *certificates == *rotation.certificates {
+            return Ok(());
+        }
+        let secret = self.kept(SharedKey::Authority, rotation.in_use())?;
+        let next = Authority::from_pem(&rotation.certificates, &secret).map_err(KeyError::Authority)?;
+        let changes = next.spki_pin() != issuing.spki_pin();
+        self.keys.data_dir.write_authority(&next, &rotation.certificates)?;
+        let trust = Trust { issuing: Arc::new(next), certificates: rotation.certificates.as_str().into() };
+        self.keys.trust.send_replace(trust);
+        if changes {
+            tracing::info!(authority = rotation.in_use(), "certificates are now issued by the new CA");
+        }
+        Ok(())
+    }
+
+    fn seal(&self, rotation: &Rotation) -> Result<(), KeyError> {
+        let read = |id: &str| -> Result<DataKey, KeyError> {
+            let damaged = || KeyError::Damaged { key: SharedKey::Secrets, id: id.to_owned() };
+            read_data_key(&self.kept(SharedKey::Secrets, id)?).ok_or_else(damaged)
+        };
+        let in_use = read(rotation.in_use())?;
+        let other = if rotation.in_use() == rotation.next { &rotation.former } else { &rotation.next };
+        if self.keys.data_dir.data_key()? != in_use {
+            self.keys.data_dir.write_data_key(&in_use)?;
+        }
+        self.keys.vault.replace(&in_use, read(other).ok().as_ref());
+        Ok(())
+    }
+
+    /// Reports the keys that this hub holds, if they changed.
+    async fn publish(&self, holdings: &BTreeMap<SharedKey, HubKeyState>) -> Result<(), KeyError> {
+        let key = key_report_key(self.own);
+        let value = serde_json::to_vec(holdings).map_err(KeyError::Json)?;
+        let reported = self.objects.store.get(&key, Consistency::Stale).await?;
+        if reported.is_none_or(|kv| kv.value != value) {
+            self.objects.store.txn(Txn { ops: vec![Op::Put { key, value }], ..Txn::default() }).await?;
+        }
+        Ok(())
+    }
+}

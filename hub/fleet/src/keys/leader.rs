@@ -1,0 +1,210 @@
+//! The leader's part in a rotation: advances it once every hub has caught up, and re-encrypts Secrets.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fluvial_hub_core::audit::Origin;
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::revocations::authority_revocation;
+use fluvial_model::kinds::Secret;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::rotation::{Finish, HubKeyState, Phase, Rotation, SharedKey, Step, step};
+use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
+use fluvial_raft::{Consistency, ListRequest, StoreError};
+use jiff::Timestamp;
+
+use super::{KEY_REPORTS, KeyError, audit_action, rotation_key, stored};
+use crate::hub_registry::admitted_hubs;
+
+/// Poll intervals during a rotation and when idle.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// Page size for listing Secrets.
+const PAGE: usize = 256;
+
+/// A rotation and its next step.
+#[derive(Debug, Clone)]
+pub struct RotationStatus {
+    pub rotation: Rotation,
+    pub step: Step,
+    /// The revision of the rotation record.
+    revision: Revision,
+    /// The next batch of Secrets to re-encrypt.
+    unsealed: Vec<Unsealed>,
+}
+
+/// A Secret not encrypted with the active key: its store key, revision and re-encrypted value.
+type Unsealed = (String, Revision, Vec<u8>);
+
+/// The status of a key's rotation, or `None` if none is in progress.
+///
+/// # Errors
+/// If the store is unavailable or its data is corrupt.
+pub async fn rotation_status(
+    objects: &Objects,
+    key: SharedKey,
+    now: Timestamp,
+) -> Result<Option<RotationStatus>, StoreError> {
+    let Some((rotation, revision)) = stored(objects, key).await? else { return Ok(None) };
+    let consistency = Consistency::Linearizable;
+    let listing =
+        objects.store.list(ListRequest { prefix: KEY_REPORTS.to_owned(), consistency, ..ListRequest::default() });
+    let reported: BTreeMap<u64, BTreeMap<SharedKey, HubKeyState>> = listing
+        .await?
+        .items
+        .iter()
+        .filter_map(|kv| {
+            let hub = kv.key.strip_prefix(KEY_REPORTS)?.parse().ok()?;
+            Some((hub, serde_json::from_slice(&kv.value).ok()?))
+        })
+        .collect();
+    let fleet = admitted_hubs(objects, consistency).await?.into_iter().filter(|hub| !hub.leaving);
+    let hubs: BTreeMap<u64, Option<HubKeyState>> =
+        fleet.map(|hub| (hub.id, reported.get(&hub.id).and_then(|reported| reported.get(&key)).cloned())).collect();
+    let seals = key == SharedKey::Secrets && rotation.phase == Phase::Use;
+    let unsealed = if seals { unsealed(objects).await? } else { Vec::new() };
+    let step = step(key, &rotation, &hubs, unsealed.is_empty(), now);
+    Ok(Some(RotationStatus { rotation, step, revision, unsealed }))
+}
+
+/// One batch of Secrets not encrypted with the active key, with their re-encrypted values.
+async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
+    let mut found = Vec::new();
+    let mut after = None;
+    loop {
+        let prefix = Secret::INFO.prefix();
+        let request = ListRequest { prefix, after, limit: Some(PAGE), ..ListRequest::default() };
+        let page = objects.store.list(ListRequest { consistency: Consistency::Linearizable, ..request }).await?;
+        for kv in &page.items {
+            match objects.vault.reseal(&kv.key, &kv.value) {
+                Ok(None) => {}
+                Ok(Some(value)) => found.push((kv.key.clone(), kv.mod_revision, value)),
+                Err(error) => {
+                    return Err(StoreError::Corrupt { what: fluvial_model::causes::chain(&error) });
+                }
+            }
+        }
+        if !page.more || found.len() >= PAGE {
+            return Ok(found);
+        }
+        after = page.items.last().map(|kv| kv.key.clone());
+    }
+}
+
+/// Advances rotations whenever this hub is the leader.
+pub async fn lead(objects: Objects, clock: SharedClock) {
+    let mut leadership = objects.store.leadership();
+    loop {
+        if leadership.wait_for(|l| l.is_self).await.is_err() {
+            return;
+        }
+        let mut under_way = false;
+        for key in SharedKey::ALL {
+            match reconcile_once(&objects, key, &clock).await {
+                Ok(found) => under_way |= found,
+                Err(error) => {
+                    tracing::debug!(%key, error = &error as &dyn std::error::Error, "key rotation cannot advance yet");
+                }
+            }
+        }
+        tokio::time::sleep(if under_way { POLL_INTERVAL } else { IDLE_INTERVAL }).await;
+    }
+}
+
+/// Advances the key's rotation by one step. Returns whether one is in progress.
+async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<bool, KeyError> {
+    let now = clock.now();
+    let Some(survey) = rotation_status(objects, key, now).await? else { return Ok(false) };
+    let RotationStatus { rotation, step, revision, unsealed } = survey;
+    reseal(objects, unsealed).await?;
+    match step {
+        Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "key rotation is waiting"),
+        Step::Change(next) => {
+            let (from, to) = (rotation.phase, next.phase);
+            if change(objects, key, revision, &next).await? && from != to {
+                tracing::info!(%key, phase = ?to, "key rotation advanced");
+            }
+        }
+        Step::Finish => finish(objects, key, &rotation, revision, now).await?,
+    }
+    Ok(true)
+}
+
+/// Replaces the rotation record if it is still at `revision`. Returns whether it did.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn change(objects: &Objects, key: SharedKey, revision: Revision, next: &Rotation) -> Result<bool, KeyError> {
+    let value = serde_json::to_vec(next).map_err(KeyError::Json)?;
+    let outcome = objects.store.txn(Txn::replace(rotation_key(key), revision, value)).await?;
+    Ok(matches!(outcome, TxnOutcome::Committed { .. }))
+}
+
+/// Stores re-encrypted Secrets. One that changed concurrently is left to the next round.
+async fn reseal(objects: &Objects, unsealed: Vec<Unsealed>) -> Result<(), KeyError> {
+    for (key, revision, value) in unsealed {
+        objects.store.txn(Txn::replace(key, revision, value)).await?;
+    }
+    Ok(())
+}
+
+/// Finishes a rotation and retires the former key.
+async fn finish(
+    objects: &Objects,
+    key: SharedKey,
+    rotation: &Rotation,
+    revision: Revision,
+    now: Timestamp,
+) -> Result<(), KeyError> {
+    let mut txn = Txn {
+        compares: vec![Compare::UnchangedSince { key: rotation_key(key), revision }],
+        ops: vec![Op::Delete { key: rotation_key(key) }],
+        ..Txn::default()
+    };
+    if key == SharedKey::Authority {
+        // Revoke the former CA so that existing connections are denied too.
+        let (key, value) = authority_revocation(&rotation.former, now);
+        txn.ops.push(Op::Put { key, value });
+    }
+    let mut entry = Origin::system("keys").entry(&audit_action("retire", key), 200, now);
+    entry.add(&format!("{} in place of {}", rotation.next, rotation.former));
+    txn.audit.push(entry);
+    if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
+        tracing::info!(%key, former = rotation.former, next = rotation.next, "a key was rotated");
+    }
+    Ok(())
+}
+
+/// Sets when the former CA may be retired. Returns false if no rotation is in progress.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn request_finish(objects: &Objects, key: SharedKey, when: Finish) -> Result<bool, KeyError> {
+    while let Some((rotation, revision)) = stored(objects, key).await? {
+        if change(objects, key, revision, &Rotation { finish: Some(when), ..rotation }).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Undoes a rotation. Returns false if none is in progress.
+///
+/// # Errors
+/// If the store does not answer.
+pub async fn undo(objects: &Objects, key: SharedKey) -> Result<bool, KeyError> {
+    while let Some((rotation, revision)) = stored(objects, key).await? {
+        let done = match rotation.rollback() {
+            Some(back) => change(objects, key, revision, &back).await?,
+            None => {
+                let outcome = objects.store.txn(Txn::delete(rotation_key(key), revision)).await?;
+                matches!(outcome, TxnOutcome::Committed { .. })
+            }
+        };
+        if done {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,157 @@
+//! The hub's own certificate: issued locally from the shared CA, and renewed at half its lifetime or when the CA
+//! changes.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, due};
+use fluvial_hub_core::clock::SharedClock;
+use jiff::{SignedDuration, Timestamp};
+
+use crate::address::server_names;
+use crate::data_dir::{DataDirectory, HubRecord};
+use crate::error::RunError;
+use crate::keys::{Keys, Trust};
+
+/// The longest sleep: after a suspend or a clock jump, an expired certificate blocks connections until the next check.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Pause after a renewal that failed, for example because the disk is full.
+const RETRY: Duration = Duration::from_secs(60);
+/// The fixed jitter used at startup: the middle of the renewal window.
+const AT_START: f64 = 0.5;
+
+/// Generates and saves a key and certificate for the hub.
+pub fn issue(
+    data_dir: &DataDirectory,
+    authority: &Authority,
+    certificates: &str,
+    record: &HubRecord,
+    now: Timestamp,
+    lifetime: Duration,
+) -> Result<Bundle, RunError> {
+    let key = KeyPair::generate().map_err(RunError::Key)?;
+    let identity = Identity::Hub { id: record.node_id };
+    let names = server_names(&record.advertise);
+    let leaf = authority.issue_for_key(&key, &identity, &names, now, lifetime).map_err(RunError::Issue)?;
+    // A crash between the writes leaves a mismatched pair, which the next start replaces.
+    data_dir.write_key(&key)?;
+    data_dir.write_certificate(&leaf.cert_pem)?;
+    Bundle::new(&leaf.cert_pem, &key, certificates)
+        .map_err(|error| RunError::Reply(format!("this hub's certificate: {error}")))
+}
+
+/// The hub's own certificate, in force for its connections.
+pub struct OwnCertificate {
+    data_dir: DataDirectory,
+    keys: Arc<Keys>,
+    record: HubRecord,
+    clock: SharedClock,
+    lifetime: Duration,
+    credentials: Arc<Reloadable>,
+    /// Held while the files change.
+    disk_lock: Mutex<()>,
+}
+
+impl fmt::Debug for OwnCertificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OwnCertificate").field("record", &self.record).finish_non_exhaustive()
+    }
+}
+
+impl OwnCertificate {
+    /// Loads the saved certificate, or issues a new one if renewal is due.
+    ///
+    /// # Errors
+    /// If issuing or saving fails.
+    pub fn open(
+        data_dir: DataDirectory,
+        keys: Arc<Keys>,
+        record: HubRecord,
+        clock: SharedClock,
+        lifetime: Duration,
+    ) -> Result<Self, RunError> {
+        let bundle = usable(&data_dir, &keys.trust(), &record, clock.now(), lifetime, AT_START)?;
+        let credentials = Arc::new(Reloadable::for_hub(bundle, keys.trust_domain().clone()).map_err(RunError::Tls)?);
+        Ok(Self { data_dir, keys, record, clock, lifetime, credentials, disk_lock: Mutex::default() })
+    }
+
+    /// The TLS credentials for connections.
+    #[must_use]
+    pub fn credentials(&self) -> Arc<Reloadable> {
+        self.credentials.clone()
+    }
+
+    /// The lifetime of certificates issued by this hub.
+    #[must_use]
+    pub fn lifetime(&self) -> Duration {
+        self.lifetime
+    }
+
+    /// Updates the certificate and roots to match the active CA.
+    ///
+    /// # Errors
+    /// If a due certificate cannot be issued or saved; the old one stays.
+    pub fn refresh(&self) -> Result<(), RunError> {
+        self.renewed_by(AT_START)
+    }
+
+    fn renewed_by(&self, jitter: f64) -> Result<(), RunError> {
+        let _guard = self.disk_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let bundle = usable(&self.data_dir, &self.keys.trust(), &self.record, self.clock.now(), self.lifetime, jitter)?;
+        let current = self.credentials.current();
+        if bundle.chain() != current.bundle.chain() || bundle.roots() != current.bundle.roots() {
+            let generation = self.credentials.replace(bundle).map_err(RunError::Tls)?;
+            tracing::info!(generation, "the hub's certificate was renewed, or its roots changed");
+        }
+        Ok(())
+    }
+
+    /// Renews the certificate whenever it is due. Never returns.
+    pub async fn run_renewal(self: Arc<Self>) {
+        let mut changed = self.keys.changed();
+        let mut jitter: f64 = rand::random();
+        loop {
+            let verified = self.credentials.current().bundle.verified(self.keys.trust_domain());
+            let wait = match verified.map(|v| due(v.issued_at, v.not_after, self.clock.now(), jitter)) {
+                Ok(Due::In(wait)) => wait.min(POLL_INTERVAL),
+                Ok(Due::Now) | Err(_) => Duration::ZERO,
+            };
+            tokio::select! {
+                () = tokio::time::sleep(wait), if !wait.is_zero() => continue,
+                Ok(()) = changed.changed(), if !wait.is_zero() => {}
+                else => {}
+            }
+            match self.renewed_by(jitter) {
+                Ok(()) => jitter = rand::random(),
+                Err(error) => {
+                    tracing::error!(error = &error as &dyn std::error::Error, "failed to renew the hub's certificate");
+                    tokio::time::sleep(RETRY).await;
+                }
+            }
+        }
+    }
+}
+
+/// The saved certificate, or a new one if it is due for renewal (given `jitter`), exceeds the configured lifetime, is
+/// from another CA, or is unusable.
+fn usable(
+    data_dir: &DataDirectory,
+    Trust { issuing, certificates }: &Trust,
+    record: &HubRecord,
+    now: Timestamp,
+    lifetime: Duration,
+    jitter: f64,
+) -> Result<Bundle, RunError> {
+    let longest = SignedDuration::try_from(lifetime).unwrap_or(SignedDuration::MAX);
+    let kept = data_dir.leaf().ok().and_then(|(leaf, key)| Bundle::new(&leaf, &key, certificates).ok());
+    let fresh = kept.filter(|bundle| {
+        bundle.issuer() == Some(issuing.spki_pin())
+            && bundle.verified(issuing.trust_domain()).is_ok_and(|verified| {
+                let ours = verified.identity == Identity::Hub { id: record.node_id };
+                let brief = verified.not_after.duration_since(now) <= longest;
+                ours && brief && due(verified.issued_at, verified.not_after, now, jitter) != Due::Now
+            })
+    });
+    fresh.map_or_else(|| issue(data_dir, issuing, certificates, record, now, lifetime), Ok)
+}

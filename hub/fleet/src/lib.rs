@@ -1,0 +1,20 @@
+//! The hub's connections with agents and other hubs, and the files that it keeps beside its store.
+//!
+//! [`enrol`] admits machines, and [`keys`] rotates what they trust. [`sessions`] sends ④ assignments and receives
+//! ⑦ reports. [`peers`] reaches other hubs, which share manifests through [`blocks`]. [`data_dir`], [`snapshot`] and
+//! [`recovery`] keep and restore a hub's state.
+//!
+//! Deliberately absent: the REST API and the planner, which run beside this crate and meet it only in the store.
+
+pub mod address;
+pub mod blocks;
+pub mod data_dir;
+pub mod enrol;
+pub mod error;
+pub mod hub_registry;
+pub mod keys;
+pub mod peers;
+pub mod reads;
+pub mod recovery;
+pub mod sessions;
+pub mod snapshot;

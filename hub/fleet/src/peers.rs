@@ -1,0 +1,310 @@
+//! Peer hubs: membership, connections and RPCs.
+//!
+//! Invariants: a connection to hub N is used only if the peer presents hub N's certificate, whatever its address; every
+//! call has a deadline; an unresponsive hub is treated as a miss.
+//!
+//! Deliberately absent: consensus (`fluvial-raft` runs its own protocol over channels created here).
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_certs::{Identity, Reloadable, TrustDomain};
+use fluvial_model::manifest::BlockHash;
+use fluvial_model::rotation::SharedKey;
+use fluvial_proto::clients::HubServiceClient;
+use fluvial_proto::transport::Connector;
+use fluvial_proto::v1;
+use fluvial_raft::{ConnectError, PeerConnector};
+use fluvial_seams::Stream;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use thiserror::Error;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
+
+/// The connect timeout, including the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Keepalive interval and timeout; a missed ping causes a reconnect.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// HTTP/2 flow control windows, matching the server's limits for hubs.
+const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
+const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
+/// Timeout for short peer calls, such as fetching a block or locating a session.
+const SHORT: Duration = Duration::from_secs(5);
+/// The largest message between hubs outside consensus: a file chunk or block of 1 MiB and its frame.
+pub const MAX_MESSAGE: usize = 3 * 512 * 1024;
+
+/// A hub of this fleet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hub {
+    pub id: u64,
+    /// `host:port`.
+    pub address: String,
+    pub voter: bool,
+    pub leader: bool,
+}
+
+/// A view of hub membership.
+pub trait Membership: Send + Sync + 'static {
+    /// All known hubs, including this one.
+    fn hubs(&self) -> Vec<Hub>;
+    /// Whether a change of voters is in progress.
+    fn is_changing(&self) -> bool {
+        false
+    }
+}
+
+/// Why a hub cannot be reached.
+#[derive(Debug, Error)]
+pub enum DialError {
+    #[error("invalid address \"{address}\": write HOST:PORT")]
+    Address { address: String },
+    #[error("connecting to {address}")]
+    Connect {
+        address: String,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error("connecting to {address} took longer than {CONNECT_TIMEOUT:?}")]
+    Timeout { address: String },
+    #[error("{address} is not hub {expected}: its certificate belongs to {found}")]
+    Other { address: String, expected: u64, found: String },
+    #[error("{address} cannot be called")]
+    Endpoint {
+        address: String,
+        #[source]
+        source: tonic::transport::Error,
+    },
+}
+
+/// Splits `host:port`; an IPv6 host may be in brackets.
+#[must_use]
+pub fn split_address(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
+    (!host.is_empty()).then_some((host, port.parse().ok()?))
+}
+
+/// Opens a TLS connection to `address` within [`CONNECT_TIMEOUT`].
+pub async fn dial(address: &str, config: Arc<ClientConfig>) -> Result<TlsStream<Stream>, DialError> {
+    let wrong = || DialError::Address { address: address.to_owned() };
+    let failed = |source| DialError::Connect { address: address.to_owned(), source };
+    let (host, _) = split_address(address).ok_or_else(wrong)?;
+    let name = ServerName::try_from(host.to_owned()).map_err(|_| wrong())?;
+    let connecting = async {
+        let socket = fluvial_seams::connect(address).await.map_err(failed)?;
+        socket.set_nodelay(true).map_err(failed)?;
+        TlsConnector::from(config).connect(name, socket).await.map_err(failed)
+    };
+    let timeout = || DialError::Timeout { address: address.to_owned() };
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| timeout())?
+}
+
+/// Makes connections to hubs with this hub's own certificate.
+#[derive(Clone)]
+pub struct Dialler {
+    pub credentials: Arc<Reloadable>,
+    pub trust_domain: TrustDomain,
+}
+
+impl Dialler {
+    async fn dial_hub(&self, id: u64, address: &str) -> Result<TlsStream<Stream>, DialError> {
+        let stream = dial(address, self.credentials.client_config()).await?;
+        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let identity = leaf.and_then(|leaf| Identity::from_leaf(leaf, &self.trust_domain).ok()).map(|v| v.identity);
+        if identity == Some(Identity::Hub { id }) {
+            return Ok(stream);
+        }
+        let found = identity.map_or_else(|| "a stranger".to_owned(), |identity| identity.path());
+        Err(DialError::Other { address: address.to_owned(), expected: id, found })
+    }
+
+    /// Checks that hub `id` answers at `address`.
+    ///
+    /// # Errors
+    /// If it is unreachable or has another identity.
+    pub async fn probe(&self, id: u64, address: &str) -> Result<(), DialError> {
+        self.dial_hub(id, address).await.map(|_| ())
+    }
+
+    /// A lazy channel to hub `id` that reconnects with the newest certificate.
+    ///
+    /// # Errors
+    /// If the address is invalid.
+    pub fn channel(&self, id: u64, address: &str) -> Result<Channel, DialError> {
+        // The scheme is http because the connector below makes the TLS connection itself.
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|source| DialError::Endpoint { address: address.to_owned(), source })?
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
+        let (dialler, address) = (self.clone(), address.to_owned());
+        Ok(Connector::new(move || {
+            let (dialler, address) = (dialler.clone(), address.clone());
+            async move { dialler.dial_hub(id, &address).await }
+        })
+        .connect_lazily(&endpoint))
+    }
+}
+
+impl fmt::Debug for Dialler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dialler").field("trust_domain", &self.trust_domain).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl PeerConnector for Dialler {
+    async fn connect(&self, id: u64, address: &str) -> Result<Channel, ConnectError> {
+        self.channel(id, address).map_err(|source| ConnectError {
+            id,
+            address: address.to_owned(),
+            source: source.into(),
+        })
+    }
+}
+
+/// RPC client for the other hubs.
+pub struct Peers {
+    own: u64,
+    dialler: Dialler,
+    membership: Arc<dyn Membership>,
+    channels: Mutex<HashMap<(u64, String), Channel>>,
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peers").field("own", &self.own).finish_non_exhaustive()
+    }
+}
+
+impl Peers {
+    #[must_use]
+    pub fn new(own: u64, dialler: Dialler, membership: Arc<dyn Membership>) -> Self {
+        Self { own, dialler, membership, channels: Mutex::default() }
+    }
+
+    /// Every hub, this one too.
+    #[must_use]
+    pub fn hubs(&self) -> Vec<Hub> {
+        self.membership.hubs()
+    }
+
+    /// Whether a change of voters is in progress.
+    #[must_use]
+    pub fn is_changing(&self) -> bool {
+        self.membership.is_changing()
+    }
+
+    fn others(&self) -> Vec<Hub> {
+        self.hubs().into_iter().filter(|hub| hub.id != self.own).collect()
+    }
+
+    fn client(&self, hub: &Hub) -> Result<HubServiceClient, DialError> {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (hub.id, hub.address.clone());
+        let channel = match channels.get(&key) {
+            Some(channel) => channel.clone(),
+            None => {
+                // One channel per hub: drop any to its previous address.
+                channels.retain(|(id, _), _| *id != hub.id);
+                let channel = self.dialler.channel(hub.id, &hub.address)?;
+                channels.insert(key, channel.clone());
+                channel
+            }
+        };
+        Ok(HubServiceClient::new(channel).with_limit(MAX_MESSAGE))
+    }
+
+    /// The bytes of a block, from the first hub that has it. They are checked by the caller.
+    pub async fn block(&self, hash: &BlockHash) -> Option<Bytes> {
+        for hub in self.others() {
+            let Ok(mut client) = self.client(&hub) else { continue };
+            let request = v1::BlockRequest { hash: Bytes::copy_from_slice(hash.as_bytes()) };
+            match tokio::time::timeout(SHORT, client.get_block(request)).await {
+                Ok(Ok(block)) => return Some(block.into_inner().data),
+                Ok(Err(status)) if status.code() == Code::NotFound => {}
+                Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a block failed"),
+                Err(_) => tracing::debug!(hub = hub.id, "block request timed out"),
+            }
+        }
+        None
+    }
+
+    /// A key that all hubs share, from the first hub that has it. It is checked by the caller.
+    pub async fn key(&self, key: SharedKey, id: &str) -> Option<String> {
+        for hub in self.others() {
+            let Ok(mut client) = self.client(&hub) else { continue };
+            let request = v1::SharedKeyRequest { key: key.as_str().to_owned(), id: id.to_owned() };
+            match tokio::time::timeout(SHORT, client.get_shared_key(request)).await {
+                Ok(Ok(answer)) => return Some(answer.into_inner().secret),
+                Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a key failed"),
+                Err(_) => tracing::debug!(hub = hub.id, "key request timed out"),
+            }
+        }
+        None
+    }
+
+    /// Forwards a request to the agent of `cluster` through the hub that holds its session. `None` if no hub does.
+    ///
+    /// # Errors
+    /// If that hub got no reply from the agent.
+    pub async fn ask_agent(
+        &self,
+        cluster: &str,
+        ask: &v1::Ask,
+        timeout: Duration,
+    ) -> Result<Option<v1::AskReply>, Status> {
+        for hub in self.others() {
+            let Ok(mut client) = self.client(&hub) else { continue };
+            let request = v1::AskAgentRequest { cluster: cluster.to_owned(), ask: Some(ask.clone()) };
+            match tokio::time::timeout(timeout, client.ask_agent(request)).await {
+                Ok(Ok(reply)) => return Ok(Some(reply.into_inner())),
+                Ok(Err(status)) if matches!(status.code(), Code::NotFound | Code::Unavailable) => {}
+                Ok(Err(status)) => return Err(status),
+                Err(_) => tracing::debug!(hub = hub.id, cluster, "request to an agent timed out"),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether another hub has, or had a moment ago, a session of `cluster`.
+    pub async fn session_elsewhere(&self, cluster: &str) -> bool {
+        // The peer hub answers an empty request itself.
+        matches!(self.ask_agent(cluster, &v1::Ask::default(), SHORT).await, Ok(Some(_)))
+    }
+
+    /// Forwards cluster heartbeats to the leader. A no-op on the leader.
+    ///
+    /// # Errors
+    /// If the leader does not answer.
+    pub async fn send_beats_to_leader(&self, beats: Vec<v1::Beat>) -> Result<(), Status> {
+        let Some(leader) = self.others().into_iter().find(|hub| hub.leader) else { return Ok(()) };
+        let mut client = self.client(&leader).map_err(|error| Status::unavailable(error.to_string()))?;
+        let result = tokio::time::timeout(SHORT, client.beats(v1::BeatsRequest { beats })).await;
+        result.map_err(|_| Status::deadline_exceeded("the call to the leader timed out"))?.map(|_| ())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_a_host_and_a_port() {
+        assert_eq!(split_address("hub.example:7443"), Some(("hub.example", 7443)));
+        assert_eq!(split_address("[::1]:7443"), Some(("::1", 7443)));
+        for wrong in ["", "hub", ":1", "hub:", "hub:port", "hub:70000"] {
+            assert_eq!(split_address(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Access keys for reading from one cluster's agent.
+//!
+//! The access key ID is the key's own record, encrypted with the hubs' data key and bound to the cluster. Invariant: a
+//! key expires, and is revoked, no later than the certificate or token that requested it.
+
+use std::sync::Arc;
+
+use axum::http::Extensions;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use fluvial_certs::listen::Peer;
+use fluvial_certs::revocation::Denied;
+use fluvial_certs::{Identity, SpkiPin, Verified};
+use fluvial_hub_core::access::{Bearer, Caller, Proof};
+use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_core::vault::Vault;
+use jiff::Timestamp;
+use secrecy::ExposeSecret as _;
+use serde::{Deserialize, Serialize};
+
+/// A key's record.
+#[derive(Serialize, Deserialize)]
+pub struct AccessKey {
+    user: String,
+    groups: Vec<String>,
+    issued: Timestamp,
+    parent: Parent,
+    pub expires: Timestamp,
+    pub secret: String,
+}
+
+/// The credential that requested a key. With impersonation it is another user's.
+#[derive(Serialize, Deserialize)]
+enum Parent {
+    Certificate { user: String, serial: String, issued: Timestamp, authority: Option<String> },
+    Token(String),
+    Provider(String),
+}
+
+impl Parent {
+    /// The request's credential and its expiry.
+    fn of(extensions: &Extensions) -> Option<(Self, Timestamp)> {
+        if let Some(Bearer { proof, until }) = extensions.get() {
+            let parent = match proof {
+                Proof::Own(token) => Self::Token(token.expose_secret().to_owned()),
+                Proof::Provider(uid) => Self::Provider(uid.clone()),
+            };
+            return Some((parent, *until));
+        }
+        let leaf: &Arc<Verified> = extensions.get::<Peer>()?.verified.as_ref()?;
+        let Identity::User { name, .. } = &leaf.identity else { return None };
+        let (serial, authority) = (leaf.serial.clone(), leaf.authority.map(SpkiPin::to_hex));
+        Some((Self::Certificate { user: name.clone(), serial, issued: leaf.issued_at, authority }, leaf.not_after))
+    }
+}
+
+/// The associated data of a cluster's keys. No store key looks like it.
+fn context(cluster: &str) -> String {
+    format!("access key for cluster {cluster}")
+}
+
+impl AccessKey {
+    /// A new key for the caller, valid until `expires` at the latest.
+    pub fn new(extensions: &Extensions, now: Timestamp, expires: Timestamp) -> Result<Self, ApiError> {
+        let who = extensions.get().and_then(Caller::user_info);
+        let (who, (parent, until)) = who.zip(Parent::of(extensions)).ok_or(ApiError::Unauthorized)?;
+        Ok(Self {
+            user: who.user.to_owned(),
+            groups: who.groups.to_vec(),
+            issued: now,
+            parent,
+            expires: expires.min(until),
+            secret: format!("{:032x}", rand::random::<u128>()),
+        })
+    }
+
+    /// The access key ID for a cluster.
+    pub fn seal(&self, vault: &Vault, cluster: &str) -> Result<String, ApiError> {
+        let sealed = vault.seal(&context(cluster), serde_json::json!(self).to_string().as_bytes());
+        Ok(URL_SAFE_NO_PAD.encode(sealed.map_err(|error| ApiError::Internal { message: error.to_string() })?))
+    }
+
+    /// The record in an ID, if it was issued for this cluster.
+    pub(super) fn open(id: &str, vault: &Vault, cluster: &str) -> Option<Self> {
+        serde_json::from_slice(&vault.open(&context(cluster), &URL_SAFE_NO_PAD.decode(id).ok()?).ok()?).ok()
+    }
+
+    /// The user that the key stands for, unless it has expired or was revoked.
+    pub(super) fn caller(&self, rights: &AuthorizationCache, denied: &Denied, now: Timestamp) -> Option<Caller> {
+        let is_revoked = |user: &str, issued: Timestamp| {
+            let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
+            denied.identities.get(&identity.path()).is_some_and(|until| issued <= *until)
+        };
+        let mut groups = self.groups.clone();
+        let parent_is_valid = match &self.parent {
+            Parent::Certificate { user, serial, issued, authority } => {
+                let replaced = denied.authorities.iter().any(|pin| Some(pin.to_hex()) == *authority);
+                !(replaced || denied.serials.contains(serial) || is_revoked(user, *issued))
+            }
+            Parent::Token(token) => {
+                // A token follows changes to its user's groups.
+                if let (Identity::User { name, groups: current }, _) = rights.authenticate(token, now).ok()?
+                    && name == self.user
+                {
+                    groups.retain(|group| current.contains(group));
+                }
+                true
+            }
+            Parent::Provider(uid) => rights.has_provider(uid),
+        };
+        let valid = parent_is_valid && now < self.expires && !is_revoked(&self.user, self.issued);
+        valid.then(|| Caller(Some(Identity::User { name: self.user.clone(), groups })))
+    }
+}

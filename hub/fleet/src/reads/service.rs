@@ -1,0 +1,143 @@
+//! ReadService: tells agents what the holder of an access key may read.
+//!
+//! Agents rely on an earlier answer while they get `Unavailable`, so no refusal may have that code.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use fluvial_certs::DenyList;
+use fluvial_hub_core::access::{Caller, Denied, Verb, authorize};
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::{Objects, PAGE};
+use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_hub_core::status::ApiError;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::{DATA_GROUP, Dataset};
+use fluvial_model::manifest::Root;
+use fluvial_model::names::printable;
+use fluvial_model::reads::DatasetVersion;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::route;
+use fluvial_proto::v1::read_service_server::ReadService;
+use fluvial_proto::v1::{ListReadableRequest, ReadGrant, ReadRequest, ReadableNames};
+use fluvial_raft::{Consistency, ListRequest};
+use serde_json::json;
+use tonic::{Request, Response, Status};
+
+use super::AccessKey;
+use super::lookup::{secrets, sources};
+use crate::sessions::{self, SessionContext};
+
+/// Pages of datasets that one listing may examine.
+const MAX_PAGES: usize = 10;
+
+/// The service.
+pub struct ReadCalls {
+    objects: Objects,
+    denied: Arc<DenyList>,
+    clock: SharedClock,
+    rights: AuthorizationCache,
+}
+
+fn unavailable(error: impl Into<ApiError>) -> Status {
+    Status::unavailable(error.into().to_string())
+}
+
+impl ReadCalls {
+    pub fn new(context: &SessionContext, rights: AuthorizationCache) -> Self {
+        Self {
+            objects: context.objects.clone(),
+            denied: context.denied.clone(),
+            clock: context.issuer.clock.clone(),
+            rights,
+        }
+    }
+
+    fn authenticate(&self, id: &str, cluster: &str) -> Result<(AccessKey, Caller), Status> {
+        let invalid =
+            |why| Status::invalid_argument(format!("the access key {why}: get one with `fluvial dataset s3`"));
+        let key =
+            AccessKey::open(id, &self.objects.vault, cluster).ok_or_else(|| invalid("is not for this endpoint"))?;
+        if !self.rights.are_known() {
+            return Err(Status::unavailable("this hub is starting: try again"));
+        }
+        let caller = key.caller(&self.rights, &self.denied.current(), self.clock.now());
+        Ok((key, caller.ok_or_else(|| invalid("has expired or was revoked"))?))
+    }
+
+    fn may_get(&self, caller: &Caller, subresource: &str, namespace: &str, name: &str) -> Result<(), Denied> {
+        let on = ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name };
+        authorize(&self.rights, caller, Verb::Get, on)
+    }
+}
+
+#[tonic::async_trait]
+impl ReadService for ReadCalls {
+    async fn authorize(&self, request: Request<ReadRequest>) -> Result<Response<ReadGrant>, Status> {
+        let cluster = sessions::caller(&request)?;
+        let ReadRequest { access_key, namespace, dataset: name, root } = request.into_inner();
+        let (key, caller) = self.authenticate(&access_key, &cluster)?;
+        let valid_ms = u64::try_from(key.expires.duration_since(self.clock.now()).as_millis()).unwrap_or_default();
+        let grant = ReadGrant { secret_key: key.secret, valid_ms, ..ReadGrant::default() };
+        if name.is_empty() {
+            return Ok(Response::new(grant));
+        }
+        self.may_get(&caller, "file", &namespace, &name)
+            .map_err(|denied| Status::permission_denied(denied.to_string()))?;
+        let about = |what: &str| format!("dataset \"{}/{}\" {what}", printable(&namespace), printable(&name));
+        let found = self.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await;
+        let dataset = found.map_err(unavailable)?.ok_or_else(|| Status::not_found(about("does not exist")))?.object;
+        let root = Some(root).filter(|root| !root.is_empty()).or_else(|| dataset.status.as_ref()?.root.clone());
+        let root = root.ok_or_else(|| Status::failed_precondition(about("has not been scanned yet")))?;
+        let no_version = || Status::not_found(about(&format!("has no source with version \"{}\"", printable(&root))));
+        let root: Root = root.parse().map_err(|_| no_version())?;
+        let sources = sources(&self.objects, &dataset, root).await.map_err(unavailable)?;
+        if sources.is_empty() {
+            return Err(no_version());
+        }
+        let source = route::nearest(&sources, &cluster).ok_or_else(|| {
+            let advice = "`fluvial dataset s3` finds an endpoint that can read it";
+            Status::failed_precondition(about(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
+        })?;
+        Ok(Response::new(ReadGrant {
+            secrets: secrets(&self.objects, &source.endpoints).await.map_err(unavailable)?,
+            version: json!(DatasetVersion::new(&dataset, root, source)).to_string().into(),
+            sources: json!(source.endpoints).to_string().into(),
+            may_list: self.may_get(&caller, "tree", &namespace, &name).is_ok(),
+            ..grant
+        }))
+    }
+
+    async fn list_readable(&self, request: Request<ListReadableRequest>) -> Result<Response<ReadableNames>, Status> {
+        let cluster = sessions::caller(&request)?;
+        let ListReadableRequest { access_key, namespace, prefix } = request.into_inner();
+        let (_, caller) = self.authenticate(&access_key, &cluster)?;
+        let (all, of_namespaces) = (Dataset::INFO.prefix(), namespace.is_empty());
+        let prefix = if of_namespaces { format!("{all}{prefix}") } else { Dataset::INFO.key(&namespace, &prefix) };
+        let (mut names, mut after) = (BTreeSet::new(), None);
+        for _ in 0..MAX_PAGES {
+            let request = ListRequest {
+                prefix: prefix.clone(),
+                after: after.take(),
+                limit: Some(PAGE),
+                ..ListRequest::default()
+            };
+            let page = self.objects.store.list(request).await.map_err(unavailable)?;
+            for item in &page.items {
+                let Some((namespace, name)) = item.key.strip_prefix(&all).and_then(|rest| rest.split_once('/')) else {
+                    continue;
+                };
+                if self.may_get(&caller, "file", namespace, name).is_ok() {
+                    names.insert(if of_namespaces { namespace } else { name }.to_owned());
+                }
+                // After one readable dataset, skip the rest of the namespace. "~" sorts after every name.
+                let settled = of_namespaces && names.contains(namespace);
+                after = Some(Dataset::INFO.key(namespace, if settled { "~" } else { name }));
+            }
+            if !page.more {
+                return Ok(Response::new(ReadableNames { names: names.into_iter().collect() }));
+            }
+        }
+        Err(Status::failed_precondition(format!("more than {} datasets match: use a longer prefix", MAX_PAGES * PAGE)))
+    }
+}

@@ -1,0 +1,283 @@
+//! ④⑦ Agent sessions: sending assignments and receiving reports.
+//!
+//! A session is one agent's stream. The agent identifies itself ([`agent_identity`]), receives missing and changed
+//! assignments ([`feed`], with Secrets watched by [`secrets`]) and its rate allocations ([`rates`]), and sends reports
+//! ([`reports`]). [`event_loop`] runs it; [`registry`] routes requests to this hub's sessions; [`hubs`] lets other hubs
+//! send them too.
+//!
+//! Invariants: the certificate determines the cluster; only one agent instance per cluster is active; the send queue
+//! holds ids, so a slow agent costs no extra memory and gets the latest state; a report is acknowledged only once
+//! stored or obsolete.
+//!
+//! Deliberately absent: planning (the planner) and liveness decisions (`model::liveness`).
+
+mod agent_identity;
+mod context;
+mod event_loop;
+mod feed;
+mod grpc_status;
+pub mod hubs;
+mod rates;
+mod registry;
+mod reports;
+mod secrets;
+mod store_epoch;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_certs::Identity;
+use fluvial_certs::listen::Peer;
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::registrations::Registrar;
+use fluvial_hub_core::status::ApiError;
+use fluvial_model::kinds::Cluster;
+use fluvial_model::registration::DatasetRegistration;
+use fluvial_model::registration::operation::OperationRegistration;
+use fluvial_proto::services::ResponseStream;
+use fluvial_proto::v1;
+use fluvial_proto::v1::agent_service_server::AgentService;
+use fluvial_raft::Consistency;
+pub use rates::Rates;
+pub use registry::{AskError, Registry};
+pub use secrets::SecretChanges;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::{Request, Response, Status, Streaming};
+
+use self::context::Outgoing;
+pub use self::context::SessionContext;
+use self::grpc_status::object_status;
+pub use self::store_epoch::{EPOCH_KEY, epoch};
+use crate::blocks::{BlockError, block_hash};
+
+/// Messages buffered per agent; the rest are queued as ids. An assignment can be a megabyte, and an agent that does not
+/// read keeps the buffer full.
+const OUTBOUND: usize = 4;
+/// Maximum block hashes per request.
+const MAX_NAMES: usize = 1000;
+/// The next block of a push must come within this time.
+const NEXT_BLOCK: Duration = Duration::from_secs(30);
+
+#[allow(clippy::boxed_local, reason = "the value arrives boxed from a channel")]
+fn unboxed(outgoing: Outgoing) -> Result<v1::HubMessage, Status> {
+    *outgoing
+}
+
+/// The service that agents call.
+#[derive(Clone)]
+pub struct Sessions {
+    context: SessionContext,
+    tasks: TaskTracker,
+    ending: CancellationToken,
+}
+
+impl Sessions {
+    #[must_use]
+    pub fn new(context: SessionContext) -> Self {
+        Self { context, tasks: TaskTracker::new(), ending: CancellationToken::new() }
+    }
+
+    /// A store handle that audits writes as the calling agent's.
+    fn recorded<T>(&self, request: &Request<T>, verb: &str) -> Objects {
+        let act = AuditAction::of_fleet(verb, "offers", "");
+        self.context.objects.recorded(&origin(request), act, 200, &self.context.issuer.clock)
+    }
+
+    /// The cluster's registrations, written through `objects`.
+    fn registrar<'a>(&'a self, objects: &'a Objects, cluster: &'a str) -> Registrar<'a> {
+        Registrar { objects, clock: &self.context.issuer.clock, cluster }
+    }
+
+    /// Refuses a cluster that was removed.
+    async fn is_member(&self, cluster: &str) -> Result<(), Status> {
+        let found = self.context.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await;
+        match found.map_err(|error| object_status(&error))? {
+            Some(_) => Ok(()),
+            None => Err(Status::permission_denied(format!("cluster \"{cluster}\" was removed: join again"))),
+        }
+    }
+
+    /// Redirects every agent to another hub and waits until the sessions have ended.
+    pub async fn shutdown(&self) {
+        self.ending.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+/// The calling agent's cluster.
+pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
+    let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
+    match peer.map(|verified| &verified.identity) {
+        Some(Identity::Cluster { name }) => Ok(name.clone()),
+        _ => Err(Status::permission_denied("only the agent of a cluster may call this")),
+    }
+}
+
+/// The caller, for the audit log.
+fn origin<T>(request: &Request<T>) -> Origin {
+    request.extensions().get::<Origin>().cloned().unwrap_or_default()
+}
+
+/// Decodes an agent's registration.
+fn offered<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<T, Status> {
+    serde_json::from_slice(json)
+        .map_err(|error| Status::invalid_argument(format!("the registration is not a valid {what}: {error}")))
+}
+
+/// Converts an API error into a gRPC status.
+fn api_status(error: &ApiError) -> Status {
+    let message = error.to_string();
+    match error.code().as_u16() {
+        400 | 422 | 413 => Status::invalid_argument(message),
+        403 => Status::failed_precondition(message),
+        409 if matches!(error, ApiError::AlreadyExists(_)) => Status::already_exists(message),
+        409 => Status::aborted(message),
+        _ => Status::unavailable(message),
+    }
+}
+
+fn block_status(error: &BlockError) -> Status {
+    match error {
+        BlockError::TooLarge { .. } | BlockError::Mismatch { .. } | BlockError::Name { .. } => {
+            Status::invalid_argument(error.to_string())
+        }
+        _ => {
+            tracing::error!(error = error as &dyn std::error::Error, "cannot store or read a block");
+            Status::internal(error.to_string())
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl AgentService for Sessions {
+    type SessionStream = ResponseStream<v1::HubMessage>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::AgentMessage>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        if self.ending.is_cancelled() {
+            return Err(Status::unavailable("this hub is shutting down"));
+        }
+        let cluster = caller(&request)?;
+        let verified = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
+        let authority = verified.and_then(|verified| verified.authority);
+        let (outbound, messages) = mpsc::channel(OUTBOUND);
+        // The reply starts at once: an agent may wait for it before it sends `Hello`.
+        let session = event_loop::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
+        self.tasks.spawn(session.run(request.into_inner()));
+        Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(unboxed))))
+    }
+
+    async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
+        let name = caller(&request)?;
+        let issuer = &self.context.issuer;
+        let csr = issuer.read(&request.get_ref().csr)?;
+        self.is_member(&name).await?;
+        let certificate = issuer.renew(&csr, &request).await?;
+        Ok(Response::new(v1::RenewResponse { certificate, ca: issuer.roots() }))
+    }
+
+    async fn put_blocks(
+        &self,
+        request: Request<Streaming<v1::Block>>,
+    ) -> Result<Response<v1::PutBlocksResponse>, Status> {
+        caller(&request)?;
+        let mut blocks = request.into_inner();
+        let mut stored = 0;
+        loop {
+            let next = tokio::time::timeout(NEXT_BLOCK, blocks.message()).await;
+            let next = next.map_err(|_| Status::deadline_exceeded("the next block did not arrive in time"))?;
+            let Some(block) = next? else { return Ok(Response::new(v1::PutBlocksResponse { stored })) };
+            let hash = block_hash(&block.hash).map_err(|error| block_status(&error))?;
+            self.context.blocks.put(hash, block.data).await.map_err(|error| block_status(&error))?;
+            stored += 1;
+        }
+    }
+
+    async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
+        caller(&request)?;
+        let hash = block_hash(&request.get_ref().hash).map_err(|error| block_status(&error))?;
+        let found = self.context.blocks.get(hash).await.map_err(|error| block_status(&error))?;
+        let data = found.ok_or_else(|| Status::not_found(format!("no hub has block {hash}")))?;
+        Ok(Response::new(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))
+    }
+
+    async fn missing_blocks(&self, request: Request<v1::BlockNames>) -> Result<Response<v1::BlockNames>, Status> {
+        caller(&request)?;
+        let names = request.into_inner().hashes;
+        if names.len() > MAX_NAMES {
+            return Err(Status::invalid_argument(format!("{} blocks; at most {MAX_NAMES} at a time", names.len())));
+        }
+        let hashes: Result<Vec<_>, _> = names.iter().map(|name| block_hash(name)).collect();
+        let hashes = hashes.map_err(|error| block_status(&error))?;
+        let missing = self.context.blocks.incomplete(hashes).await.map_err(|error| block_status(&error))?;
+        let hashes = missing.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
+        Ok(Response::new(v1::BlockNames { hashes }))
+    }
+
+    async fn offer(&self, request: Request<v1::Offering>) -> Result<Response<v1::Taken>, Status> {
+        let cluster = caller(&request)?;
+        let registration: DatasetRegistration = offered(&request.get_ref().offer, "dataset")?;
+        let objects = self.recorded(&request, "offer");
+        let taken = self.registrar(&objects, &cluster).take(&registration).await.map_err(|error| api_status(&error))?;
+        Ok(Response::new(v1::Taken { name: taken.name }))
+    }
+
+    async fn offer_operation(
+        &self,
+        request: Request<v1::OperationOffering>,
+    ) -> Result<Response<v1::OperationStanding>, Status> {
+        let cluster = caller(&request)?;
+        let registration: OperationRegistration = offered(&request.get_ref().offer, "operation")?;
+        let objects = self.recorded(&request, "offer");
+        let status = self
+            .registrar(&objects, &cluster)
+            .register_operation(&registration)
+            .await
+            .map_err(|error| api_status(&error))?;
+        let status = serde_json::to_vec(&status).map_err(|error| Status::internal(error.to_string()))?.into();
+        Ok(Response::new(v1::OperationStanding { status }))
+    }
+
+    async fn keep_offers(&self, request: Request<v1::Offered>) -> Result<Response<v1::KeptOffers>, Status> {
+        let cluster = caller(&request)?;
+        let objects = self.recorded(&request, "delete");
+        let v1::Offered { names, operations } = request.into_inner();
+        let [names, operations] =
+            [names, operations].map(|named| named.into_iter().map(|named| (named.namespace, named.name)).collect());
+        let kept = self.registrar(&objects, &cluster).retain(&names, &operations).await;
+        let let_go = kept.map_err(|error| api_status(&error))?;
+        Ok(Response::new(v1::KeptOffers { let_go }))
+    }
+
+    async fn admit_node(&self, request: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
+        let cluster = caller(&request)?;
+        let (issuer, origin) = (&self.context.issuer, origin(&request));
+        let v1::AdmitNodeRequest { node, csr, dataset, namespace } = request.into_inner();
+        let csr = issuer.read(&csr)?;
+        let of = cluster.clone();
+        let identity = match (dataset.is_empty(), namespace.is_empty()) {
+            (true, true) => Identity::Node { cluster: of, name: node.clone() },
+            (false, true) => Identity::Reader { cluster: of, dataset },
+            (true, false) => Identity::Claims { cluster: of, namespace },
+            (false, false) => {
+                return Err(Status::invalid_argument("a pod either reads a dataset or exports claims, not both"));
+            }
+        };
+        identity.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.is_member(&cluster).await?;
+        let certificate = issuer.issue(&csr, &identity, None, &origin).await?;
+        let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
+        let (ca, trust_domain) = (issuer.roots(), issuer.keys.trust_domain().to_string());
+        let rest = v1::JoinResponse::default();
+        Ok(Response::new(v1::JoinResponse { certificate, ca, trust_domain, cluster, hubs, node, ..rest }))
+    }
+}

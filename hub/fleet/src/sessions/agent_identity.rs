@@ -1,0 +1,162 @@
+//! The agent identity check, and the agent's self-report in the Cluster status.
+//!
+//! Invariant: the Cluster object names one agent instance. Another can take over only after no hub has seen the first
+//! for a while, so two machines with the same certificate never work concurrently.
+
+use std::time::Duration;
+
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::kinds::cluster::ClusterStatus;
+use fluvial_model::kinds::{Cluster, MediumUsage};
+use fluvial_model::report::AgentReport;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_proto::v1;
+use fluvial_raft::{Consistency, StoreError};
+use tonic::Status;
+
+use super::AskError;
+use super::context::SessionContext;
+use super::grpc_status::object_status;
+
+/// After this much silence another installation may take over: three heartbeats.
+pub(super) const TAKEOVER: Duration = Duration::from_secs(15);
+/// How long a live agent process has to answer a probe.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Attempts on conflict. The planner writes the same object, but repeated conflicts are rare.
+const TRIES: usize = 10;
+/// Maximum length of an instance id; agents use a UUID.
+const MAX_INSTANCE: usize = 128;
+
+/// Makes the instance in `report` the active agent of `cluster` and stores its self-report.
+pub(super) async fn claim(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
+    if report.instance.is_empty() || report.instance.len() > MAX_INSTANCE {
+        return Err(Status::invalid_argument(format!("the agent's instance must be 1 to {MAX_INSTANCE} bytes long")));
+    }
+    write(context, cluster, report, true).await
+}
+
+/// Stores the self-report of the cluster's active agent.
+pub(super) async fn update(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
+    write(context, cluster, report, false).await
+}
+
+async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_take: bool) -> Result<(), Status> {
+    for _ in 0..TRIES {
+        let found = context.objects.get::<Cluster>("", name, Consistency::Linearizable).await;
+        let Some(stored) = found.map_err(|error| object_status(&error))? else {
+            return Err(Status::permission_denied(format!("cluster \"{name}\" was removed: join again")));
+        };
+        let mut cluster = stored.object;
+        let before = cluster.status.clone().unwrap_or_default();
+        let other = !before.instance.is_empty() && before.instance != report.instance;
+        if other && (!may_take || is_alive(context, name, &report.instance).await) {
+            return Err(Status::already_exists(format!(
+                "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
+            )));
+        }
+        let after = merge_report(before.clone(), report);
+        if after == before {
+            return Ok(());
+        }
+        cluster.status = Some(after);
+        let value = context.objects.encode(&cluster).map_err(|error| object_status(&error))?;
+        match context.objects.txn(Txn::replace(cluster.key(), stored.revision, value)).await {
+            Ok(TxnOutcome::Committed { .. }) => return Ok(()),
+            Ok(TxnOutcome::Conflict { .. })
+            | Err(ObjectError::Store { source: StoreError::UnknownOutcome { .. }, .. }) => {}
+            Err(error) => return Err(object_status(&error)),
+        }
+    }
+    Err(Status::aborted(format!("cluster \"{name}\" is being modified concurrently: try again")))
+}
+
+/// Rejects a second process of the same instance, for example on a copied data directory, while the first still
+/// answers.
+///
+/// A killed process does not answer, so its successor need not wait for the liveness timeout.
+pub(super) async fn check_single_process(
+    context: &SessionContext,
+    cluster: &str,
+    report: &AgentReport,
+) -> Result<(), Status> {
+    let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::WhichProcess(v1::WhichProcess {})) };
+    let asked = tokio::time::timeout(RESPONSE_TIMEOUT, context.registry.ask(cluster, ask.clone())).await;
+    let reply = match asked {
+        Ok(Err(AskError::NotHere { .. })) => {
+            context.peers.ask_agent(cluster, &ask, RESPONSE_TIMEOUT).await.ok().flatten().unwrap_or_default()
+        }
+        Ok(Ok(reply)) => reply,
+        Ok(Err(_)) | Err(_) => v1::AskReply::default(),
+    };
+    if reply.data.is_empty() || report.process.is_empty() || reply.data == report.process.as_bytes() {
+        return Ok(());
+    }
+    Err(Status::already_exists(format!(
+        "another agent with the same identity is connected for cluster \"{cluster}\": do not run two agents on \
+         copies of one data directory"
+    )))
+}
+
+/// Whether an installation other than `instance` has, or just had, a session at any hub.
+async fn is_alive(context: &SessionContext, cluster: &str, instance: &str) -> bool {
+    context.registry.instance(cluster).is_some_and(|live| live != instance)
+        || context.liveness.time_since_heartbeat(cluster).is_some_and(|silence| silence < TAKEOVER)
+        || context.peers.session_elsewhere(cluster).await
+}
+
+/// Merges the agent's self-report into the status. The planner owns the other fields.
+fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatus {
+    let sum = |of: fn(&MediumUsage) -> u64| {
+        report.nodes.iter().flat_map(|node| &node.media).map(of).fold(0, u64::saturating_add)
+    };
+    status.platform.clone_from(&report.platform);
+    status.agent_version.clone_from(&report.version);
+    status.engines.clone_from(&report.engines);
+    status.nodes.clone_from(&report.nodes);
+    status.instance.clone_from(&report.instance);
+    status.machine.clone_from(&report.machine);
+    status.address.clone_from(&report.address);
+    status.capacity_bytes = sum(|medium| medium.capacity_bytes);
+    status.used_bytes = sum(|medium| medium.cached_bytes);
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::kinds::{ClusterState, NodeUsage};
+
+    use super::*;
+
+    #[test]
+    fn agent_report_does_not_change_the_cluster_state() {
+        let medium = |cached_bytes, capacity_bytes| MediumUsage { medium: "SSD".into(), cached_bytes, capacity_bytes };
+        let node = |media| NodeUsage { node: "n".into(), media, ..NodeUsage::default() };
+        let report = AgentReport {
+            platform: "host".into(),
+            version: "1".into(),
+            instance: "i".into(),
+            machine: String::new(),
+            address: "h:1".into(),
+            claims: Default::default(),
+            process: "p".into(),
+            has_engine_data: false,
+            engines: vec!["nodecache".into()],
+            nodes: vec![node(vec![medium(1, 10), medium(2, 20)]), node(vec![medium(4, u64::MAX)])],
+        };
+        let before = ClusterStatus { state: ClusterState::Suspect, observed_generation: 3, ..ClusterStatus::default() };
+        let expected = ClusterStatus {
+            platform: "host".into(),
+            agent_version: "1".into(),
+            instance: "i".into(),
+            machine: String::new(),
+            address: "h:1".into(),
+            engines: vec!["nodecache".into()],
+            nodes: report.nodes.clone(),
+            capacity_bytes: u64::MAX,
+            used_bytes: 7,
+            ..before.clone()
+        };
+        assert_eq!(merge_report(before, &report), expected);
+    }
+}

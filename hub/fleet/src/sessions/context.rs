@@ -1,0 +1,39 @@
+//! ④⑦ The state that all sessions of a hub share.
+
+use std::sync::Arc;
+
+use fluvial_certs::DenyList;
+use fluvial_hub_core::liveness::Liveness;
+use fluvial_hub_core::objects::Objects;
+use fluvial_proto::v1;
+use tokio::sync::watch;
+use tonic::Status;
+
+use super::rates::Rates;
+use super::registry::Registry;
+use super::secrets::SecretChanges;
+use crate::blocks::Blocks;
+use crate::enrol::Issuer;
+use crate::peers::Peers;
+
+/// A message to an agent, boxed because a channel preallocates 32 slots.
+pub(super) type Outgoing = Box<Result<v1::HubMessage, Status>>;
+
+/// What all sessions of a hub share.
+#[derive(Clone)]
+pub struct SessionContext {
+    pub objects: Objects,
+    pub liveness: Arc<Liveness>,
+    pub registry: Arc<Registry>,
+    pub secrets: SecretChanges,
+    pub rates: Rates,
+    pub blocks: Blocks,
+    pub peers: Arc<Peers>,
+    pub issuer: Issuer,
+    /// The certificate deny list, also sent to agents.
+    pub denied: Arc<DenyList>,
+    /// Changes whenever `denied` does.
+    pub denied_changed: watch::Receiver<u64>,
+    /// Whether this hub was restored and has not caught up: see [`crate::recovery`].
+    pub recovering: watch::Receiver<bool>,
+}

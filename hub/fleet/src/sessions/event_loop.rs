@@ -1,0 +1,357 @@
+//! The event loop of one session.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::SpkiPin;
+use fluvial_model::liveness::{HEARTBEAT, UNREACHABLE_AFTER};
+use fluvial_model::report::{AgentReport, Report, StoredReport};
+use fluvial_model::store::Revision;
+use fluvial_proto::v1;
+use fluvial_proto::v1::agent_message::Message as FromAgent;
+use fluvial_proto::v1::hub_message::Message as ToAgent;
+use jiff::Timestamp;
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::{Status, Streaming};
+
+use super::agent_identity;
+use super::context::{Outgoing, SessionContext};
+use super::feed::{Feed, Queue};
+use super::grpc_status::{object_status, store_status};
+use super::rates::RateSender;
+use super::registry::SessionEntry;
+use super::reports::{Inbox, Writer};
+use super::store_epoch::epoch;
+use crate::recovery;
+
+/// Timeout for the agent's first message, `Hello`.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum outstanding requests per agent.
+const MAX_PENDING_REQUESTS: usize = 64;
+/// Sessions last about an hour so that agents rebalance across hubs; jitter keeps them from moving together.
+const SESSION_LIFETIME: Duration = Duration::from_secs(3600);
+const LIFETIME_JITTER: f64 = 0.25;
+/// Maximum random reconnect delay for redirected agents.
+const MAX_RECONNECT_DELAY_MS: u64 = 2000;
+/// Denied identities in one message, each of some 100 bytes.
+const DENY_LIST_BATCH: usize = 1000;
+/// Time allowed per agent when spreading out a fleet-wide renewal.
+const RENEWAL_MS: u64 = 20;
+/// Timeout for sending the final message.
+const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Session {
+    context: SessionContext,
+    cluster: String,
+    /// The CA that issued the agent's certificate.
+    authority: Option<SpkiPin>,
+    outbound: mpsc::Sender<Outgoing>,
+    ending: CancellationToken,
+}
+
+/// Pending outgoing messages other than assignments.
+#[derive(Default)]
+struct ControlMessages {
+    heartbeat: Option<u64>,
+    /// Unsent requests; at most [`MAX_PENDING_REQUESTS`] including those in `pending_requests`.
+    questions: Vec<v1::Ask>,
+    pending_requests: HashMap<u64, oneshot::Sender<v1::AskReply>>,
+    last_request_id: u64,
+    /// Unsent deny list updates.
+    denied: Vec<v1::Denied>,
+    rates: RateSender,
+    /// Asks the agent to renew its certificate after this many milliseconds.
+    renew_after_ms: Option<u64>,
+}
+
+/// Why a session ends.
+enum End {
+    /// The agent ended it, or its connection broke.
+    Left,
+    /// The agent should reconnect, to any hub.
+    Move,
+    Refused(Status),
+}
+
+impl From<Status> for End {
+    fn from(status: Status) -> Self {
+        Self::Refused(status)
+    }
+}
+
+impl Session {
+    pub(super) fn new(
+        context: SessionContext,
+        cluster: String,
+        authority: Option<SpkiPin>,
+        outbound: mpsc::Sender<Outgoing>,
+        ending: CancellationToken,
+    ) -> Self {
+        Self { context, cluster, authority, outbound, ending }
+    }
+
+    pub(super) async fn run(self, inbound: Streaming<v1::AgentMessage>) {
+        let end = match Box::pin(self.serve(inbound)).await {
+            Ok(end) | Err(end) => end,
+        };
+        let last = match end {
+            End::Left => return tracing::debug!(cluster = self.cluster, "session over"),
+            End::Move => Ok(message(ToAgent::MoveAfterMs(rand::random_range(0..MAX_RECONNECT_DELAY_MS)))),
+            End::Refused(status) => {
+                tracing::info!(cluster = self.cluster, code = ?status.code(), why = status.message(), "session refused");
+                Err(status)
+            }
+        };
+        // If the send times out, closing the stream is enough.
+        let _ = self.outbound.send_timeout(Box::new(last), FINAL_MESSAGE_TIMEOUT).await;
+    }
+
+    async fn serve(&self, mut inbound: Streaming<v1::AgentMessage>) -> Result<End, End> {
+        let hello = self.hello(&mut inbound).await?;
+        let report = AgentReport::from_json(&hello.agent_report)
+            .map_err(|error| Status::invalid_argument(format!("the agent's report cannot be read: {error}")))?;
+        let epoch = epoch(&self.context.objects).await.map_err(|error| store_status(&error))?;
+        if hello.newest_epoch > epoch {
+            tracing::error!(
+                cluster = self.cluster,
+                "an agent has seen hubs that replaced this one: shut this hub down permanently"
+            );
+            return Err(Status::unavailable(
+                "this hub is one of the hubs replaced by a restore, and this agent has already seen their \
+                 replacement",
+            )
+            .into());
+        }
+        let recovering = recovery::in_progress(&self.context.objects).await.map_err(|error| store_status(&error))?;
+        let recovering = recovering.is_some();
+        Box::pin(agent_identity::claim(&self.context, &self.cluster, &report)).await?;
+        Box::pin(agent_identity::check_single_process(&self.context, &self.cluster, &report)).await?;
+        // Subscribe before reading, so that a concurrent change is seen twice rather than missed.
+        let secrets = self.context.secrets.subscribe();
+        let entry = self.context.registry.enter(&self.cluster, &report.instance);
+        self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
+        let cursor = Revision(hello.cursor);
+        let feed = Box::pin(Feed::open(&self.context.objects, &self.cluster, hello.epoch == epoch, cursor)).await;
+        let feed = feed.map_err(|error| object_status(&error))?;
+        tracing::info!(cluster = self.cluster, full = feed.full, cursor = cursor.0, "session begins");
+        let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
+        self.send(ToAgent::Welcome(v1::Welcome { epoch, full: feed.full, hubs, recovering })).await?;
+        let caught_up = caught_up(self.context.recovering.clone(), recovering);
+        self.run_loop(inbound, feed, secrets, entry, caught_up).await
+    }
+
+    async fn hello(&self, inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, End> {
+        let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
+        match first {
+            Ok(Ok(Some(v1::AgentMessage { message: Some(FromAgent::Hello(hello)) }))) => Ok(hello),
+            Ok(Ok(Some(_))) => Err(Status::invalid_argument("the first message must be a hello").into()),
+            Ok(Ok(None) | Err(_)) => Err(End::Left),
+            Err(_) => Err(Status::deadline_exceeded("no hello message received").into()),
+        }
+    }
+
+    async fn send(&self, what: ToAgent) -> Result<(), End> {
+        self.outbound.send(Box::new(Ok(message(what)))).await.map_err(|_| End::Left)
+    }
+
+    async fn run_loop(
+        &self,
+        mut inbound: Streaming<v1::AgentMessage>,
+        feed: Feed,
+        mut secrets: broadcast::Receiver<Option<Arc<str>>>,
+        mut entry: SessionEntry,
+        caught_up: impl Future<Output = ()>,
+    ) -> Result<End, End> {
+        let Feed { mut watch, mut queue, .. } = feed;
+        let inbox = Inbox::default();
+        let writer =
+            Writer { context: &self.context, cluster: &self.cluster, inbox: &inbox, outbound: self.outbound.clone() };
+        let mut writing = std::pin::pin!(writer.run());
+        let mut control = ControlMessages::default();
+        let mut denied_changed = self.context.denied_changed.clone();
+        denied_changed.mark_unchanged();
+        let mut denied = self.context.denied.current();
+        control.deny(&denied.identities, &BTreeMap::new());
+        let mut rates = self.context.rates.subscribe();
+        control.rates.enqueue(&rates.borrow_and_update(), &self.cluster);
+        let mut authorities = self.context.issuer.keys.changed();
+        if self.authority != Some(authorities.borrow_and_update().issuing.spki_pin()) {
+            control.renew_after_ms = Some(self.renewal_wait());
+        }
+        let mut caught_up = std::pin::pin!(caught_up);
+        let mut last_received = Instant::now();
+        let mut tick = tokio::time::interval(HEARTBEAT);
+        let mut life = std::pin::pin!(tokio::time::sleep(
+            SESSION_LIFETIME.mul_f64(rand::random_range(1.0 - LIFETIME_JITTER..1.0 + LIFETIME_JITTER))
+        ));
+        loop {
+            tokio::select! {
+                received = inbound.message() => {
+                    if let Err(status) = &received && status.code() == tonic::Code::OutOfRange {
+                        tracing::warn!(cluster = self.cluster, "an agent is disconnected: {}", status.message());
+                    }
+                    let Ok(Some(received)) = received else { return Ok(End::Left) };
+                    last_received = Instant::now();
+                    self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
+                    self.receive(received, &inbox, &mut control)?;
+                }
+                events = watch.next() => queue.enqueue_changed(&events.map_err(|error| store_status(&error))?),
+                change = secrets.recv() => match change {
+                    Ok(key) => queue.enqueue_secret_users(key.as_deref()),
+                    Err(broadcast::error::RecvError::Lagged(_)) => queue.enqueue_secret_users(None),
+                    Err(broadcast::error::RecvError::Closed) => return Ok(End::Move),
+                },
+                room = self.outbound.reserve(), if control.has_work() || queue.has_work(watch.revision()) => {
+                    let Ok(room) = room else { return Ok(End::Left) };
+                    if let Some(next) = Box::pin(next_message(&mut control, &mut queue, watch.revision())).await? {
+                        room.send(Box::new(Ok(message(next))));
+                    }
+                }
+                question = entry.questions.recv(), if control.pending_requests.len() < MAX_PENDING_REQUESTS => {
+                    // The registry drops the sender only when this session is replaced.
+                    let Some(question) = question else { return Err(superseded()) };
+                    control.ask(question.ask, question.answer);
+                }
+                status = writing.as_mut() => return Err(status.into()),
+                _ = tick.tick() => {
+                    if last_received.elapsed() > UNREACHABLE_AFTER {
+                        return Err(Status::deadline_exceeded("the agent stopped responding").into());
+                    }
+                    control.forget_abandoned();
+                    queue.schedule_synced();
+                }
+                Ok(()) = denied_changed.changed() => {
+                    let now = self.context.denied.current();
+                    control.deny(&now.identities, &denied.identities);
+                    denied = now;
+                }
+                Ok(()) = authorities.changed() => control.renew_after_ms = Some(self.renewal_wait()),
+                Ok(()) = rates.changed() => control.rates.enqueue(&rates.borrow_and_update(), &self.cluster),
+                () = entry.replaced.cancelled() => return Err(superseded()),
+                () = life.as_mut() => return Ok(End::Move),
+                // The recovery is over: make the agent reconnect and resync.
+                () = caught_up.as_mut() => return Ok(End::Move),
+                () = self.ending.cancelled() => return Ok(End::Move),
+            }
+        }
+    }
+
+    /// A random delay that spreads the renewals of this hub's agents.
+    fn renewal_wait(&self) -> u64 {
+        let sessions = u64::try_from(self.context.registry.sessions()).unwrap_or(u64::MAX);
+        rand::random_range(0..=sessions.saturating_mul(RENEWAL_MS))
+    }
+
+    fn receive(&self, message: v1::AgentMessage, inbox: &Inbox, control: &mut ControlMessages) -> Result<(), Status> {
+        let unreadable =
+            |what, error: serde_json::Error| Status::invalid_argument(format!("{what} cannot be read: {error}"));
+        match message.message {
+            Some(FromAgent::Heartbeat(heartbeat)) => control.heartbeat = Some(heartbeat.sequence),
+            Some(FromAgent::Report(report)) => {
+                let content = Report::from_json(&report.report).map_err(|error| unreadable("a report", error))?;
+                let v1::WorkReport { id, generation, sequence, .. } = report;
+                inbox.put(id, StoredReport { generation, sequence, report: content })?;
+            }
+            Some(FromAgent::AgentReport(report)) => {
+                inbox.put_agent(
+                    AgentReport::from_json(&report).map_err(|error| unreadable("the agent's report", error))?,
+                );
+            }
+            Some(FromAgent::Ack(ack)) if !ack.refused.is_empty() => {
+                tracing::warn!(
+                    cluster = self.cluster,
+                    id = ack.id,
+                    generation = ack.generation,
+                    why = ack.refused,
+                    "the agent refused an assignment"
+                );
+            }
+            Some(FromAgent::Ack(ack)) => fluvial_seams::acknowledged(&self.cluster, &ack.id, ack.generation),
+            Some(FromAgent::Reply(reply)) => control.answer(reply),
+            Some(FromAgent::Hello(_)) => return Err(Status::invalid_argument("a second hello")),
+            // Ignore unknown messages from newer agents.
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+/// Waits for the recovery to end if the session began during it; otherwise never returns.
+async fn caught_up(mut recovering: watch::Receiver<bool>, welcomed_so: bool) {
+    // The sender is dropped at shutdown, which ends the session anyway.
+    if !welcomed_so || recovering.wait_for(|recovering| !recovering).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+fn superseded() -> End {
+    End::Refused(Status::aborted("a newer session of this agent took over"))
+}
+
+async fn next_message(
+    control: &mut ControlMessages,
+    queue: &mut Queue,
+    at: Revision,
+) -> Result<Option<ToAgent>, Status> {
+    if let Some(next) = control.next() {
+        return Ok(Some(next));
+    }
+    queue.next(at).await.map_err(|error| object_status(&error))
+}
+
+fn message(message: ToAgent) -> v1::HubMessage {
+    v1::HubMessage { message: Some(message) }
+}
+
+impl ControlMessages {
+    fn has_work(&self) -> bool {
+        self.heartbeat.is_some()
+            || !self.questions.is_empty()
+            || !self.denied.is_empty()
+            || self.rates.waits()
+            || self.renew_after_ms.is_some()
+    }
+
+    fn next(&mut self) -> Option<ToAgent> {
+        let heartbeat = self.heartbeat.take().map(|sequence| ToAgent::Heartbeat(v1::Heartbeat { sequence }));
+        let denied = || self.denied.pop().map(ToAgent::Denied);
+        let rates = || self.rates.take().map(ToAgent::Rates);
+        let renew = || self.renew_after_ms.take().map(ToAgent::RenewAfterMs);
+        heartbeat.or_else(denied).or_else(renew).or_else(rates).or_else(|| self.questions.pop().map(ToAgent::Ask))
+    }
+
+    /// Queues the deny list entries that the agent has not received yet.
+    fn deny(&mut self, now: &BTreeMap<String, Timestamp>, known: &BTreeMap<String, Timestamp>) {
+        let changes = now.iter().filter(|(identity, before)| known.get(*identity) != Some(*before));
+        let identities: Vec<v1::DeniedIdentity> = changes
+            .map(|(identity, before)| v1::DeniedIdentity {
+                identity: identity.clone(),
+                before_ns: i64::try_from(before.as_nanosecond()).unwrap_or(i64::MAX),
+            })
+            .collect();
+        self.denied.extend(identities.chunks(DENY_LIST_BATCH).map(|some| v1::Denied { identities: some.to_vec() }));
+    }
+
+    /// Queues a request under a session-local id, which routes the reply back to the requester.
+    fn ask(&mut self, mut ask: v1::Ask, answer: oneshot::Sender<v1::AskReply>) {
+        self.last_request_id += 1;
+        ask.id = self.last_request_id;
+        self.pending_requests.insert(self.last_request_id, answer);
+        self.questions.push(ask);
+    }
+
+    fn answer(&mut self, reply: v1::AskReply) {
+        // The requester may have stopped waiting.
+        if let Some(answer) = self.pending_requests.remove(&reply.id) {
+            let _ = answer.send(reply);
+        }
+    }
+
+    fn forget_abandoned(&mut self) {
+        self.pending_requests.retain(|_, answer| !answer.is_closed());
+        self.questions.retain(|ask| self.pending_requests.contains_key(&ask.id));
+    }
+}

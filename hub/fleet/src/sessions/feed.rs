@@ -1,0 +1,321 @@
+//! ④ The queue of assignment changes to send to an agent.
+//!
+//! Invariants: the queue holds ids and messages are built at send time, so a slow agent gets the latest state instead
+//! of the history; `Synced` names a revision only after everything up to it was sent; an assignment's generation is the
+//! highest of its own and its Secrets' revisions, so a changed Secret reaches the agents that use it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_model::desired::{Endpoint, Work, assignment_key, assignments_prefix, split_assignment_key};
+use fluvial_model::kinds::Secret;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Event, KeyValue, Revision};
+use fluvial_proto::v1;
+use fluvial_proto::v1::hub_message::Message;
+use fluvial_raft::{Consistency, ListRequest, StoreError, Watch};
+use fluvial_seams::known_bug;
+
+/// A newly opened feed: its watch, initial queue and sync mode.
+pub(super) struct Feed {
+    pub(super) watch: Watch,
+    pub(super) queue: Queue,
+    /// Whether this is a full sync, because the agent's cursor was unusable.
+    pub(super) full: bool,
+}
+
+/// The ids waiting to be sent to one agent.
+pub(super) struct Queue {
+    objects: Objects,
+    cluster: String,
+    /// Id → the newest revision at which we know it changed.
+    pending: BTreeMap<String, Revision>,
+    /// Id → keys of the Secrets that it names.
+    secrets: HashMap<String, BTreeSet<String>>,
+    /// Assignments that are too large to send. The agent keeps its earlier version of each.
+    withheld: BTreeSet<String>,
+    /// The revision of the last `Synced` sent.
+    synced: Option<Revision>,
+    sync_pending: bool,
+}
+
+impl Feed {
+    /// Resumes from the agent's cursor if it is valid in this epoch; otherwise starts a full sync.
+    pub(super) async fn open(
+        objects: &Objects,
+        cluster: &str,
+        same_history: bool,
+        cursor: Revision,
+    ) -> Result<Self, ObjectError> {
+        let prefix = assignments_prefix(cluster);
+        let failed = |source| ObjectError::Store { key: prefix.clone(), source };
+        if same_history && cursor > Revision(0) && cursor <= objects.store.revision() {
+            let after = if known_bug!(FeedSkipsAbsence) { objects.store.revision() } else { cursor };
+            match objects.store.watch(&prefix, after).await {
+                Ok(watch) => {
+                    let listing = list(objects, &prefix, Consistency::Stale).await?;
+                    let mut queue = Queue::new(objects, cluster);
+                    for kv in &listing.items {
+                        queue.resume(kv).await?;
+                    }
+                    return Ok(Self { watch, queue, full: false });
+                }
+                Err(StoreError::Compacted { .. } | StoreError::FutureRevision { .. }) => {}
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        // The agent drops whatever is not listed, so the list must be linearizable.
+        let listing = list(objects, &prefix, Consistency::Linearizable).await?;
+        let watch = objects.store.watch(&prefix, listing.revision).await.map_err(failed)?;
+        let mut queue = Queue::new(objects, cluster);
+        for kv in &listing.items {
+            queue.enqueue(&kv.key, kv.mod_revision);
+        }
+        Ok(Self { watch, queue, full: true })
+    }
+}
+
+async fn list(objects: &Objects, prefix: &str, consistency: Consistency) -> Result<fluvial_raft::Listing, ObjectError> {
+    let request = ListRequest { prefix: prefix.to_owned(), consistency, ..ListRequest::default() };
+    objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix.to_owned(), source })
+}
+
+/// An assignment's generation and resolved Secrets.
+struct Resolved {
+    generation: Revision,
+    values: HashMap<String, String>,
+    secrets: BTreeSet<String>,
+}
+
+impl Queue {
+    fn new(objects: &Objects, cluster: &str) -> Self {
+        Self {
+            objects: objects.clone(),
+            cluster: cluster.to_owned(),
+            pending: BTreeMap::new(),
+            secrets: HashMap::new(),
+            withheld: BTreeSet::new(),
+            synced: None,
+            sync_pending: true,
+        }
+    }
+
+    /// Tracks an assignment that the agent may already have. Resends it if its generation comes from a Secret, since
+    /// the cursor does not cover Secrets.
+    async fn resume(&mut self, kv: &KeyValue) -> Result<(), ObjectError> {
+        let Some((_, id)) = split_assignment_key(&kv.key) else { return Ok(()) };
+        let Some(resolved) = resolve(&self.objects, kv).await? else { return Ok(()) };
+        if resolved.generation > kv.mod_revision {
+            self.pending.insert(id.to_owned(), resolved.generation);
+        }
+        self.remember(id, resolved.secrets);
+        Ok(())
+    }
+
+    fn remember(&mut self, id: &str, secrets: BTreeSet<String>) {
+        if secrets.is_empty() {
+            self.secrets.remove(id);
+        } else {
+            self.secrets.insert(id.to_owned(), secrets);
+        }
+    }
+
+    fn enqueue(&mut self, key: &str, revision: Revision) {
+        if let Some((_, id)) = split_assignment_key(key) {
+            let newest = self.pending.entry(id.to_owned()).or_insert(revision);
+            *newest = revision.max(*newest);
+        }
+    }
+
+    /// Enqueues changed assignments.
+    pub(super) fn enqueue_changed(&mut self, events: &[std::sync::Arc<Event>]) {
+        for event in events {
+            self.enqueue(&event.key, event.revision);
+        }
+    }
+
+    /// Enqueues the assignments that use this Secret, or any Secret if `key` is `None`.
+    pub(super) fn enqueue_secret_users(&mut self, key: Option<&str>) {
+        let names = |keys: &BTreeSet<String>| key.is_none_or(|key| keys.contains(key));
+        for id in self.secrets.iter().filter(|(_, keys)| names(keys)).map(|(id, _)| id) {
+            self.pending.entry(id.clone()).or_default();
+        }
+    }
+
+    /// Schedules another `Synced` if the revision has advanced.
+    pub(super) fn schedule_synced(&mut self) {
+        self.sync_pending = true;
+    }
+
+    /// Whether [`Queue::next`] has a message.
+    pub(super) fn has_work(&self, at: Revision) -> bool {
+        !self.pending.is_empty() || (self.sync_pending && self.synced.is_none_or(|synced| synced < at))
+    }
+
+    /// The next message; `at` is the watch's revision.
+    pub(super) async fn next(&mut self, at: Revision) -> Result<Option<Message>, ObjectError> {
+        let Some((id, revision)) = self.pending.pop_first() else {
+            self.sync_pending = false;
+            self.synced = Some(at);
+            return Ok(Some(Message::Synced(v1::Synced {
+                revision: at.0,
+                kept: self.withheld.iter().cloned().collect(),
+            })));
+        };
+        self.sync_pending = true;
+        self.withheld.remove(&id);
+        let Some((kv, resolved)) = read(&self.objects, &assignment_key(&self.cluster, &id)).await? else {
+            self.secrets.remove(&id);
+            return Ok(Some(Message::Withdraw(v1::Withdraw { id, generation: revision.0 })));
+        };
+        let Some(resolved) = resolved else { return Ok(None) };
+        self.remember(&id, resolved.secrets);
+        let assign =
+            v1::Assign { id, generation: resolved.generation.0, work: kv.value.into(), secrets: resolved.values };
+        if !assign.fits_in_a_message() {
+            tracing::warn!(key = kv.key, "an assignment is not sent: with its Secrets it has more than 4 MiB");
+            self.withheld.insert(assign.id);
+            return Ok(None);
+        }
+        Ok(Some(Message::Assign(assign)))
+    }
+}
+
+/// Reads an assignment and its Secrets consistently; `None` if it was deleted.
+///
+/// Otherwise a Secret newer than the deletion would give it a higher generation, and the agent would ignore the
+/// deletion as stale.
+async fn read(objects: &Objects, key: &str) -> Result<Option<(KeyValue, Option<Resolved>)>, ObjectError> {
+    let get = async || {
+        let found = objects.store.get(key, Consistency::Stale).await;
+        found.map_err(|source| ObjectError::Store { key: key.to_owned(), source })
+    };
+    loop {
+        let Some(kv) = get().await? else { return Ok(None) };
+        let resolved = resolve(objects, &kv).await?;
+        let by_secret = resolved.as_ref().is_some_and(|resolved| resolved.generation > kv.mod_revision);
+        if !by_secret || get().await?.is_some_and(|again| again.mod_revision == kv.mod_revision) {
+            return Ok(Some((kv, resolved)));
+        }
+    }
+}
+
+/// The generation and the secrets of a stored assignment; `None` if it cannot be read, which is logged.
+async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, ObjectError> {
+    let work = match Work::from_json(&kv.value) {
+        Ok(work) => work,
+        Err(error) => {
+            tracing::error!(key = kv.key, %error, "a stored assignment cannot be read");
+            return Ok(None);
+        }
+    };
+    let mut resolved = Resolved { generation: kv.mod_revision, values: HashMap::new(), secrets: BTreeSet::new() };
+    let mut read: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
+    for reference in work.endpoints().flat_map(Endpoint::hub_secrets) {
+        let key = Secret::INFO.key(&reference.namespace, &reference.name);
+        if !read.contains_key(&key) {
+            let secret = objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await?;
+            read.insert(key.clone(), secret);
+        }
+        // Track missing Secrets too, so that their creation is noticed.
+        if let Some(Some(secret)) = read.get(&key) {
+            resolved.generation = resolved.generation.max(secret.revision);
+            if let Some(value) = plain(&secret.object, &reference.key) {
+                resolved.values.insert(Endpoint::secret_id(reference), value);
+            }
+        }
+        resolved.secrets.insert(key);
+    }
+    Ok(Some(resolved))
+}
+
+/// Values come from the same read as the revision, so a generation always has the same content.
+fn plain(secret: &Secret, key: &str) -> Option<String> {
+    String::from_utf8(STANDARD.decode(secret.data.get(key)?).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use async_trait::async_trait;
+    use fluvial_model::desired::{CacheWork, DatasetKey};
+    use fluvial_model::kinds::SecretKeySelector;
+    use fluvial_model::store::{Txn, TxnOutcome};
+    use fluvial_model::uri::Uri;
+    use fluvial_raft::{Leadership, Listing, Store};
+
+    use super::*;
+    use fluvial_hub_core::vault::{DataKey, Vault};
+
+    const ASSIGNMENT: &str = "assignment";
+
+    /// The assignment is removed at revision 25, after it was read once; its Secret is replaced at 30.
+    struct Moving {
+        work: Vec<u8>,
+        secret: Vec<u8>,
+        removed: AtomicBool,
+    }
+
+    #[async_trait]
+    impl Store for Moving {
+        async fn get(&self, key: &str, _: Consistency) -> Result<Option<KeyValue>, StoreError> {
+            let found = |value: &Vec<u8>, revision| KeyValue {
+                key: key.to_owned(),
+                value: value.clone(),
+                create_revision: Revision(1),
+                mod_revision: Revision(revision),
+            };
+            Ok(match key {
+                ASSIGNMENT => (!self.removed.swap(true, Ordering::Relaxed)).then(|| found(&self.work, 20)),
+                _ => Some(found(&self.secret, 30)),
+            })
+        }
+        async fn list(&self, _: ListRequest) -> Result<Listing, StoreError> {
+            Err(StoreError::unavailable("not asked"))
+        }
+        async fn txn(&self, _: Txn) -> Result<TxnOutcome, StoreError> {
+            Err(StoreError::unavailable("not asked"))
+        }
+        async fn watch(&self, _: &str, _: Revision) -> Result<Watch, StoreError> {
+            Err(StoreError::unavailable("not asked"))
+        }
+        async fn compact(&self, _: Revision) -> Result<(), StoreError> {
+            Err(StoreError::unavailable("not asked"))
+        }
+        fn revision(&self) -> Revision {
+            Revision(30)
+        }
+        fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership> {
+            tokio::sync::watch::channel(Leadership::default()).1
+        }
+    }
+
+    #[tokio::test]
+    async fn deleted_assignment_is_not_sent_with_a_newer_secret() {
+        let vault = Arc::new(Vault::new(&DataKey::new([7; _])));
+        let reference =
+            SecretKeySelector { name: "s".into(), key: "k".into(), namespace: "n".into(), ..Default::default() };
+        let source = Endpoint {
+            path: String::new(),
+            uri: Uri::parse("s3://bucket/").unwrap(),
+            options: BTreeMap::new(),
+            secrets: [("secret_access_key".to_owned(), reference)].into(),
+        };
+        let work = Work::Cache(CacheWork {
+            dataset: DatasetKey { namespace: "n".into(), name: "d".into(), uid: "u".into() },
+            root: "r".into(),
+            sources: vec![source],
+            ..CacheWork::default()
+        });
+        let secret = serde_json::to_vec(&Secret::default()).unwrap();
+        let secret = vault.seal(&Secret::INFO.key("n", "s"), &secret).unwrap();
+        let store = Moving { work: serde_json::to_vec(&work).unwrap(), secret, removed: AtomicBool::new(false) };
+        let objects = Objects { store: Arc::new(store), vault };
+        let found = read(&objects, ASSIGNMENT).await.unwrap();
+        assert!(found.is_none(), "generation 30 would outlive the removal at 25");
+    }
+}

@@ -1,0 +1,150 @@
+//! HubService: RPCs from other hubs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_certs::Identity;
+use fluvial_certs::listen::Peer;
+use fluvial_hub_core::liveness::Liveness;
+use fluvial_model::names::printable;
+use fluvial_model::rotation::SharedKey;
+use fluvial_model::store::Txn;
+use fluvial_proto::v1;
+use fluvial_proto::v1::hub_service_server::HubService;
+use fluvial_raft::Consistency;
+use secrecy::ExposeSecret as _;
+use tonic::{Request, Response, Status};
+
+use super::agent_identity::TAKEOVER;
+use super::context::SessionContext;
+use super::grpc_status::store_status;
+use super::{AskError, block_status, origin};
+use crate::blocks::block_hash;
+use crate::hub_registry::admitted_hubs;
+use crate::keys::audit_action;
+use crate::peers::Peers;
+
+/// Interval for forwarding heartbeats to the leader: a fifth of the time until a cluster is Suspect.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// Older heartbeats are not forwarded; the leader has long since acted on them.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The service.
+#[derive(Clone)]
+pub struct HubCalls {
+    context: SessionContext,
+}
+
+impl HubCalls {
+    #[must_use]
+    pub fn new(context: SessionContext) -> Self {
+        Self { context }
+    }
+
+    /// Whether this hub has, or had a moment ago, a session of `cluster`.
+    fn has_session(&self, cluster: &str) -> bool {
+        self.context.registry.instance(cluster).is_some()
+            || self.context.liveness.time_since_heartbeat(cluster).is_some_and(|silence| silence < TAKEOVER)
+    }
+}
+
+impl From<AskError> for Status {
+    fn from(error: AskError) -> Self {
+        match error {
+            AskError::NotHere { .. } => Self::not_found(error.to_string()),
+            AskError::Gone { .. } => Self::aborted(error.to_string()),
+            AskError::Timeout { .. } => Self::deadline_exceeded(error.to_string()),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl HubService for HubCalls {
+    /// Reads only the local disk: asking peers would loop back to the caller.
+    async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
+        let hash = block_hash(&request.get_ref().hash).map_err(|error| block_status(&error))?;
+        let found = self.context.blocks.get_local(hash).await.map_err(|error| block_status(&error))?;
+        let data = found.ok_or_else(|| Status::not_found(format!("block {hash} not found")))?;
+        Ok(Response::new(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))
+    }
+
+    async fn ask_agent(&self, request: Request<v1::AskAgentRequest>) -> Result<Response<v1::AskReply>, Status> {
+        let v1::AskAgentRequest { cluster, ask } = request.into_inner();
+        let ask = ask.unwrap_or_default();
+        if ask.question.is_none() {
+            let here = self.has_session(&cluster);
+            let reply = here.then(v1::AskReply::default);
+            return reply.map(Response::new).ok_or_else(|| AskError::NotHere { cluster }.into());
+        }
+        Ok(Response::new(self.context.registry.ask(&cluster, ask).await?))
+    }
+
+    async fn beats(&self, request: Request<v1::BeatsRequest>) -> Result<Response<v1::BeatsResponse>, Status> {
+        for beat in request.into_inner().beats {
+            self.context.liveness.record_heartbeat(&beat.cluster, Duration::from_millis(beat.age_ms));
+        }
+        Ok(Response::new(v1::BeatsResponse {}))
+    }
+
+    async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
+        let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.clone());
+        let Some(Identity::Hub { id }) = peer.map(|verified| verified.identity.clone()) else {
+            return Err(Status::permission_denied("only a hub may call this method"));
+        };
+        let Some(hub) = self.context.peers.hubs().into_iter().find(|hub| hub.id == id) else {
+            return Err(Status::permission_denied(format!("hub {id} is not a member")));
+        };
+        let issuer = &self.context.issuer;
+        let csr = issuer.read(&request.get_ref().csr)?;
+        let certificate = issuer.issue(&csr, &Identity::Hub { id }, Some(&hub.address), &origin(&request)).await?;
+        Ok(Response::new(v1::RenewResponse { certificate, ca: issuer.roots() }))
+    }
+
+    async fn get_shared_key(
+        &self,
+        request: Request<v1::SharedKeyRequest>,
+    ) -> Result<Response<v1::SharedKeyResponse>, Status> {
+        let v1::SharedKeyRequest { key, id } = request.get_ref();
+        let key = SharedKey::named(key).ok_or_else(|| {
+            Status::invalid_argument(format!("\"{}\" is not a key shared between hubs", printable(key)))
+        })?;
+        let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.clone());
+        let Some(Identity::Hub { id: caller }) = peer.map(|verified| verified.identity.clone()) else {
+            return Err(Status::permission_denied("only a hub may call this method"));
+        };
+        let objects = &self.context.objects;
+        let fleet = admitted_hubs(objects, Consistency::Linearizable).await.map_err(|error| store_status(&error))?;
+        if !fleet.iter().any(|hub| hub.id == caller && !hub.leaving) {
+            return Err(Status::permission_denied(format!("hub {caller} is not a member of this fleet")));
+        }
+        let secret = self.context.issuer.keys.secret(key, id).map_err(|error| {
+            tracing::error!(error = &error as &dyn std::error::Error, "a key cannot be read");
+            Status::internal("the key cannot be read")
+        })?;
+        let secret = secret.ok_or_else(|| Status::not_found("key not found"))?;
+        let mut entry = origin(&request).entry(&audit_action("read", key), 200, self.context.issuer.clock.now());
+        entry.add(id);
+        let audited = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
+        audited.map_err(|error| store_status(&error))?;
+        Ok(Response::new(v1::SharedKeyResponse { secret: secret.expose_secret().to_owned() }))
+    }
+}
+
+/// Forwards cluster heartbeats to the leader, forever.
+pub async fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
+    let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let age_ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let seen = liveness.within(HEARTBEAT_TIMEOUT);
+        let beats: Vec<_> = seen.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
+        if beats.is_empty() {
+            continue;
+        }
+        if let Err(status) = peers.send_beats_to_leader(beats).await {
+            tracing::debug!(%status, "failed to forward agent heartbeats to the leader");
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! ⑦ Stores and acknowledges an agent's reports.
+//!
+//! Invariants: state changes are written immediately, progress about once a second; the newest report of an assignment
+//! wins, even if the agent's previous hub writes an older one late; the write is conditional on the assignment, so no
+//! report outlives it.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::desired::assignment_key;
+use fluvial_model::report::{
+    AgentReport, BackupReport, CacheReport, LoadReport, MigrateReport, Report, RestoreReport, StoredReport, report_key,
+};
+use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
+use fluvial_proto::v1;
+use fluvial_proto::v1::hub_message::Message;
+use fluvial_raft::{Consistency, StoreError};
+use fluvial_seams::known_bug;
+use futures::StreamExt as _;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::agent_identity;
+use super::context::{Outgoing, SessionContext};
+
+/// Write interval for reports that only update progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Concurrent writes, which share the store's group commits.
+const PARALLEL: usize = 16;
+/// Maximum assignments with an unwritten report; more are rejected with `ResourceExhausted`.
+const MAX_WAITING: usize = 10_000;
+/// Attempts per write before backing off for a second.
+const TRIES: usize = 3;
+/// Delay before retrying after a store error.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// An agent's reports that are not stored yet.
+#[derive(Default)]
+pub(super) struct Inbox {
+    waiting: Mutex<Waiting>,
+    wake: Notify,
+}
+
+#[derive(Default)]
+struct Waiting {
+    reports: BTreeMap<String, StoredReport>,
+    agent: Option<AgentReport>,
+}
+
+impl Inbox {
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Buffers a report, replacing an earlier one for the same assignment.
+    pub(super) fn put(&self, id: String, report: StoredReport) -> Result<(), Status> {
+        let mut waiting = self.waiting();
+        if waiting.reports.len() >= MAX_WAITING && !waiting.reports.contains_key(&id) {
+            return Err(Status::resource_exhausted(format!(
+                "more than {MAX_WAITING} reports are waiting to be stored"
+            )));
+        }
+        waiting.reports.insert(id, report);
+        drop(waiting);
+        self.wake.notify_one();
+        Ok(())
+    }
+
+    /// Buffers the agent's self-report.
+    pub(super) fn put_agent(&self, report: AgentReport) {
+        self.waiting().agent = Some(report);
+        self.wake.notify_one();
+    }
+}
+
+/// The report that was written last, and when.
+struct Written {
+    at: Instant,
+    stored: StoredReport,
+}
+
+/// Stores the reports that arrive in an [`Inbox`].
+pub(super) struct Writer<'a> {
+    pub(super) context: &'a SessionContext,
+    pub(super) cluster: &'a str,
+    pub(super) inbox: &'a Inbox,
+    pub(super) outbound: mpsc::Sender<Outgoing>,
+}
+
+/// The outcome of writing a report.
+enum Outcome {
+    Stored,
+    /// Obsolete: the assignment is gone, or a newer report is stored.
+    Obsolete,
+    Deferred,
+}
+
+impl Writer<'_> {
+    /// Writes until the agent disconnects or must be rejected.
+    pub(super) async fn run(self) -> Status {
+        let mut written: HashMap<String, Written> = HashMap::new();
+        let mut again_at: Option<Instant> = None;
+        loop {
+            tokio::select! {
+                () = self.inbox.wake.notified() => {}
+                () = sleep_until(again_at) => {}
+            }
+            let agent = self.inbox.waiting().agent.take();
+            if let Some(report) = agent
+                && let Err(status) = Box::pin(agent_identity::update(self.context, self.cluster, &report)).await
+            {
+                if matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Aborted) {
+                    self.inbox.waiting().agent.get_or_insert(report);
+                    again_at = Some(Instant::now() + RETRY);
+                    continue;
+                }
+                return status;
+            }
+            let (due, next) = self.due(&written);
+            again_at = next;
+            if due.is_empty() {
+                continue;
+            }
+            // Boxed to keep idle sessions small: most report nothing most of the time.
+            match Box::pin(self.write_all(due, &mut written)).await {
+                Ok(retry) => again_at = again_at.into_iter().chain(retry).min(),
+                Err(status) => return status,
+            }
+        }
+    }
+
+    /// Writes the reports. Returns when to retry those that failed.
+    async fn write_all(
+        &self,
+        due: Vec<(String, StoredReport)>,
+        written: &mut HashMap<String, Written>,
+    ) -> Result<Option<Instant>, Status> {
+        let mut again_at = None;
+        let mut writes = futures::stream::iter(due)
+            .map(|(id, stored)| async move {
+                let outcome = self.write(&id, &stored).await;
+                (id, stored, outcome)
+            })
+            .buffer_unordered(PARALLEL);
+        while let Some((id, stored, outcome)) = writes.next().await {
+            match outcome {
+                Outcome::Deferred => {
+                    self.inbox.waiting().reports.entry(id).or_insert(stored);
+                    again_at = Some(Instant::now() + RETRY);
+                    continue;
+                }
+                Outcome::Obsolete => {
+                    written.remove(&id);
+                }
+                Outcome::Stored => {
+                    written.insert(id.clone(), Written { at: Instant::now(), stored: stored.clone() });
+                }
+            }
+            let ack = v1::Ack { id, generation: stored.generation, refused: String::new() };
+            let message = v1::HubMessage { message: Some(Message::ReportStored(ack)) };
+            if self.outbound.send(Box::new(Ok(message))).await.is_err() {
+                return Err(Status::cancelled("the agent has disconnected"));
+            }
+        }
+        Ok(again_at)
+    }
+
+    /// Takes the reports that are due, and returns when the next one will be.
+    fn due(&self, written: &HashMap<String, Written>) -> (Vec<(String, StoredReport)>, Option<Instant>) {
+        let now = Instant::now();
+        let mut next: Option<Instant> = None;
+        let mut due = Vec::new();
+        let mut waiting = self.inbox.waiting();
+        for (id, report) in std::mem::take(&mut waiting.reports) {
+            match written.get(&id) {
+                Some(last) if !is_significant_change(&last.stored, &report) && now < last.at + PROGRESS_INTERVAL => {
+                    let at = last.at + PROGRESS_INTERVAL;
+                    next = Some(next.map_or(at, |next| next.min(at)));
+                    waiting.reports.insert(id, report);
+                }
+                _ => due.push((id, report)),
+            }
+        }
+        (due, next)
+    }
+
+    async fn write(&self, id: &str, report: &StoredReport) -> Outcome {
+        // This replica may lag the one that sent the assignment, so only a linearizable read proves it is gone.
+        let mut consistency = Consistency::Stale;
+        for _ in 0..TRIES {
+            match self.try_write(id, report, consistency).await {
+                Ok(Some(outcome)) => return outcome,
+                Ok(None) => consistency = Consistency::Linearizable,
+                Err(_) if known_bug!(ReportTakenForStored) => return Outcome::Stored,
+                Err(error) => {
+                    tracing::debug!(cluster = self.cluster, id, %error, "report not stored yet; waiting");
+                    return Outcome::Deferred;
+                }
+            }
+        }
+        Outcome::Deferred
+    }
+
+    /// Returns `None` if it must be retried with a fresher read.
+    async fn try_write(
+        &self,
+        id: &str,
+        report: &StoredReport,
+        consistency: Consistency,
+    ) -> Result<Option<Outcome>, StoreError> {
+        let store = &self.context.objects.store;
+        let (assignment, key) = (assignment_key(self.cluster, id), report_key(self.cluster, id));
+        let Some(assigned) = store.get(&assignment, consistency).await? else {
+            return Ok((consistency == Consistency::Linearizable).then_some(Outcome::Obsolete));
+        };
+        let current = store.get(&key, consistency).await?;
+        let known = current.as_ref().and_then(|kv| StoredReport::from_json(&kv.value).ok());
+        match known {
+            Some(known) if known == *report => return Ok(Some(Outcome::Stored)),
+            Some(known) if is_older(report, &known) => return Ok(Some(Outcome::Obsolete)),
+            _ => {}
+        }
+        let value = report
+            .to_json()
+            .map(String::into_bytes)
+            .map_err(|error| StoreError::Malformed { reason: error.to_string() })?;
+        let unchanged = match current {
+            Some(kv) => Compare::UnchangedSince { key: key.clone(), revision: kv.mod_revision },
+            None => Compare::Absent { key: key.clone() },
+        };
+        let exists = Compare::UnchangedSince { key: assignment, revision: assigned.mod_revision };
+        let txn = Txn { compares: vec![exists, unchanged], ops: vec![Op::Put { key, value }], ..Txn::default() };
+        match store.txn(txn).await? {
+            TxnOutcome::Committed { .. } => Ok(Some(Outcome::Stored)),
+            TxnOutcome::Conflict { .. } => Ok(None),
+        }
+    }
+}
+
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Whether `report` precedes `known`, by generation and then by sequence number if it has one.
+fn is_older(report: &StoredReport, known: &StoredReport) -> bool {
+    match report.generation.cmp(&known.generation) {
+        Ordering::Less => true,
+        Ordering::Equal => report.sequence > 0 && report.sequence < known.sequence,
+        Ordering::Greater => false,
+    }
+}
+
+/// Whether the reports differ in more than progress.
+fn is_significant_change(old: &StoredReport, new: &StoredReport) -> bool {
+    old.generation != new.generation || without_progress(&old.report) != without_progress(&new.report)
+}
+
+fn without_progress(report: &Report) -> Report {
+    match report {
+        Report::Cache(cache) => {
+            Report::Cache(CacheReport { cached_bytes: 0, cached_files: 0, nodes: Vec::new(), ..cache.clone() })
+        }
+        Report::Engine(engine) => {
+            let mut engine = engine.clone();
+            engine.nodes.iter_mut().for_each(|node| node.usage = None);
+            Report::Engine(engine)
+        }
+        Report::Migrate(migrate) => Report::Migrate(MigrateReport { progress: Default::default(), ..migrate.clone() }),
+        Report::Load(load) => {
+            Report::Load(LoadReport { progress: Default::default(), page_cache_bytes: None, ..load.clone() })
+        }
+        Report::Backup(backup) => Report::Backup(BackupReport { progress: Default::default(), ..backup.clone() }),
+        Report::Restore(restore) => {
+            let copy = MigrateReport { progress: Default::default(), ..restore.copy.clone() };
+            Report::Restore(RestoreReport { copy, ..restore.clone() })
+        }
+        Report::Scan(_)
+        | Report::Remove(_)
+        | Report::Mount(_)
+        | Report::Serve(_)
+        | Report::Repository(_)
+        | Report::Process(_)
+        | Report::Leave(_) => report.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::report::CachePhase;
+
+    use super::*;
+
+    fn filling(cached_bytes: u64, phase: CachePhase) -> StoredReport {
+        let report = CacheReport { phase, cached_bytes, ..CacheReport::default() };
+        StoredReport { generation: 1, sequence: 0, report: Report::Cache(report) }
+    }
+
+    #[test]
+    fn progress_can_wait_and_a_change_of_state_cannot() {
+        assert!(!is_significant_change(&filling(1, CachePhase::Filling), &filling(2, CachePhase::Filling)));
+        assert!(is_significant_change(&filling(2, CachePhase::Filling), &filling(2, CachePhase::Ready)));
+        assert!(is_significant_change(
+            &filling(2, CachePhase::Filling),
+            &StoredReport { generation: 2, ..filling(2, CachePhase::Filling) }
+        ));
+    }
+}

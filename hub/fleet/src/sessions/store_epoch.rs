@@ -1,0 +1,18 @@
+//! ④⑦ The store's epoch, which an agent's cursor belongs to.
+
+use fluvial_hub_core::objects::Objects;
+use fluvial_raft::{Consistency, StoreError};
+
+/// Store key of the epoch, as decimal text. A restore changes it.
+pub const EPOCH_KEY: &str = "/system/epoch";
+
+/// Reads the store's epoch.
+///
+/// # Errors
+/// If the store is unavailable or not bootstrapped.
+pub async fn epoch(objects: &Objects) -> Result<u64, StoreError> {
+    let found = objects.store.get(EPOCH_KEY, Consistency::Linearizable).await?;
+    let text = found.ok_or_else(|| StoreError::unavailable("the store is not set up yet"))?;
+    let number = std::str::from_utf8(&text.value).ok().and_then(|text| text.parse().ok());
+    number.ok_or_else(|| StoreError::Corrupt { what: format!("{EPOCH_KEY} holds an invalid number") })
+}

@@ -1,0 +1,317 @@
+//! Builds the data directory of a new cluster's first hub from the snapshot of a lost cluster.
+//!
+//! | item | after the restore |
+//! |---|---|
+//! | CA, data key | the snapshot's, so agents, users and Secrets keep working |
+//! | cluster id | new, so the lost cluster's hubs cannot participate |
+//! | hub id | the time in seconds, above every id ever allocated |
+//! | revision | the time in microseconds, at least 10⁹ above the snapshot's; every object gets it |
+//! | epoch | the time in milliseconds, above the snapshot's; agents reject hubs of an earlier epoch |
+//! | key rotations | a CA rotation continues if the next CA was active; others are discarded |
+//! | hubs, join tokens | dropped; hubs below the new id are denied |
+//! | scanned datasets | rescanned, since their sources may have changed |
+//!
+//! The timestamps exceed the old counters because no counter grows as fast as its clock: there are far fewer than a
+//! million transactions a second. This also holds when the same snapshot is restored twice.
+//!
+//! Invariants: the directory appears atomically, by one rename; the whole file is verified before anything is created.
+//!
+//! Deliberately absent: checking that the old hubs are really gone.
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use fluvial_certs::Authority;
+use fluvial_certs::authority::LEAF_LIFETIME;
+use fluvial_hub_core::clock::{Clock as _, SystemClock, fresh_uid};
+use fluvial_hub_core::revocations::{HUBS_BELOW, hubs_below};
+use fluvial_model::dataset_controller::rescan;
+use fluvial_model::kinds::PROJECTION;
+use fluvial_model::kinds::{Dataset, JoinToken};
+use fluvial_model::manifest::BlockHash;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::rotation::{Phase, Rotation, SharedKey};
+use fluvial_model::store::Revision;
+use fluvial_proto::v1;
+use fluvial_proto::v1::snapshot_record::Record;
+use fluvial_raft::{Seed, Seeding};
+use jiff::Timestamp;
+use secrecy::SecretString;
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use super::error::SnapshotError;
+use super::format::{Contents, Reader, inspect};
+use crate::address::advertised;
+use crate::blocks::Blocks;
+use crate::data_dir::{DataDirectory, HubRecord};
+use crate::error::RunError;
+use crate::hub_registry::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
+use crate::keys::own_certificate;
+use crate::keys::{KEY_REPORTS, rotation_key};
+use crate::recovery::{RECOVERY_KEY, Recovery};
+use crate::sessions::EPOCH_KEY;
+
+/// Minimum revision increase, in case the clock is wrong: a day of 10,000 writes a second.
+const MIN_REVISION_JUMP: u64 = 1_000_000_000;
+
+/// How to restore a hub.
+#[derive(Debug)]
+pub struct RestoreOptions {
+    pub file: PathBuf,
+    pub password: SecretString,
+    /// A directory that does not exist, or is empty.
+    pub data_dir: PathBuf,
+    pub listen: SocketAddr,
+    /// The advertised `host:port`; defaults to the listen address.
+    pub advertise: Option<String>,
+    /// Grace period from the hub's first start, during which agents keep data unknown to the hub.
+    pub settle: Duration,
+}
+
+/// What was restored.
+#[derive(Debug, Clone)]
+pub struct RestoreReport {
+    pub record: HubRecord,
+    pub contents: Contents,
+    pub revision: u64,
+    pub epoch: u64,
+}
+
+/// Creates the first hub of a new cluster from a snapshot.
+///
+/// # Errors
+/// An incomplete file, a wrong password, a non-empty directory or an I/O error. Nothing is created in that case.
+pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> {
+    let advertise = advertised(options.advertise.clone(), options.listen)?;
+    let contents = inspect(&options.file)?;
+    let key = contents.header.key.derive(&options.password)?;
+    let mut reader = Reader::open(&options.file, &contents, &key)?;
+    let Some(Record::Keys(keys)) = reader.record()? else {
+        return Err(SnapshotError::damaged("it does not begin with its keys"));
+    };
+    let place = &options.data_dir;
+    let write = |source| SnapshotError::Write { path: place.clone(), source };
+    if place.exists() && std::fs::read_dir(place).map_err(write)?.next().is_some() {
+        return Err(SnapshotError::Taken { path: place.clone() });
+    }
+    // Stage next to the target so that it can be renamed into place. Removed on failure.
+    let beside = place.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::create_dir_all(beside).map_err(write)?;
+    let staging = tempfile::Builder::new().prefix(".fluvial-restore-").tempdir_in(beside).map_err(write)?;
+    let restored = Restoring::begin(&contents, staging.path(), advertise)?.run(&mut reader, &keys, &options)?;
+    sync_all(staging.path()).map_err(write)?;
+    let staged = staging.keep();
+    if let Err(source) = std::fs::rename(&staged, place) {
+        // The rename error matters more than a cleanup failure.
+        let _ = std::fs::remove_dir_all(&staged);
+        return Err(write(source));
+    }
+    File::open(beside).and_then(|beside| beside.sync_all()).map_err(write)?;
+    let (record, revision, epoch) = restored;
+    Ok(RestoreReport { record, contents, revision, epoch })
+}
+
+/// New values for the monotonic counters, above any used before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct RestoredCounters {
+    revision: u64,
+    epoch: u64,
+    hub: u64,
+}
+
+impl RestoredCounters {
+    fn snapshot(revision: u64, epoch: u64, now: Timestamp) -> Self {
+        let at = |number: i64| u64::try_from(number).unwrap_or_default();
+        Self {
+            revision: at(now.as_microsecond()).max(revision.saturating_add(MIN_REVISION_JUMP)),
+            epoch: at(now.as_millisecond()).max(epoch.saturating_add(1)),
+            hub: at(now.as_second()),
+        }
+    }
+}
+
+struct Restoring {
+    above: RestoredCounters,
+    now: Timestamp,
+    data_dir: DataDirectory,
+    cluster: String,
+    advertise: String,
+    seeding: Seeding,
+    /// The next hub id according to the snapshot.
+    next_hub: u64,
+}
+
+impl Restoring {
+    fn begin(contents: &Contents, staging: &Path, advertise: String) -> Result<Self, SnapshotError> {
+        let now = SystemClock.now();
+        let above = RestoredCounters::snapshot(contents.header.revision, contents.header.epoch, now);
+        let (data_dir, cluster) = (DataDirectory::new(staging), fresh_uid());
+        let seed = Seed {
+            dir: data_dir.store(),
+            node_id: above.hub,
+            cluster_id: cluster.clone(),
+            address: advertise.clone(),
+            revision: Revision(above.revision),
+            projection: PROJECTION,
+        };
+        Ok(Self { above, now, data_dir, cluster, advertise, seeding: Seeding::begin(seed)?, next_hub: 0 })
+    }
+
+    fn run(
+        mut self,
+        reader: &mut Reader,
+        keys: &v1::SnapshotKeys,
+        options: &RestoreOptions,
+    ) -> Result<(HubRecord, u64, u64), SnapshotError> {
+        let authority = Authority::from_pem(&keys.ca, &keys.ca_key.clone().into())
+            .map_err(|error| SnapshotError::damaged(format!("its authority: {error}")))?;
+        let data_key = keys.data_key.as_ref().try_into().map(Zeroizing::new);
+        let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has the wrong length"))?;
+        self.data_dir.write_authority(&authority, &keys.ca).map_err(RunError::DataDirectory)?;
+        self.data_dir.write_data_key(&data_key).map_err(RunError::DataDirectory)?;
+        let blocks = Blocks::open(&self.data_dir.blocks())?;
+        while let Some(record) = reader.record()? {
+            match record {
+                Record::Object(object) => self.object(&object)?,
+                Record::Block(block) => {
+                    let hash = <[u8; 32]>::try_from(block.hash.as_ref()).map(BlockHash::from_bytes);
+                    let hash = hash.map_err(|_| SnapshotError::damaged("a block name has the wrong length"))?;
+                    blocks.put_unsynced(hash, &block.data)?;
+                }
+                Record::Keys(_) => return Err(SnapshotError::damaged("it contains a duplicate key record")),
+            }
+        }
+        self.finish(&authority, &keys.ca, options)
+    }
+
+    fn object(&mut self, object: &v1::SnapshotObject) -> Result<(), SnapshotError> {
+        let key = object.key.as_str();
+        if key == NEXT_HUB_KEY {
+            let number = std::str::from_utf8(&object.value).ok().and_then(|text| text.parse().ok());
+            self.next_hub = number.ok_or_else(|| SnapshotError::damaged(format!("{key} holds an invalid number")))?;
+            return Ok(());
+        }
+        let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
+            || key.starts_with(HUBS)
+            || key.starts_with(KEY_REPORTS)
+            // All Secrets in a snapshot are encrypted with one key.
+            || key == rotation_key(SharedKey::Secrets)
+            // A token consumed after the snapshot would become valid again.
+            || key.starts_with(&JoinToken::INFO.prefix());
+        if left_out {
+            return Ok(());
+        }
+        if key == rotation_key(SharedKey::Authority) {
+            let rotation: Rotation = serde_json::from_slice(&object.value)
+                .map_err(|_| SnapshotError::damaged("its CA rotation record cannot be read"))?;
+            // The snapshot has the next key only if it was active. The former CA then stays trusted until it is
+            // retired.
+            return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
+        }
+        // A dataset that cannot be read was stored that way, and must not keep the others from being restored.
+        let is_dataset = key.starts_with(&Dataset::INFO.prefix());
+        let rescanned = is_dataset.then(|| with_rescan_request(&object.value, self.above.epoch)).flatten();
+        Ok(self.seeding.put(key, rescanned.as_deref().unwrap_or(&object.value))?)
+    }
+
+    fn finish(
+        mut self,
+        authority: &Authority,
+        certificates: &str,
+        options: &RestoreOptions,
+    ) -> Result<(HubRecord, u64, u64), SnapshotError> {
+        let RestoredCounters { revision, epoch, hub } = self.above;
+        if self.next_hub > hub {
+            return Err(SnapshotError::damaged(format!(
+                "its hubs are numbered up to {}, which is ahead of this machine's clock: correct the clock",
+                self.next_hub
+            )));
+        }
+        let record = HubRecord {
+            node_id: hub,
+            cluster_id: self.cluster,
+            listen: options.listen,
+            advertise: self.advertise.clone(),
+            first: false,
+            etcd: None,
+        };
+        let own = AdmittedHub {
+            id: hub,
+            address: self.advertise,
+            token: String::new(),
+            leaving: false,
+            removal_deadline: None,
+        };
+        let recovery = Recovery { settle_seconds: options.settle.as_secs(), until: None };
+        self.seeding.put(&hub_key(hub), &to_json(&own)?)?;
+        self.seeding.put(NEXT_HUB_KEY, (hub + 1).to_string().as_bytes())?;
+        self.seeding.put(HUBS_BELOW, &hubs_below(hub))?;
+        self.seeding.put(RECOVERY_KEY, &to_json(&recovery)?)?;
+        self.seeding.put(EPOCH_KEY, epoch.to_string().as_bytes())?;
+        self.seeding.finish()?;
+        own_certificate::issue(&self.data_dir, authority, certificates, &record, self.now, LEAF_LIFETIME)?;
+        self.data_dir.write_record(&record).map_err(RunError::DataDirectory)?;
+        Ok((record, revision, epoch))
+    }
+}
+
+fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, SnapshotError> {
+    serde_json::to_vec(value).map_err(|error| SnapshotError::damaged(error.to_string()))
+}
+
+/// Adds a rescan request to a dataset that was ever scanned. `None` if it cannot be decoded.
+fn with_rescan_request(stored: &[u8], epoch: u64) -> Option<Vec<u8>> {
+    let mut dataset: Value = serde_json::from_slice(stored).ok()?;
+    if dataset.pointer("/status/root").is_none_or(Value::is_null) {
+        return Some(stored.to_vec());
+    }
+    let metadata = dataset.get_mut("metadata")?.as_object_mut()?;
+    let annotations = metadata.entry("annotations").or_insert_with(|| Value::Object(serde_json::Map::new()));
+    annotations
+        .as_object_mut()?
+        .insert(rescan::REQUESTED.to_owned(), format!("{}{epoch}", rescan::BY_HUB_RESTORE).into());
+    serde_json::to_vec(&dataset).ok()
+}
+
+/// Waits until everything in the file system of `directory` is on the disk: one call for many small files.
+fn sync_all(directory: &Path) -> io::Result<()> {
+    nix::unistd::syncfs(File::open(directory)?).map_err(io::Error::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_exceed_all_earlier_values_even_when_restored_twice() {
+        let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();
+        let first = RestoredCounters::snapshot(500, 1, at(0));
+        assert_eq!(
+            first,
+            RestoredCounters { revision: 1_800_000_000_000_000, epoch: 1_800_000_000_000, hub: 1_800_000_000 }
+        );
+        let second = RestoredCounters::snapshot(500, 1, at(1));
+        assert!(second.revision > first.revision && second.epoch > first.epoch && second.hub > first.hub);
+        let of_the_second = RestoredCounters::snapshot(second.revision + 7, second.epoch, at(2));
+        assert!(of_the_second.revision > second.revision + 7 && of_the_second.epoch > second.epoch);
+        let wrong_clock = RestoredCounters::snapshot(second.revision, second.epoch, Timestamp::UNIX_EPOCH);
+        assert_eq!(wrong_clock.revision, second.revision + MIN_REVISION_JUMP);
+        assert_eq!(wrong_clock.epoch, second.epoch + 1);
+    }
+
+    #[test]
+    fn scanned_dataset_only_gains_a_rescan_request() {
+        let never = br#"{"metadata":{"name":"d"},"spec":{}}"#;
+        assert_eq!(with_rescan_request(never, 7).unwrap(), never);
+        let once = br#"{"metadata":{"name":"d","annotations":{"a":"b"}},"status":{"root":"x"}}"#;
+        let again: Value = serde_json::from_slice(&with_rescan_request(once, 7).unwrap()).unwrap();
+        let mut expected: Value = serde_json::from_slice(once).unwrap();
+        expected["metadata"]["annotations"][rescan::REQUESTED] = "restored-7".into();
+        assert_eq!(again, expected);
+        assert!(with_rescan_request(b"no json", 7).is_none());
+    }
+}

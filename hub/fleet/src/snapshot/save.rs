@@ -1,0 +1,241 @@
+//! Saves the store at one revision, with its manifest blocks and the shared keys.
+//!
+//! All pages are listed at the first page's revision, so writes continue and no lock is held. The client supplies the
+//! encryption key; only it knows the password.
+//!
+//! Invariants: a complete snapshot holds every key as of the header's revision, including every write acknowledged
+//! before the call.
+
+use std::collections::HashSet;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::vault::{Vault, VaultError};
+use fluvial_model::kinds::{Dataset, Secret};
+use fluvial_model::manifest::{BlockHash, Root};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::KeyValue;
+use fluvial_proto::v1;
+use fluvial_proto::v1::snapshot_record::Record;
+use fluvial_raft::{Consistency, ListRequest, Listing, StoreError};
+use secrecy::ExposeSecret as _;
+use thiserror::Error;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use zeroize::Zeroizing;
+
+use super::format::{Footer, Source, Writer, header};
+use super::key::{Derivation, KEY_BYTES};
+use crate::blocks::{Blocks, below};
+use crate::data_dir::DataDirError;
+use crate::keys::Keys;
+use crate::sessions::epoch;
+
+/// Keys listed at a time: with the largest values (2 MiB) half a gigabyte, with usual ones half a megabyte.
+const PAGE: usize = 256;
+/// The size of a response chunk, and the number buffered.
+const CHUNK: usize = 256 * 1024;
+const CHUNKS: usize = 8;
+/// Timeout for the client to accept a chunk.
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Why a snapshot failed.
+#[derive(Debug, Error)]
+pub enum SaveError {
+    #[error("another snapshot is being saved by this hub: wait for it, or ask another hub")]
+    Busy,
+    #[error("reading the store")]
+    Store(#[from] StoreError),
+    #[error("reading the hub's keys")]
+    Keys(#[source] Box<DataDirError>),
+    #[error("encrypting a Secret for the snapshot")]
+    Vault(#[from] VaultError),
+    #[error("writing the snapshot")]
+    Write(#[from] io::Error),
+}
+
+/// Produces a hub's snapshots, one at a time.
+pub struct Saver {
+    objects: Objects,
+    blocks: Blocks,
+    keys: Arc<Keys>,
+    cluster: String,
+    clock: SharedClock,
+    permit: Arc<Semaphore>,
+}
+
+impl std::fmt::Debug for Saver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Saver").field("cluster", &self.cluster).finish_non_exhaustive()
+    }
+}
+
+impl Saver {
+    #[must_use]
+    pub fn new(objects: Objects, blocks: Blocks, keys: Arc<Keys>, cluster: String, clock: SharedClock) -> Self {
+        Self { objects, blocks, keys, cluster, clock, permit: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Starts a snapshot of the current store and returns its byte stream.
+    ///
+    /// # Errors
+    /// If another is in progress or the store is unavailable.
+    pub async fn begin(
+        self: &Arc<Self>,
+        derivation: Derivation,
+        key: Zeroizing<[u8; KEY_BYTES]>,
+    ) -> Result<mpsc::Receiver<io::Result<Bytes>>, SaveError> {
+        let permit = self.permit.clone().try_acquire_owned().map_err(|_| SaveError::Busy)?;
+        let epoch = epoch(&self.objects).await?;
+        let first = self.objects.store.list(ListRequest { limit: Some(PAGE), ..ListRequest::default() }).await?;
+        let (chunks, taken) = mpsc::channel(CHUNKS);
+        let (saver, runtime) = (self.clone(), Handle::current());
+        fluvial_seams::spawn_blocking(move || {
+            let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
+            if let Err(error) = saver.write(writer, (derivation, key), epoch, first, &runtime, permit) {
+                tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot download was interrupted");
+                // The client may be gone, and detects the truncation in any case.
+                let _ = chunks.try_send(Err(io::Error::other(error)));
+            }
+        });
+        Ok(taken)
+    }
+
+    /// Runs on the blocking pool.
+    fn write(
+        &self,
+        writer: ChunkWriter,
+        (derivation, key): (Derivation, Zeroizing<[u8; KEY_BYTES]>),
+        epoch: u64,
+        first: Listing,
+        runtime: &Handle,
+        _permit: OwnedSemaphorePermit,
+    ) -> Result<(), SaveError> {
+        let revision = first.revision;
+        let source = Source {
+            trust_domain: self.keys.trust_domain().to_string(),
+            cluster: self.cluster.clone(),
+            revision: revision.0,
+            epoch,
+        };
+        let header = header(derivation, self.clock.now(), source);
+        let mut writer = Writer::begin(writer, &header, &key)?;
+        let trust = self.keys.trust();
+        let data_key = self.keys.data_key().map_err(|error| SaveError::Keys(Box::new(error)))?;
+        // Re-encrypt Secrets with the one saved key, even during a rotation.
+        let vault = Vault::new(&data_key);
+        writer.put(Record::Keys(v1::SnapshotKeys {
+            ca: trust.certificates.to_string(),
+            ca_key: trust.issuing.key_pem().expose_secret().to_owned(),
+            data_key: Bytes::copy_from_slice(data_key.as_slice()),
+        }))?;
+        let mut footer = Footer::default();
+        let mut roots = Vec::new();
+        let (datasets, secrets) = (Dataset::INFO.prefix(), Secret::INFO.prefix());
+        let mut page = first;
+        loop {
+            let after = page.items.last().map(|kv| kv.key.clone());
+            for kv in page.items {
+                if kv.key.starts_with(&datasets) {
+                    self.collect_roots(&kv, &mut roots);
+                }
+                footer.objects += 1;
+                let value = if kv.key.starts_with(&secrets) { self.sealed(&kv, &vault)? } else { kv.value };
+                writer.put(Record::Object(v1::SnapshotObject { key: kv.key, value: value.into() }))?;
+            }
+            if !page.more {
+                break;
+            }
+            let request = ListRequest { after, limit: Some(PAGE), revision: Some(revision), ..ListRequest::default() };
+            page = runtime
+                .block_on(self.objects.store.list(ListRequest { consistency: Consistency::Stale, ..request }))?;
+        }
+        self.write_blocks(roots, &mut writer, &mut footer)?;
+        let Footer { objects, blocks, .. } = footer;
+        writer.finish(footer)?.finish()?;
+        tracing::info!(revision = revision.0, objects, blocks, "a snapshot was saved");
+        Ok(())
+    }
+
+    /// Re-encrypts a Secret with the snapshot's vault.
+    fn sealed(&self, kv: &KeyValue, vault: &Vault) -> Result<Vec<u8>, SaveError> {
+        let plain = self.objects.vault.open(&kv.key, &kv.value)?;
+        Ok(vault.seal(&kv.key, &plain)?)
+    }
+
+    /// Collects the manifest roots that a dataset references.
+    fn collect_roots(&self, kv: &KeyValue, roots: &mut Vec<BlockHash>) {
+        let dataset = match self.objects.decode::<Dataset>(kv) {
+            Ok(stored) => stored.object,
+            Err(error) => {
+                return tracing::error!(key = kv.key, %error, "a dataset is being saved without its manifests");
+            }
+        };
+        let status = dataset.status.unwrap_or_default();
+        let texts = status.root.iter().chain(status.homes.iter().map(|home| &home.root));
+        roots.extend(texts.filter_map(|text| text.parse::<Root>().ok()).map(|root| root.block()));
+    }
+
+    /// Every block below `roots`, from whichever hub has it.
+    fn write_blocks(
+        &self,
+        roots: Vec<BlockHash>,
+        writer: &mut Writer<ChunkWriter>,
+        footer: &mut Footer,
+    ) -> Result<(), SaveError> {
+        let get = self.blocks.getter();
+        // 32 bytes per block of up to 256 KiB, so the set is about 1/10,000 of the blocks' size.
+        let mut seen: HashSet<BlockHash> = roots.iter().copied().collect();
+        let mut waiting: Vec<BlockHash> = seen.iter().copied().collect();
+        while let Some(hash) = waiting.pop() {
+            let Some(data) = get(&hash) else {
+                footer.missing_blocks += 1;
+                continue;
+            };
+            waiting.extend(below(&data).into_iter().filter(|hash| seen.insert(*hash)));
+            footer.blocks += 1;
+            writer.put(Record::Block(v1::SnapshotBlock { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))?;
+        }
+        Ok(())
+    }
+}
+
+/// Streams bytes to the client.
+struct ChunkWriter {
+    chunks: mpsc::Sender<io::Result<Bytes>>,
+    runtime: Handle,
+    waiting: BytesMut,
+}
+
+impl ChunkWriter {
+    fn send(&mut self) -> io::Result<()> {
+        let chunk = self.waiting.split().freeze();
+        let sent = self.runtime.block_on(self.chunks.send_timeout(Ok(chunk), SEND_TIMEOUT));
+        sent.map_err(|error| match error {
+            mpsc::error::SendTimeoutError::Closed(_) => io::ErrorKind::BrokenPipe.into(),
+            mpsc::error::SendTimeoutError::Timeout(_) => io::ErrorKind::TimedOut.into(),
+        })
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        if self.waiting.is_empty() { Ok(()) } else { self.send() }
+    }
+}
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.waiting.extend_from_slice(bytes);
+        if self.waiting.len() >= CHUNK {
+            self.send()?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,251 @@
+//! ⑧ Reconciles a cluster's liveness state and its removal.
+//!
+//! Removal has a deadline. The cluster's work is unassigned first, so its agent can clean up while still authorized.
+//! Once nothing is cached there or the deadline passes, one transaction deletes the object and revokes its
+//! certificates.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use fluvial_certs::Identity;
+use fluvial_hub_core::audit::AuditAction;
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_hub_core::registrations::Registrar;
+use fluvial_hub_core::revocations;
+use fluvial_hub_core::revocations::Revocation;
+use fluvial_model::desired::{DatasetKey, LeaveWork, Work};
+use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
+use fluvial_model::kinds::{Cluster, ClusterState};
+use fluvial_model::liveness;
+use fluvial_model::report::Report;
+use fluvial_model::resource::Resource;
+use fluvial_model::store::Revision;
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+use tracing::{info, warn};
+
+use super::apply::Change;
+use super::context::PlannerContext;
+use super::failures::Failures;
+use super::informer::{InformerCache, NamespacedName, QueueItem, Revisioned};
+
+/// How long a cluster that is being removed may take to clean up before it is cut off.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Age at which an otherwise unchanged `lastSeen` is refreshed. A fraction of the clusters is written each second, so
+/// it is never over a minute old.
+const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(45);
+const LAST_SEEN_SPREAD: usize = 15;
+/// The platform name reported by agents that manage an API server.
+const KUBERNETES: &str = "kubernetes";
+/// Cluster statuses written per transaction, at about 1 KiB each.
+const STATUS_BATCH: usize = 100;
+/// Attempts per batch; each retry drops the cluster that conflicted.
+const STATUS_ATTEMPTS: usize = 5;
+/// Assignments and reports deleted per transaction when a cluster is removed.
+const UNASSIGN_BATCH: usize = 100;
+
+/// Updates every cluster's liveness state. `leading` is how long this hub has been the leader.
+pub(super) async fn update_liveness(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    failures: &mut Failures,
+    leading: Duration,
+) -> Result<(), ObjectError> {
+    let now = context.clock.now();
+    let mut changed: Vec<LivenessUpdate<'_>> = Vec::new();
+    let mut refreshed: Vec<LivenessUpdate<'_>> = Vec::new();
+    for (name, cluster) in &informer.clusters {
+        let Some(revision) = informer.cluster_revisions.get(name) else { continue };
+        let (previous, silence) = (cluster.state(), context.liveness.time_since_heartbeat(name));
+        let leaving = cluster.metadata.deletion_timestamp.is_some();
+        let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
+        let update = LivenessUpdate { cluster, revision: *revision, state, silence };
+        let seen = cluster.status.as_ref().and_then(|s| s.last_seen);
+        let is_alive = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
+        if state != previous {
+            info!(cluster = name, from = previous.as_str(), to = state.as_str(), "cluster state");
+            changed.push(update);
+        } else if is_alive && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_INTERVAL) {
+            refreshed.push(update);
+        }
+    }
+    // Spread the refreshes over several ticks, so that the whole fleet is not written at once.
+    refreshed.sort_by_key(|update| update.cluster.status.as_ref().and_then(|s| s.last_seen));
+    refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
+    changed.append(&mut refreshed);
+    let mut batches: VecDeque<_> = changed.chunks(STATUS_BATCH).collect();
+    while let Some(batch) = batches.pop_front() {
+        match (write_batch(context, batch, now).await, batch) {
+            (outcome, [only]) => {
+                failures.isolate(context, QueueItem::Cluster(only.cluster.metadata.name.clone()), outcome).await?;
+            }
+            // Clusters with thousands of nodes do not fit into one transaction together.
+            (Err(error), _) if error.is_permanent() => batches.extend(batch.chunks(batch.len().div_ceil(2))),
+            (outcome, _) => outcome?,
+        }
+    }
+    Ok(())
+}
+
+/// Writes the updates. A cluster that its agent updated concurrently is left to the next tick, so that it does not delay
+/// the others.
+async fn write_batch(
+    context: &PlannerContext,
+    batch: &[LivenessUpdate<'_>],
+    now: Timestamp,
+) -> Result<(), ObjectError> {
+    let mut batch: Vec<&LivenessUpdate<'_>> = batch.iter().collect();
+    for _ in 0..STATUS_ATTEMPTS {
+        let Some(conflict) = write(context, &batch, now).await? else { break };
+        batch.retain(|update| update.cluster.key() != conflict);
+    }
+    Ok(())
+}
+
+/// A pending liveness update for one cluster.
+struct LivenessUpdate<'a> {
+    cluster: &'a Cluster,
+    revision: Revision,
+    state: ClusterState,
+    silence: Option<Duration>,
+}
+
+/// Writes all the states atomically, or returns the conflicting key.
+async fn write(
+    context: &PlannerContext,
+    updates: &[&LivenessUpdate<'_>],
+    now: Timestamp,
+) -> Result<Option<String>, ObjectError> {
+    let mut change = Change::default();
+    for LivenessUpdate { cluster, revision, state, silence } in updates {
+        let mut object = (*cluster).clone();
+        let mut status = object.status.take().unwrap_or_default();
+        if status.state != *state {
+            status.state_since = Some(now);
+        }
+        status.state = *state;
+        if let Some(silence) = silence {
+            status.last_seen = now.checked_sub(*silence).ok();
+        }
+        object.status = Some(status);
+        change.put(context, &object, Some(*revision))?;
+    }
+    change.commit_or_conflict(context).await
+}
+
+/// Finalizes a cluster that is being deleted.
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    name: &str,
+) -> Result<(), ObjectError> {
+    let (Some(cluster), Some(revision)) = (informer.clusters.get(name), informer.cluster_revisions.get(name)) else {
+        return Ok(());
+    };
+    let Some(since) = cluster.metadata.deletion_timestamp else {
+        return revoke_nodes(context, cluster, *revision).await;
+    };
+    let waited = context.clock.now().duration_since(since).unsigned_abs();
+    // Request cleanup immediately: an agent whose caches are still in use finishes it after being cut off.
+    let has_left = has_left(context, informer, cluster).await?;
+    if waited < LEAVE_TIMEOUT && (may_still_clean(informer, name, cluster) || !has_left) {
+        return Ok(());
+    }
+    let others: Vec<&String> = cluster.metadata.finalizers.iter().filter(|f| *f != CLUSTER_FINALIZER).collect();
+    if !others.is_empty() {
+        return Ok(());
+    }
+    let (revision, key) = (*revision, cluster.key());
+    let operations = informer.assignments.keys().chain(informer.reports.keys()).filter(|(cluster, _)| cluster == name);
+    let operations = operations.map(|(_, id)| id.clone());
+    let left: BTreeSet<String> = informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
+    let left = Vec::from_iter(left);
+    if !has_left || !left.iter().all(|id| id.starts_with("leave/")) {
+        warn!(cluster = name, assignments = left.len(), "the cluster is being removed before its agent has cleaned up");
+    }
+    for batch in left.chunks(UNASSIGN_BATCH) {
+        let mut change = Change::default();
+        for id in batch {
+            change.unassign(informer, name, id);
+        }
+        change.commit(context).await?;
+    }
+    context.still_leading().await.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
+    let registrar = Registrar { objects: &context.objects, clock: &context.clock, cluster: name };
+    if let Err(error) = registrar.retain(&BTreeSet::new(), &BTreeSet::new()).await {
+        // Retried in the next round.
+        warn!(cluster = name, %error, "cannot deregister the cluster's objects");
+        return Ok(());
+    }
+    let mut change = Change::default();
+    change.delete(key, revision);
+    change.record(context, &AuditAction::of_fleet("delete", Cluster::INFO.plural, name));
+    let revoked = Identity::Cluster { name: name.to_owned() }.path();
+    change.record(context, &AuditAction::of_fleet("revoke", "certificates", &revoked));
+    let (revocation, value) = revocations::revocation(name, context.clock.now());
+    let known = context
+        .objects
+        .store
+        .get(&revocation, Consistency::Linearizable)
+        .await
+        .map_err(|source| ObjectError::Store { key: revocation.clone(), source })?;
+    change.put_bytes(revocation, known.map(|kv| kv.mod_revision), value);
+    if change.commit(context).await? {
+        info!(cluster = name, "cluster removed, its certificates are revoked");
+    }
+    Ok(())
+}
+
+/// Writes revocations for the cluster's revoked nodes.
+async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Revision) -> Result<(), ObjectError> {
+    for (node, until) in &cluster.spec.revoked_nodes {
+        let identity = Identity::Node { cluster: cluster.metadata.name.clone(), name: node.clone() };
+        let key = revocations::revocation_key(&identity);
+        let failed = |source| ObjectError::Store { key: key.clone(), source };
+        let known = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)?;
+        let in_force = known.as_ref().and_then(|kv| Revocation::read(&kv.key, &kv.value).ok());
+        if in_force.is_some_and(|revocation| revocation.before >= *until) {
+            continue;
+        }
+        let mut change = Change::default();
+        change.require_revision(cluster.key(), Some(revision));
+        change.record(context, &AuditAction::of_fleet("revoke", "certificates", &identity.path()));
+        let value = Revocation { before: *until }.to_bytes();
+        change.put_bytes(key, known.map(|kv| kv.mod_revision), value);
+        if change.commit(context).await? {
+            info!(cluster = cluster.metadata.name, node, "a node's certificates are revoked");
+        }
+    }
+    Ok(())
+}
+
+/// Asks a cluster's agent to remove Fluvial's Kubernetes objects and external engines. Returns whether none remain.
+async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &Cluster) -> Result<bool, ObjectError> {
+    let status = cluster.status.clone().unwrap_or_default();
+    let has_engines = status.engines.iter().any(|name| fluvial_model::engines::definition(name).is_some());
+    if (status.platform != KUBERNETES && !has_engines) || status.last_seen.is_none() {
+        return Ok(true);
+    }
+    let (name, uid) = (cluster.metadata.name.clone(), cluster.metadata.uid.clone());
+    let work = Work::Leave(LeaveWork { cluster: DatasetKey { namespace: String::new(), name: name.clone(), uid } });
+    let key = (name, work.id());
+    let mut change = Change::default();
+    change.assign(&key.0, &work, informer.assignments.get(&key))?;
+    change.commit(context).await?;
+    Ok(matches!(informer.reports.get(&key).map(|stored| &stored.report), Some(Report::Leave(leave)) if leave.left))
+}
+
+/// Whether the agent has connected and still has something to clean up.
+fn may_still_clean(informer: &InformerCache, name: &str, cluster: &Cluster) -> bool {
+    let status = cluster.status.clone().unwrap_or_default();
+    if status.last_seen.is_none() {
+        return false;
+    }
+    // The dataset controller unassigns caches once the cluster is Leaving; migrations end on their own.
+    let assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
+    let has_work =
+        |((at, _), work): (&NamespacedName, &Revisioned<Work>)| at == name && !matches!(work.value, Work::Leave(_));
+    let busy = informer.assignments.iter().any(has_work)
+        || informer.dataset_work.in_cluster(name).any(|id| !id.starts_with("scan/") && assigned(id));
+    busy || status.used_bytes > 0 || status.state != ClusterState::Leaving
+}

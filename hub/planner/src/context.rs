@@ -1,0 +1,26 @@
+//! What all controllers of the planner share.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::liveness::Liveness;
+use fluvial_hub_core::objects::Objects;
+use fluvial_raft::{Consistency, StoreError};
+
+/// The planner's dependencies.
+#[derive(Clone)]
+pub struct PlannerContext {
+    pub objects: Objects,
+    pub clock: SharedClock,
+    pub liveness: Arc<Liveness>,
+    /// Set when a write may have been lost. The next tick queues every object.
+    pub needs_resync: Arc<AtomicBool>,
+}
+
+impl PlannerContext {
+    /// A linearizable read, which fails without a quorum. Call it before a step that cannot be undone.
+    pub(super) async fn still_leading(&self) -> Result<(), StoreError> {
+        self.objects.store.get("/system/epoch", Consistency::Linearizable).await.map(|_| ())
+    }
+}

@@ -1,0 +1,251 @@
+//! ③⑧ Reconciles datasets: their scans, caches and removals, their status, and their CacheLocations.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use fluvial_hub_core::clock::fresh_uid;
+use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_model::dataset_controller::{self, Inputs, Plan};
+use fluvial_model::job::NO_DATASET;
+use fluvial_model::kinds::{CacheLocation, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement};
+use fluvial_model::placement::Decision;
+use fluvial_model::report::StoredReport;
+use fluvial_model::resource::Resource;
+use fluvial_model::store::KeyValue;
+use futures::stream::StreamExt as _;
+
+use super::apply::Change;
+use super::context::PlannerContext;
+use super::failures::Failures;
+use super::gather;
+use super::informer::{DatasetName, InformerCache, NamespacedName, QueueItem, Revisioned};
+
+/// Maximum CacheLocations written before yielding to other changes.
+const LOCATION_BATCH: usize = 1000;
+/// Datasets planned and written concurrently, sharing the store's group commits. Each may have ten thousand
+/// assignments.
+const CONCURRENCY: usize = 8;
+
+/// Reconciles independent datasets. Returns those with more locations to write once the informer cache has caught up.
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    failures: &mut Failures,
+    mut names: Vec<DatasetName>,
+) -> Result<Vec<DatasetName>, ObjectError> {
+    names.sort_unstable();
+    let keys: Vec<String> = names.iter().map(DatasetName::key).collect();
+    let mut stored = gather::read(&context.objects, &Dataset::INFO.prefix(), &keys).await?;
+    let plans: Vec<_> =
+        names.iter().zip(&keys).map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key))).collect();
+    let (mut outcomes, mut requeue, mut failed) =
+        (futures::stream::iter(plans).buffer_unordered(CONCURRENCY), Vec::new(), Vec::new());
+    while let Some((name, outcome)) = outcomes.next().await {
+        match outcome {
+            Ok(true) => {}
+            Ok(false) => requeue.push(name.clone()),
+            Err(error) if error.is_permanent() => failed.push((name.clone(), error)),
+            Err(error) => return Err(error),
+        }
+    }
+    for (name, error) in failed {
+        failures.isolate(context, QueueItem::Dataset(name), Err(error)).await?;
+    }
+    Ok(requeue)
+}
+
+/// Reconciles one dataset. Returns its name, and false if it must be requeued.
+async fn reconcile_one<'a>(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    name: &'a DatasetName,
+    stored: Option<KeyValue>,
+) -> (&'a DatasetName, Result<bool, ObjectError>) {
+    // The other inputs come from the informer cache and must not be older. The pending event queues the dataset again.
+    if stored.as_ref().is_some_and(|kv| kv.mod_revision > informer.revision) {
+        return (name, Ok(true));
+    }
+    let outcome = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
+        Some(Ok(dataset)) => plan(context, informer, name, dataset).await,
+        // Skip it: the informer cache has already logged the decode error.
+        Some(Err(_)) => Ok(true),
+        None => forget(context, informer, name).await,
+    };
+    (name, outcome)
+}
+
+/// Cleans up after a deleted dataset.
+async fn forget(context: &PlannerContext, informer: &InformerCache, name: &DatasetName) -> Result<bool, ObjectError> {
+    let mut change = Change::default();
+    for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
+        change.unassign(informer, cluster, id);
+    }
+    retire_locations(&mut change, informer, name, &BTreeSet::new());
+    for at in mounts_of(informer, name) {
+        let message = format!("{NO_DATASET} \"{}\" in namespace \"{}\"", name.name(), name.namespace());
+        let observed_generation = at.value.metadata.generation;
+        let status = DatasetMountStatus { observed_generation, message, ..Default::default() };
+        put_mount(context, &mut change, at, status)?;
+    }
+    put_runtimes(&mut change, informer, name, &DatasetStatus::default());
+    change.commit_for(context, name.key(), None).await?;
+    Ok(true)
+}
+
+/// Writes a dataset's assignments, status and locations. Returns false if more locations remain.
+async fn plan(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    name: &DatasetName,
+    Stored { object: mut dataset, revision }: Stored<Dataset>,
+) -> Result<bool, ObjectError> {
+    let next = decide(context, informer, name, &dataset);
+    let mut change = Change::default();
+    if next.status != dataset.status.clone().unwrap_or_default() {
+        dataset.status = Some(next.status.clone());
+        change.put(context, &dataset, Some(revision))?;
+    } else {
+        change.require_revision(dataset.key(), Some(revision));
+    }
+    let mut desired: HashSet<(&str, String)> = HashSet::new();
+    for (cluster, work) in &next.assignments {
+        let id = work.0.id();
+        let assigned = informer.dataset_work.get(cluster, &id).and_then(|piece| piece.assigned.as_ref());
+        if assigned.is_none_or(|assigned| !informer.dataset_work.is(assigned, &work.0)) {
+            change.put_work(cluster, &work.0, assigned.map(|assigned| assigned.revision))?;
+        }
+        desired.insert((cluster, id));
+    }
+    for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
+        if !desired.contains(&(cluster, id.to_owned())) {
+            change.unassign(informer, cluster, id);
+        }
+    }
+    for at in mounts_of(informer, name) {
+        if let Some(status) = next.mounts.get(&at.value.metadata.name) {
+            put_mount(context, &mut change, at, status.clone())?;
+        }
+    }
+    put_runtimes(&mut change, informer, name, &next.status);
+    match change.commit_for(context, name.key(), Some(revision)).await {
+        Ok(_) => write_statuses(context, informer, name, next.cache_locations).await,
+        // The other clusters have their assignments.
+        Err(error) if error.is_permanent() => {
+            write_statuses(context, informer, name, next.cache_locations).await.and(Err(error))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Writes the dataset's CacheLocations. Returns false if more remain.
+///
+/// They are written after the assignments and in batches: a dataset in thousands of clusters has as many locations, and
+/// newer requests must not wait behind them.
+async fn write_statuses(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    name: &DatasetName,
+    locations: Vec<CacheLocation>,
+) -> Result<bool, ObjectError> {
+    let located: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
+    let is_changed = |location: &CacheLocation| {
+        let known = informer.locations.get(name.namespace(), &location.metadata.name);
+        known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
+    };
+    let mut changed: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
+    let is_all = changed.len() <= LOCATION_BATCH;
+    changed.truncate(LOCATION_BATCH);
+    changed.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+    let is_known =
+        |location: &&CacheLocation| informer.locations.get(name.namespace(), &location.metadata.name).is_some();
+    let keys: Vec<String> = changed.iter().filter(is_known).map(Resource::key).collect();
+    let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
+    let mut reported = Change::default();
+    for mut location in changed {
+        let known = stored.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
+        if known.as_ref().is_some_and(|known| informer.locations.have_same_status(&known.object, &location)) {
+            continue;
+        }
+        match &known {
+            Some(known) => location.metadata = known.object.metadata.clone(),
+            None => {
+                location.metadata.uid = fresh_uid();
+                location.metadata.generation = 1;
+                location.metadata.creation_timestamp = Some(context.clock.now());
+            }
+        }
+        reported.put(context, &location, known.map(|known| known.revision))?;
+    }
+    retire_locations(&mut reported, informer, name, &located);
+    reported.commit_unbatched(context).await?;
+    Ok(is_all)
+}
+
+fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName, dataset: &Dataset) -> Plan {
+    let placements: Vec<(&Placement, &Decision)> = informer
+        .placements
+        .range((name.namespace().to_owned(), String::new())..)
+        .take_while(|(named, _)| named.0 == name.namespace())
+        .filter(|(_, p)| p.value.spec.datasets.includes(&dataset.metadata))
+        .filter_map(|(named, p)| Some((&p.value, informer.decisions.get(named)?)))
+        .collect();
+    let reports = informer.dataset_work.of(name.as_str());
+    let reports: BTreeMap<NamespacedName, &StoredReport> = reports
+        .filter_map(|(cluster, id, piece)| Some(((cluster.to_owned(), id.to_owned()), piece.report.as_deref()?)))
+        .collect();
+    let migrations: Vec<String> =
+        informer.migrations_of(name).into_iter().filter(|m| !m.spec.dry_run).map(|m| m.metadata.name.clone()).collect();
+    let mounts: Vec<&DatasetMount> = mounts_of(informer, name).map(|at| &at.value).collect();
+    dataset_controller::plan(&Inputs {
+        dataset,
+        storages: &informer.storages,
+        clusters: &informer.clusters,
+        placements: &placements,
+        reports: &reports,
+        migrations: &migrations,
+        mounts: &mounts,
+        runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
+        now: context.clock.now(),
+    })
+}
+
+fn mounts_of<'a>(
+    informer: &'a InformerCache,
+    name: &'a DatasetName,
+) -> impl Iterator<Item = &'a Revisioned<DatasetMount>> {
+    let from = informer.mounts.range((name.namespace().to_owned(), String::new())..);
+    let existing = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
+    existing.filter(|at| at.value.spec.dataset == name.name())
+}
+
+/// Writes the status of the dataset's runtimes if it changed.
+fn put_runtimes(change: &mut Change, informer: &InformerCache, name: &DatasetName, dataset: &DatasetStatus) {
+    for cached in informer.runtimes.of(name) {
+        let status = cached.runtime.status(dataset);
+        if cached.object["status"] != status {
+            let mut object = cached.object.clone();
+            object["status"] = status;
+            change.put_bytes(cached.key.clone(), Some(cached.revision), object.to_string().into_bytes());
+        }
+    }
+}
+
+/// Writes a mount's status if it changed.
+fn put_mount(
+    context: &PlannerContext,
+    change: &mut Change,
+    at: &Revisioned<DatasetMount>,
+    status: DatasetMountStatus,
+) -> Result<(), ObjectError> {
+    if at.value.status.as_ref() == Some(&status) {
+        return Ok(());
+    }
+    let object = DatasetMount { status: Some(status), ..at.value.clone() };
+    change.put(context, &object, Some(at.revision))
+}
+
+/// Deletes the dataset's locations that are not in `keep`.
+fn retire_locations(change: &mut Change, informer: &InformerCache, dataset: &DatasetName, keep: &BTreeSet<String>) {
+    for (name, located) in informer.locations.of(dataset).filter(|(name, _)| !keep.contains(*name)) {
+        change.delete(CacheLocation::INFO.key(dataset.namespace(), name), located.revision);
+    }
+}

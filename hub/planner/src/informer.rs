@@ -1,0 +1,394 @@
+//! The planner's informer cache: a view of the store kept current by watch events, which also feed the work queue.
+//!
+//! Reading order: [`names`], [`datasets`], [`work`] and [`locations`] are compact indexes of up to a million entries
+//! each; this file applies events and caches all other objects whole; [`enqueue`] decides what to enqueue;
+//! [`work_queue`] is the work queue.
+//!
+//! Deliberately absent: decisions. An undecodable object is logged and skipped so that it does not block the others.
+
+mod datasets;
+mod enqueue;
+mod entry;
+mod locations;
+mod names;
+mod operations;
+mod runtimes;
+mod work;
+mod work_queue;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_model::desired::{Work, split_assignment_key};
+use fluvial_model::kinds::{
+    BackupRepository, CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, Link, Operation as _, Placement,
+    Storage,
+};
+use fluvial_model::placement::Decision;
+use fluvial_model::report::{Report, StoredReport, split_report_key};
+use fluvial_model::resource::Resource;
+use fluvial_model::store::{Event, KeyValue, Revision};
+use fluvial_raft::{Consistency, ListRequest, Listing, StoreError, Watch};
+use tracing::warn;
+
+pub(super) use self::datasets::Datasets;
+pub(super) use self::entry::{NamespacedName, Revisioned};
+pub(super) use self::locations::Locations;
+pub(super) use self::names::DatasetName;
+pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
+use self::runtimes::Runtimes;
+pub(super) use self::work::DatasetWorkIndex;
+pub(super) use self::work_queue::{QueueItem, WorkQueue};
+
+/// Page size of the initial list.
+const PAGE: usize = 5_000;
+
+/// Work that a cluster has, and its latest report.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Assignment<'a, W = Work, R = Report> {
+    pub(super) cluster: &'a str,
+    pub(super) work: &'a W,
+    pub(super) report: Option<&'a R>,
+}
+
+/// The assignments of an owner that are of one variant of `Work`, with reports of the same variant.
+macro_rules! assignments {
+    ($informer:expr, $owner:expr, $variant:ident) => {
+        $informer.work_of($owner).filter_map(|assignment| {
+            let fluvial_model::desired::Work::$variant(work) = assignment.work else { return None };
+            let report = match assignment.report {
+                Some(fluvial_model::report::Report::$variant(report)) => Some(report),
+                _ => None,
+            };
+            Some($crate::informer::Assignment { cluster: assignment.cluster, work, report })
+        })
+    };
+}
+pub(super) use assignments;
+
+/// The owner of a repository's work. It is keyed by name, because the work must be found after the object was deleted.
+pub(super) fn repository_owner(name: &str) -> String {
+    format!("repository/{name}")
+}
+
+fn owner_of(work: &Work) -> Option<String> {
+    match work {
+        Work::Repository(work) => Some(repository_owner(&work.repository.name)),
+        work => work.operation().map(str::to_owned),
+    }
+}
+
+/// The planner's view of the store at `revision`.
+#[derive(Debug, Default)]
+pub(super) struct InformerCache {
+    pub(super) revision: Revision,
+    pub(super) datasets: Datasets,
+    pub(super) operations: Operations,
+    pub(super) repositories: BTreeMap<String, Revisioned<BackupRepository>>,
+    pub(super) placements: BTreeMap<NamespacedName, Revisioned<Placement>>,
+    pub(super) locations: Locations,
+    pub(super) mounts: BTreeMap<NamespacedName, Revisioned<DatasetMount>>,
+    pub(super) runtimes: Runtimes,
+    pub(super) storages: BTreeMap<String, Storage>,
+    pub(super) storage_revisions: BTreeMap<String, Revision>,
+    pub(super) clusters: BTreeMap<String, Cluster>,
+    pub(super) links: BTreeMap<String, Link>,
+    pub(super) cluster_revisions: BTreeMap<String, Revision>,
+    /// The dataset controller's work: scans, caches, removals and mounts.
+    pub(super) dataset_work: DatasetWorkIndex,
+    /// The work of operations, by cluster and id, …
+    pub(super) assignments: BTreeMap<NamespacedName, Revisioned<Work>>,
+    /// … the keys of that work by [`owner_of`], …
+    work_by_owner: BTreeSet<(String, NamespacedName)>,
+    /// … and its report.
+    pub(super) reports: BTreeMap<NamespacedName, StoredReport>,
+    /// The latest decision for each Placement.
+    pub(super) decisions: BTreeMap<NamespacedName, Decision>,
+    pub(super) work_queue: WorkQueue,
+}
+
+impl InformerCache {
+    /// Lists the whole store, including every acknowledged write, and starts a watch.
+    pub(super) async fn follow(objects: &Objects, decoders: Vec<Decoder>) -> Result<(Self, Watch), ObjectError> {
+        let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
+        let mut request = ListRequest { prefix: "/".to_owned(), limit: Some(PAGE), ..ListRequest::default() };
+        let mut page = objects.store.list(request.clone()).await.map_err(failed)?;
+        request.consistency = Consistency::Stale;
+        let mut informer = Self { revision: page.revision, operations: Operations::new(decoders), ..Self::default() };
+        loop {
+            request.after = page.items.last().map(|kv| kv.key.clone());
+            // Prefetch the next page while applying this one.
+            let (next, ()) =
+                tokio::join!(next_page(objects, &request, page.more), informer.ingest(objects, &page.items));
+            // Everything is enqueued after the list anyway.
+            informer.work_queue = WorkQueue::default();
+            match next.map_err(failed)? {
+                Some(next) => page = next,
+                None => break,
+            }
+        }
+        // Each page is read at the newest revision, because historical reads get costlier as writes accumulate.
+        // Replaying all events since the first page makes the cache consistent.
+        let mut watch = objects.store.watch("/", informer.revision).await.map_err(failed)?;
+        while watch.revision() < page.revision {
+            for event in watch.next().await.map_err(failed)? {
+                informer.apply(objects, &event);
+            }
+        }
+        Ok((informer, watch))
+    }
+
+    #[allow(clippy::unused_async, reason = "callers await it between reads")]
+    async fn ingest(&mut self, objects: &Objects, items: &[KeyValue]) {
+        for kv in items {
+            self.put(objects, kv);
+        }
+    }
+
+    /// Applies one watch event.
+    pub(super) fn apply(&mut self, objects: &Objects, event: &Event) {
+        self.revision = event.revision;
+        match &event.value {
+            Some(kv) => self.put(objects, kv),
+            None => self.remove(&event.key),
+        }
+    }
+
+    /// The revision of an assignment, if there is one.
+    pub(super) fn assigned_at(&self, cluster: &str, id: &str) -> Option<Revision> {
+        let dataset_work = self.dataset_work.get(cluster, id).and_then(|piece| Some(piece.assigned.as_ref()?.revision));
+        dataset_work.or_else(|| Some(self.assignments.get(&(cluster.to_owned(), id.to_owned()))?.revision))
+    }
+
+    /// Whether an assignment has a report.
+    pub(super) fn has_report(&self, cluster: &str, id: &str) -> bool {
+        self.dataset_work.get(cluster, id).is_some_and(|piece| piece.report.is_some())
+            || self.reports.contains_key(&(cluster.to_owned(), id.to_owned()))
+    }
+
+    /// Cluster and id of the assignments of an operation (`owner` is its uid) or a repository (see
+    /// [`repository_owner`]).
+    pub(super) fn work_keys<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = &'a NamespacedName> {
+        let from = self.work_by_owner.range((owner.to_owned(), NamespacedName::default())..);
+        from.take_while(move |(of, _)| of == owner).map(|(_, key)| key)
+    }
+
+    /// The assignments of [`Self::work_keys`], with their reports.
+    pub(super) fn work_of<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = Assignment<'a>> {
+        self.work_keys(owner).filter_map(|key| {
+            let report = self.reports.get(key).map(|stored| &stored.report);
+            Some(Assignment { cluster: &key.0, work: &self.assignments.get(key)?.value, report })
+        })
+    }
+
+    /// The unfinished migrations of a dataset, the oldest first.
+    pub(super) fn migrations_of(&self, dataset: &DatasetName) -> Vec<&DataMigrate> {
+        let unfinished = self.operations.unfinished_on::<DataMigrate>(dataset);
+        let mut found: Vec<&DataMigrate> =
+            unfinished.filter(|m| m.metadata.namespace == dataset.namespace() && m.repetition().is_none()).collect();
+        found.sort_by_key(|m| (m.metadata.creation_timestamp, m.metadata.uid.clone()));
+        found
+    }
+
+    fn put(&mut self, objects: &Objects, kv: &KeyValue) {
+        let key = kv.key.as_str();
+        if let Some((cluster, id)) = split_assignment_key(key) {
+            if let Some(value) = json(kv, Work::from_json) {
+                self.enqueue_work_owner(id);
+                self.work_queue.cluster(cluster);
+                if work::owner(id).is_some() {
+                    self.dataset_work.assign(cluster, id, &value, kv.mod_revision);
+                } else {
+                    let key = (cluster.to_owned(), id.to_owned());
+                    self.work_by_owner.extend(owner_of(&value).map(|owner| (owner, key.clone())));
+                    self.assignments.insert(key, Revisioned { value, revision: kv.mod_revision });
+                }
+            }
+        } else if let Some((cluster, id)) = split_report_key(key) {
+            if let Some(value) = json(kv, StoredReport::from_json) {
+                self.enqueue_work_owner(id);
+                if work::owner(id).is_some() {
+                    self.dataset_work.report(cluster, id, value);
+                } else {
+                    self.reports.insert((cluster.to_owned(), id.to_owned()), value);
+                }
+            }
+        } else if let Some(name) = DatasetName::of_key(key) {
+            if let Some(at) = read::<Dataset>(objects, kv) {
+                self.put_dataset(name, &at.value);
+            }
+        } else if let Some((operation, decoder)) = self.operations.parse_key(key) {
+            if let Some(cached) = logged(kv, (decoder.decode)(objects, kv)) {
+                self.enqueue_operation(&operation, &cached);
+                self.operations.insert(operation, cached);
+            }
+        } else if let Some(runtime) = Runtimes::parse_key(key) {
+            if let Some(object) = json(kv, |json| serde_json::from_slice(json)) {
+                self.work_queue.dataset(runtime.0.clone());
+                self.runtimes.put(runtime, object, kv.mod_revision);
+            }
+        } else if key.starts_with(&BackupRepository::INFO.prefix()) {
+            if let Some(at) = read::<BackupRepository>(objects, kv) {
+                let name = at.value.metadata.name.clone();
+                self.work_queue.repositories.insert(name.clone());
+                self.repositories.insert(name, at);
+            }
+        } else if key.starts_with(&DatasetMount::INFO.prefix()) {
+            if let Some(at) = read::<DatasetMount>(objects, kv) {
+                let named = named(&at.value);
+                self.work_queue.dataset(DatasetName::new(&named.0, &at.value.spec.dataset));
+                self.enqueue_owners(&at.value.metadata);
+                self.mounts.insert(named, at);
+            }
+        } else if key.starts_with(&Placement::INFO.prefix()) {
+            if let Some(at) = read::<Placement>(objects, kv) {
+                let named = named(&at.value);
+                let old = self.placements.insert(named.clone(), at);
+                self.enqueue_placement(&named, old.map(|old| old.value.spec));
+            }
+        } else if key.starts_with(&Cluster::INFO.prefix()) {
+            if let Some(at) = read::<Cluster>(objects, kv) {
+                self.put_cluster(at);
+            }
+        } else if key.starts_with(&Storage::INFO.prefix()) {
+            if let Some(at) = read::<Storage>(objects, kv) {
+                let name = at.value.metadata.name.clone();
+                if self.storages.get(&name).is_none_or(|old| old.spec != at.value.spec) {
+                    self.enqueue_for_storage();
+                }
+                self.work_queue.storage(&name);
+                self.storage_revisions.insert(name.clone(), at.revision);
+                self.storages.insert(name, at.value);
+            }
+        } else if key.starts_with(&Link::INFO.prefix()) {
+            if let Some(at) = read::<Link>(objects, kv) {
+                self.links.insert(at.value.metadata.name.clone(), at.value);
+            }
+        } else if key.starts_with(&CacheLocation::INFO.prefix())
+            && let Some(at) = read::<CacheLocation>(objects, kv)
+        {
+            self.locations.put(&at.value, at.revision);
+        }
+    }
+
+    fn put_dataset(&mut self, name: DatasetName, dataset: &Dataset) {
+        let waiting: Vec<_> =
+            self.migrations_of(&name).into_iter().map(|m| (DataMigrate::INFO.kind, named(m))).collect();
+        self.work_queue.operations.extend(waiting);
+        self.work_queue.dataset(name.clone());
+        let changes = self.datasets.put(name.clone(), dataset);
+        for storage in changes.storages {
+            self.work_queue.storage(&storage);
+        }
+        if changes.labels {
+            let of = self.placements.range((name.namespace().to_owned(), String::new())..);
+            let of = of.map(|(named, _)| named).take_while(|named| named.0 == name.namespace());
+            self.work_queue.placements.extend(of.cloned());
+        }
+    }
+
+    fn put_cluster(&mut self, at: Revisioned<Cluster>) {
+        let name = at.value.metadata.name.clone();
+        let planning_inputs = |c: &Cluster| {
+            let agent = c.status.as_ref().map(|status| (status.address.clone(), status.engines.clone()));
+            (c.state(), agent, c.metadata.labels.clone(), c.spec.clone(), c.metadata.deletion_timestamp.is_some())
+        };
+        if self.clusters.get(&name).is_none_or(|old| planning_inputs(old) != planning_inputs(&at.value)) {
+            self.enqueue_for_cluster(&name);
+        }
+        self.work_queue.cluster(&name);
+        self.cluster_revisions.insert(name.clone(), at.revision);
+        self.clusters.insert(name, at.value);
+    }
+
+    fn remove(&mut self, key: &str) {
+        if let Some((cluster, id)) = split_assignment_key(key) {
+            self.dataset_work.unassign(cluster, id);
+            let key = (cluster.to_owned(), id.to_owned());
+            if let Some(owner) = self.assignments.remove(&key).and_then(|at| owner_of(&at.value)) {
+                self.work_by_owner.remove(&(owner, key));
+            }
+            self.work_queue.cluster(cluster);
+            self.enqueue_work_owner(id);
+            return;
+        }
+        if let Some((cluster, id)) = split_report_key(key) {
+            self.dataset_work.forget_report(cluster, id);
+            self.reports.remove(&(cluster.to_owned(), id.to_owned()));
+            return;
+        }
+        let in_namespace = |prefix: String| {
+            key.strip_prefix(&prefix)?.split_once('/').map(|(ns, name)| (ns.to_owned(), name.to_owned()))
+        };
+        if let Some(name) = DatasetName::of_key(key) {
+            for storage in self.datasets.remove(&name) {
+                self.work_queue.storage(&storage);
+            }
+            self.work_queue.dataset(name);
+        } else if let Some((operation, _)) = self.operations.parse_key(key) {
+            if let Some(deleted) = self.operations.remove(&operation) {
+                self.enqueue_operation(&operation, &deleted);
+                self.work_queue.orphans.insert(deleted.object.meta().uid.clone());
+            }
+        } else if let Some(runtime) = Runtimes::parse_key(key) {
+            self.runtimes.remove(&runtime);
+            self.work_queue.dataset(runtime.0);
+        } else if let Some(name) = key.strip_prefix(&BackupRepository::INFO.prefix()) {
+            self.repositories.remove(name);
+            self.work_queue.repositories.insert(name.to_owned());
+        } else if let Some(named) = in_namespace(DatasetMount::INFO.prefix()) {
+            if let Some(gone) = self.mounts.remove(&named) {
+                self.work_queue.dataset(DatasetName::new(&named.0, &gone.value.spec.dataset));
+            }
+        } else if let Some(named) = in_namespace(Placement::INFO.prefix()) {
+            self.decisions.remove(&named);
+            if let Some(gone) = self.placements.remove(&named) {
+                self.enqueue_selected(&named.0, [&gone.value.spec]);
+            }
+        } else if let Some(key) = key.strip_prefix(&CacheLocation::INFO.prefix()) {
+            if let Some(dataset) = self.locations.remove(key) {
+                self.work_queue.dataset(dataset);
+            }
+        } else if let Some(name) = key.strip_prefix(&Cluster::INFO.prefix()) {
+            self.clusters.remove(name);
+            self.cluster_revisions.remove(name);
+            self.enqueue_for_cluster(name);
+        } else if let Some(name) = key.strip_prefix(&Link::INFO.prefix()) {
+            self.links.remove(name);
+        } else if let Some(name) = key.strip_prefix(&Storage::INFO.prefix()) {
+            self.storages.remove(name);
+            self.storage_revisions.remove(name);
+            self.enqueue_for_storage();
+        }
+    }
+}
+
+async fn next_page(objects: &Objects, request: &ListRequest, more: bool) -> Result<Option<Listing>, StoreError> {
+    if more { objects.store.list(request.clone()).await.map(Some) } else { Ok(None) }
+}
+
+fn named<R: Resource>(object: &R) -> NamespacedName {
+    (object.meta().namespace.clone(), object.meta().name.clone())
+}
+
+fn read<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<Revisioned<R>> {
+    logged(kv, objects.decode::<R>(kv)).map(|Stored { object, revision }| Revisioned { value: object, revision })
+}
+
+fn logged<T>(kv: &KeyValue, decoded: Result<T, ObjectError>) -> Option<T> {
+    decoded
+        .inspect_err(
+            |error| warn!(key = kv.key, error = %fluvial_model::causes::chain(error), "object excluded from planning"),
+        )
+        .ok()
+}
+
+fn json<T>(kv: &KeyValue, from_json: fn(&[u8]) -> serde_json::Result<T>) -> Option<T> {
+    match from_json(&kv.value) {
+        Ok(value) => Some(value),
+        Err(error) => {
+            warn!(key = kv.key, %error, "object excluded from planning");
+            None
+        }
+    }
+}

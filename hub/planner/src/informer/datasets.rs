@@ -1,0 +1,296 @@
+//! A compact index of datasets, for queries across all of them. Full objects are read from the catalog when reconciled,
+//! so that a million datasets fit in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use fluvial_model::dataset_controller::rescan;
+use fluvial_model::kinds::{Dataset, DatasetChoice};
+use fluvial_model::selector::Labels;
+use jiff::{SignedDuration, Timestamp};
+
+use super::names::DatasetName;
+
+/// Requeue delay for a dataset whose scan is due but has not happened.
+const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
+
+/// One dataset's usage of one Storage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Home {
+    storage: Arc<str>,
+    bytes: u64,
+}
+
+#[derive(Debug)]
+struct DatasetEntry {
+    labels: Arc<Labels>,
+    /// When its next scan is due: its key in the scan queue.
+    due: Option<Timestamp>,
+    homes: Box<[Home]>,
+}
+
+/// One namespace's datasets grouped by label set; a selector matches a whole group or none of it.
+type LabelGroups = BTreeMap<Arc<Labels>, BTreeSet<DatasetName>>;
+
+/// The index of all datasets.
+#[derive(Debug, Default)]
+pub(crate) struct Datasets {
+    known: BTreeMap<DatasetName, DatasetEntry>,
+    alike: BTreeMap<String, LabelGroups>,
+    /// The scan queue, ordered by due time.
+    due: BTreeSet<(Timestamp, DatasetName)>,
+    /// Homes and bytes in each Storage.
+    usage: BTreeMap<Arc<str>, (u64, u64)>,
+}
+
+/// The datasets that a Placement selects.
+pub(crate) struct Chosen<'a> {
+    by_labels: Vec<&'a BTreeSet<DatasetName>>,
+    by_name: Vec<&'a DatasetName>,
+}
+
+impl Chosen<'_> {
+    pub(crate) fn len(&self) -> usize {
+        self.by_name.len() + self.by_labels.iter().map(|alike| alike.len()).sum::<usize>()
+    }
+
+    pub(crate) fn names(&self) -> Vec<DatasetName> {
+        self.by_labels.iter().copied().flatten().chain(self.by_name.iter().copied()).cloned().collect()
+    }
+}
+
+/// How a dataset update affects other objects.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct DatasetChanges {
+    /// Its labels changed, so different Placements may select it.
+    pub(super) labels: bool,
+    /// The Storages whose usage changed.
+    pub(super) storages: Vec<Arc<str>>,
+}
+
+impl Datasets {
+    pub(super) fn names(&self) -> impl Iterator<Item = &DatasetName> {
+        self.known.keys()
+    }
+
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.known.contains_key(name)
+    }
+
+    /// Homes and bytes in a Storage.
+    pub(crate) fn usage(&self, storage: &str) -> (u64, u64) {
+        self.usage.get(storage).copied().unwrap_or_default()
+    }
+
+    /// The namespace's datasets that a Placement selects, consistent with `DatasetChoice::includes`.
+    pub(crate) fn chosen(&self, namespace: &str, choice: &DatasetChoice) -> Chosen<'_> {
+        let selected = |labels: &Labels| choice.selector.as_ref().is_some_and(|selector| selector.matches(labels));
+        let all = self.alike.get(namespace).into_iter().flatten();
+        let by_labels = all.filter(|(labels, _)| selected(labels)).map(|(_, alike)| alike).collect();
+        let named: BTreeSet<&String> = choice.names.iter().collect();
+        let named = named.into_iter().filter_map(|name| self.known.get_key_value(&*format!("{namespace}/{name}")));
+        let by_name = named.filter(|(_, known)| !selected(&known.labels)).map(|(name, _)| name).collect();
+        Chosen { by_labels, by_name }
+    }
+
+    pub(super) fn put(&mut self, name: DatasetName, dataset: &Dataset) -> DatasetChanges {
+        let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
+        let homes = dataset.status.iter().flat_map(|status| &status.homes);
+        let homes: Box<[Home]> =
+            homes.map(|home| Home { storage: self.storage(&home.storage), bytes: home.bytes }).collect();
+        let due = rescan::due(dataset);
+        let old = self.known.remove_entry(&name);
+        let (name, labels) = match old {
+            Some((name, old)) => {
+                changes.labels = *old.labels != dataset.metadata.labels;
+                if old.homes != homes {
+                    changes.storages = self.account(&old.homes, &homes);
+                }
+                if changes.labels {
+                    self.part(&name, &old.labels);
+                }
+                if let Some(due) = old.due {
+                    self.due.remove(&(due, name.clone()));
+                }
+                let labels = if changes.labels { self.join(&name, &dataset.metadata.labels) } else { old.labels };
+                (name, labels)
+            }
+            None => {
+                changes.storages = self.account(&[], &homes);
+                let labels = self.join(&name, &dataset.metadata.labels);
+                (name, labels)
+            }
+        };
+        self.due.extend(due.map(|due| (due, name.clone())));
+        self.known.insert(name, DatasetEntry { labels, due, homes });
+        changes
+    }
+
+    /// Removes a dataset and returns the Storages it used.
+    pub(super) fn remove(&mut self, name: &DatasetName) -> Vec<Arc<str>> {
+        let Some(old) = self.known.remove(name) else { return Vec::new() };
+        self.part(name, &old.labels);
+        if let Some(due) = old.due {
+            self.due.remove(&(due, name.clone()));
+        }
+        self.account(&old.homes, &[])
+    }
+
+    /// Returns up to `max` datasets whose scan is due, most overdue first, and requeues them at the back.
+    pub(super) fn take_due(&mut self, now: Timestamp, max: usize) -> Vec<DatasetName> {
+        let due = self.due.iter().take_while(|(due, _)| *due <= now).take(max);
+        let due: Vec<(Timestamp, DatasetName)> = due.cloned().collect();
+        let again = now.checked_add(REQUEUE_DELAY).unwrap_or(now);
+        for place in &due {
+            self.due.remove(place);
+            self.due.insert((again, place.1.clone()));
+            if let Some(known) = self.known.get_mut(&place.1) {
+                known.due = Some(again);
+            }
+        }
+        due.into_iter().map(|(_, name)| name).collect()
+    }
+
+    /// Interns a Storage name.
+    fn storage(&mut self, name: &str) -> Arc<str> {
+        match self.usage.get_key_value(name) {
+            Some((known, _)) => known.clone(),
+            None => {
+                let new: Arc<str> = name.into();
+                self.usage.insert(new.clone(), (0, 0));
+                new
+            }
+        }
+    }
+
+    /// Moves usage from the `old` homes to the `new` ones and returns the affected Storages.
+    fn account(&mut self, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
+        for home in old {
+            let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
+            (*homes, *bytes) = (homes.saturating_sub(1), bytes.saturating_sub(home.bytes));
+        }
+        for home in new {
+            let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
+            (*homes, *bytes) = (*homes + 1, bytes.saturating_add(home.bytes));
+        }
+        old.iter().chain(new).map(|home| home.storage.clone()).collect()
+    }
+
+    fn join(&mut self, name: &DatasetName, labels: &Labels) -> Arc<Labels> {
+        let alike = match self.alike.get_mut(name.namespace()) {
+            Some(alike) => alike,
+            None => self.alike.entry(name.namespace().to_owned()).or_default(),
+        };
+        let labels = alike.get_key_value(labels).map_or_else(|| Arc::new(labels.clone()), |(known, _)| known.clone());
+        alike.entry(labels.clone()).or_default().insert(name.clone());
+        labels
+    }
+
+    fn part(&mut self, name: &DatasetName, labels: &Labels) {
+        let Some(alike) = self.alike.get_mut(name.namespace()) else { return };
+        if let Some(names) = alike.get_mut(labels) {
+            names.remove(name);
+            if names.is_empty() {
+                alike.remove(labels);
+            }
+        }
+        if alike.is_empty() {
+            self.alike.remove(name.namespace());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::kinds::{DatasetSpec, DatasetStatus, Home as StoredHome, HomeState};
+    use fluvial_model::selector::LabelSelector;
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp::UNIX_EPOCH;
+
+    fn dataset(name: &str, label: &str, homes: &[(&str, u64)]) -> (DatasetName, Dataset) {
+        let mut dataset = Dataset::new("ns", name, DatasetSpec::default());
+        dataset.metadata.labels.insert("of".into(), label.into());
+        let home = |(storage, bytes): &(&str, u64)| StoredHome {
+            storage: (*storage).into(),
+            storage_uid: String::new(),
+            cluster: String::new(),
+            uri: String::new(),
+            root: String::new(),
+            bytes: *bytes,
+            files: 1,
+            state: HomeState::Ready,
+            verified_time: NOW,
+            operation: String::new(),
+        };
+        let homes = homes.iter().map(home).collect();
+        dataset.status = Some(DatasetStatus { root: Some("r".into()), homes, ..DatasetStatus::default() });
+        (DatasetName::new("ns", name), dataset)
+    }
+
+    fn put(datasets: &mut Datasets, (name, dataset): (DatasetName, Dataset)) -> DatasetChanges {
+        datasets.put(name, &dataset)
+    }
+
+    #[test]
+    fn selection_returns_each_dataset_once_by_current_labels() {
+        let mut datasets = Datasets::default();
+        for (name, label) in [("a", "x"), ("b", "x"), ("c", "y"), ("d", "z")] {
+            assert!(put(&mut datasets, dataset(name, label, &[])).labels);
+        }
+        let selector = LabelSelector::parse("of in (x,y)").ok();
+        let choice = DatasetChoice { names: vec!["a".into(), "d".into(), "d".into(), "none".into()], selector };
+        let chosen = |datasets: &Datasets, namespace: &str| {
+            let chosen = datasets.chosen(namespace, &choice);
+            let mut names: Vec<String> = chosen.names().iter().map(ToString::to_string).collect();
+            names.sort();
+            assert_eq!(chosen.len(), names.len());
+            names
+        };
+        assert_eq!(chosen(&datasets, "ns"), ["ns/a", "ns/b", "ns/c", "ns/d"]);
+        assert!(chosen(&datasets, "n").is_empty());
+        assert!(put(&mut datasets, dataset("b", "z", &[])).labels);
+        assert!(!put(&mut datasets, dataset("b", "z", &[])).labels);
+        datasets.remove(&DatasetName::new("ns", "c"));
+        assert_eq!(chosen(&datasets, "ns"), ["ns/a", "ns/d"]);
+        assert_eq!(datasets.alike["ns"].len(), 2, "unreferenced entries are removed");
+    }
+
+    #[test]
+    fn storage_usage_is_the_sum_of_its_homes() {
+        let mut datasets = Datasets::default();
+        put(&mut datasets, dataset("a", "x", &[("one", 10), ("two", 10)]));
+        let changes = put(&mut datasets, dataset("b", "x", &[("one", 5)]));
+        assert_eq!(changes.storages, ["one".into()]);
+        assert_eq!((datasets.usage("one"), datasets.usage("two"), datasets.usage("three")), ((2, 15), (1, 10), (0, 0)));
+        let changes = put(&mut datasets, dataset("a", "x", &[("two", 12)]));
+        assert_eq!(changes.storages.len(), 3, "{changes:?}");
+        assert!(put(&mut datasets, dataset("a", "x", &[("two", 12)])).storages.is_empty());
+        assert_eq!((datasets.usage("one"), datasets.usage("two")), ((1, 5), (1, 12)));
+        datasets.remove(&DatasetName::new("ns", "b"));
+        assert_eq!(datasets.usage("one"), (0, 0));
+    }
+
+    #[test]
+    fn due_datasets_are_taken_round_robin() {
+        let mut datasets = Datasets::default();
+        for name in ["a", "b", "c"] {
+            let (name, mut dataset) = dataset(name, "x", &[]);
+            dataset.status = None;
+            datasets.put(name, &dataset);
+        }
+        put(&mut datasets, dataset("listed", "x", &[]));
+        let mut due = |seconds: i64, max: usize| {
+            let now = NOW + SignedDuration::from_secs(seconds);
+            datasets.take_due(now, max).iter().map(|name| name.name().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(due(0, 2), ["a", "b"]);
+        assert_eq!(due(0, 2), ["c"], "the others were just processed");
+        assert_eq!(due(1, 4), ["a", "b", "c"]);
+        let (a, listed) = dataset("a", "x", &[]);
+        datasets.put(a, &listed);
+        assert_eq!(datasets.take_due(NOW + SignedDuration::from_secs(9), 9).len(), 2);
+        assert_eq!(datasets.due.len(), 2);
+    }
+}

@@ -1,0 +1,129 @@
+//! Decides which objects to enqueue on each event or tick.
+
+use std::collections::BTreeSet;
+
+use fluvial_model::kinds::PlacementSpec;
+use fluvial_model::meta::ObjectMeta;
+use jiff::Timestamp;
+
+use super::{AnyOperation, CachedOperation, DatasetName, Dependent, InformerCache, NamespacedName, OperationKey, work};
+
+/// Maximum datasets enqueued per second for due scans.
+const MAX_DUE_PER_SECOND: usize = 5_000;
+
+impl InformerCache {
+    /// Enqueues everything, as after becoming the leader.
+    pub(crate) fn enqueue_all(&mut self) {
+        self.work_queue.placements.extend(self.placements.keys().cloned());
+        self.enqueue_operations(|_| true);
+        self.work_queue.repositories.extend(self.repositories.keys().cloned());
+        self.work_queue.storages.extend(self.storages.keys().cloned());
+        self.work_queue.clusters.extend(self.clusters.keys().cloned());
+        // Leftovers of objects deleted while there was no leader.
+        let operations: BTreeSet<String> =
+            self.assignments.keys().chain(self.reports.keys()).map(|(_, id)| id.clone()).collect();
+        for id in operations {
+            self.enqueue_work_owner(&id);
+        }
+        let orphans =
+            self.dataset_work.owners().chain(self.locations.datasets()).filter(|name| !self.datasets.contains(name));
+        let mut datasets: BTreeSet<DatasetName> = orphans.map(DatasetName::from).collect();
+        datasets.extend(self.mounted().chain(self.runtimes.datasets()));
+        datasets.append(&mut self.datasets.names().cloned().collect());
+        self.work_queue.all_datasets(datasets);
+    }
+
+    fn mounted(&self) -> impl Iterator<Item = DatasetName> {
+        self.mounts.iter().map(|(named, at)| DatasetName::new(&named.0, &at.value.spec.dataset))
+    }
+
+    /// Enqueues unfinished operations on every tick: a wait may have ended, or a write may have conflicted.
+    pub(crate) fn enqueue_unfinished(&mut self) {
+        self.enqueue_operations(|operation| !operation.phase().is_final() || operation.repeats());
+        self.work_queue.repositories.extend(self.repositories.keys().cloned());
+        let leaving = self.clusters.iter().filter(|(_, c)| c.metadata.deletion_timestamp.is_some());
+        self.work_queue.clusters.extend(leaving.map(|(name, _)| name.clone()));
+    }
+
+    /// Enqueues datasets whose scan is due and Placements whose decision may change with time.
+    pub(crate) fn enqueue_due(&mut self, now: Timestamp) {
+        let due = self.datasets.take_due(now, MAX_DUE_PER_SECOND);
+        self.work_queue.datasets(due);
+        let again = self.decisions.iter().filter(|(_, decision)| decision.requeue_at.is_some_and(|at| at <= now));
+        self.work_queue.placements.extend(again.map(|(key, _)| key.clone()));
+    }
+
+    /// Handles a cluster change: enqueues all Placements and the cluster's own work. Other datasets follow if a
+    /// placement decision changes; those waiting for a cluster to scan them are enqueued on the next tick.
+    pub(super) fn enqueue_for_cluster(&mut self, cluster: &str) {
+        self.work_queue.placements.extend(self.placements.keys().cloned());
+        let existing = self.dataset_work.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
+        let datasets: BTreeSet<DatasetName> = existing.chain(self.mounted()).chain(self.runtimes.datasets()).collect();
+        self.work_queue.datasets(datasets.into_iter().collect());
+        // A finished operation may still have work there: a process keeps its log.
+        self.enqueue_operations(|operation| operation.status().is_some_and(|status| status.executor == cluster));
+        self.enqueue_unfinished();
+    }
+
+    /// Handles a Storage change, which may affect every placement decision.
+    pub(super) fn enqueue_for_storage(&mut self) {
+        self.work_queue.placements.extend(self.placements.keys().cloned());
+        self.work_queue.datasets(self.datasets.names().cloned().collect());
+        self.enqueue_unfinished();
+    }
+
+    /// Handles a created or updated Placement. If its spec differs from `old`, enqueues it and the datasets that either
+    /// spec selects.
+    pub(super) fn enqueue_placement(&mut self, placement: &NamespacedName, old: Option<PlacementSpec>) {
+        let Some(new) = self.placements.get(placement).map(|at| at.value.spec.clone()) else { return };
+        if old.as_ref() != Some(&new) {
+            self.work_queue.placements.insert(placement.clone());
+            self.enqueue_selected(&placement.0, old.iter().chain([&new]));
+        }
+    }
+
+    /// Enqueues the datasets selected by any of these specs.
+    pub(super) fn enqueue_selected<'a>(&mut self, namespace: &str, specs: impl IntoIterator<Item = &'a PlacementSpec>) {
+        let chosen = specs.into_iter().flat_map(|spec| self.datasets.chosen(namespace, &spec.datasets).names());
+        let chosen: BTreeSet<DatasetName> = chosen.collect();
+        self.work_queue.datasets(chosen.into_iter().collect());
+    }
+
+    fn enqueue_operations(&mut self, filter: impl Fn(&dyn AnyOperation) -> bool) {
+        let chosen = self.operations.iter().filter(|(_, cached)| filter(&*cached.object));
+        self.work_queue.operations.extend(chosen.map(|(key, _)| key.clone()));
+    }
+
+    /// An operation was created, changed or deleted.
+    pub(super) fn enqueue_operation(&mut self, key: &OperationKey, operation: &CachedOperation) {
+        self.work_queue.operations.insert(key.clone());
+        self.enqueue_owners(operation.object.meta());
+        match operation.dependent.clone() {
+            Some(Dependent::Dataset(name)) => self.work_queue.dataset(name),
+            Some(Dependent::Repository(name)) => self.work_queue.repositories.extend([name]),
+            None => {}
+        }
+    }
+
+    /// Enqueues the operations that own an object: a flow owns its steps, a process its mounts, a schedule its runs.
+    pub(super) fn enqueue_owners(&mut self, owned: &ObjectMeta) {
+        let owners = owned.owner_references.iter().filter_map(|owner| self.operations.key_of(&owner.uid));
+        self.work_queue.operations.extend(owners.cloned());
+    }
+
+    /// Enqueues the owner of an assignment, whose id is `KIND/NAMESPACE/NAME/UID`.
+    pub(super) fn enqueue_work_owner(&mut self, id: &str) {
+        if let Some(dataset) = work::owner(id) {
+            self.work_queue.dataset(dataset.into());
+            return;
+        }
+        let [kind, _, name, uid] = id.split('/').collect::<Vec<_>>()[..] else { return };
+        if kind == "repository" {
+            self.work_queue.repositories.insert(name.to_owned());
+        } else if let Some(operation) = self.operations.key_of(uid) {
+            self.work_queue.operations.insert(operation.clone());
+        } else {
+            self.work_queue.orphans.insert(uid.to_owned());
+        }
+    }
+}

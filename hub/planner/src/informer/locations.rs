@@ -1,0 +1,113 @@
+//! The stored CacheLocations, kept as fingerprints because the planner only checks whether they are up to date.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::ops::Bound;
+
+use fluvial_model::kinds::{CacheLocation, CacheLocationStatus};
+use fluvial_model::store::Revision;
+
+use super::names::DatasetName;
+
+/// A stored location.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Located {
+    pub(crate) revision: Revision,
+    fingerprint: u64,
+}
+
+/// All locations, keyed by `NAMESPACE/DATASET.CLUSTER`. Dataset names contain no dots.
+#[derive(Debug, Default)]
+pub(crate) struct Locations {
+    known: BTreeMap<Box<str>, Located>,
+    fingerprints: RandomState,
+}
+
+impl Locations {
+    pub(super) fn put(&mut self, location: &CacheLocation, revision: Revision) {
+        let key = format!("{}/{}", location.metadata.namespace, location.metadata.name);
+        let fingerprint = self.fingerprint(location.status.as_ref());
+        self.known.insert(key.into(), Located { revision, fingerprint });
+    }
+
+    /// Removes a location and returns its dataset.
+    pub(super) fn remove(&mut self, key: &str) -> Option<DatasetName> {
+        self.known.remove(key)?;
+        Some(dataset(key).into())
+    }
+
+    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Located> {
+        self.known.get(&*format!("{namespace}/{name}"))
+    }
+
+    /// A dataset's locations, with their names.
+    pub(crate) fn of(&self, dataset: &DatasetName) -> impl Iterator<Item = (&str, &Located)> {
+        let start = format!("{dataset}.");
+        let skipped = dataset.namespace().len() + 1;
+        let from = self.known.range::<str, _>((Bound::Included(&*start), Bound::Unbounded));
+        from.take_while(move |(key, _)| key.starts_with(&start)).map(move |(key, located)| (&key[skipped..], located))
+    }
+
+    /// The datasets that have locations; may contain duplicates.
+    pub(super) fn datasets(&self) -> impl Iterator<Item = &str> {
+        self.known.keys().map(|key| dataset(key))
+    }
+
+    /// Whether the stored status equals `status`, ignoring the report time.
+    pub(crate) fn has_status(&self, located: &Located, status: Option<&CacheLocationStatus>) -> bool {
+        located.fingerprint == self.fingerprint(status)
+    }
+
+    pub(crate) fn have_same_status(&self, one: &CacheLocation, other: &CacheLocation) -> bool {
+        self.fingerprint(one.status.as_ref()) == self.fingerprint(other.status.as_ref())
+    }
+
+    fn fingerprint(&self, status: Option<&CacheLocationStatus>) -> u64 {
+        // The fraction follows from the bytes and the phase.
+        let reported = status.map(|s| {
+            let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
+            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.message)
+        });
+        self.fingerprints.hash_one(reported)
+    }
+}
+
+fn dataset(key: &str) -> &str {
+    key.split_once('.').map_or(key, |(dataset, _)| dataset)
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::kinds::cachelocation::CacheLocationSpec;
+    use jiff::Timestamp;
+
+    use super::*;
+
+    fn location(name: &str, cached_bytes: u64) -> CacheLocation {
+        let mut location = CacheLocation::new("ns", name, CacheLocationSpec::default());
+        let reported_time = Some(Timestamp::UNIX_EPOCH);
+        location.status = Some(CacheLocationStatus { cached_bytes, reported_time, ..CacheLocationStatus::default() });
+        location
+    }
+
+    #[test]
+    fn locations_are_indexed_by_dataset_and_ignore_report_time() {
+        let mut locations = Locations::default();
+        for name in ["d.a", "d.b", "d-2.a", "c.d"] {
+            locations.put(&location(name, 1), Revision(7));
+        }
+        let names = |locations: &Locations, dataset: &str| {
+            locations.of(&DatasetName::new("ns", dataset)).map(|(name, _)| name.to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(names(&locations, "d"), ["d.a", "d.b"]);
+        let known = *locations.get("ns", "d.a").unwrap();
+        let status = |bytes, second| {
+            let reported_time = Timestamp::from_second(second).ok();
+            CacheLocationStatus { cached_bytes: bytes, reported_time, ..CacheLocationStatus::default() }
+        };
+        assert!(locations.has_status(&known, Some(&status(1, 60))));
+        assert!(!locations.has_status(&known, Some(&status(2, 0))) && !locations.has_status(&known, None));
+        assert_eq!(locations.remove("ns/d.a"), Some(DatasetName::new("ns", "d")));
+        assert_eq!(names(&locations, "d"), ["d.b"]);
+    }
+}

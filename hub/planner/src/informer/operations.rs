@@ -1,0 +1,231 @@
+//! The operations in the informer cache: all kinds in one table, so that generic code need not name any kind.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt::Debug;
+
+use fluvial_hub_core::objects::{ObjectError, Objects};
+use fluvial_model::dependency::Predecessor;
+use fluvial_model::kinds::{Operation, OperationPhase, OperationStatus, RunAfter};
+use fluvial_model::meta::ObjectMeta;
+use fluvial_model::resource::Resource;
+use fluvial_model::store::{KeyValue, Revision};
+use serde_json::Value;
+
+use super::entry::{NamespacedName, Revisioned};
+use super::names::DatasetName;
+
+/// The kind of an operation, and its namespace and name.
+pub(crate) type OperationKey = (&'static str, NamespacedName);
+
+/// [`Operation`] as a trait object.
+pub(crate) trait AnyOperation: Any + Debug + Send + Sync {
+    fn meta(&self) -> &ObjectMeta;
+    fn store_key(&self) -> String;
+    fn status(&self) -> Option<&OperationStatus>;
+    /// The whole status, with the fields of its kind.
+    fn status_value(&self) -> Option<Value>;
+    fn priority(&self) -> i32;
+    fn ttl_seconds(&self) -> Option<i64>;
+    /// Whether it only starts runs, on a schedule or on events.
+    fn repeats(&self) -> bool;
+    /// The operation that it is still waiting for.
+    fn awaits(&self) -> Option<&RunAfter>;
+    fn as_dependency(&self) -> Predecessor;
+    /// The object to store in order to cancel it; `None` if it is already cancelled.
+    fn cancelled(&self, objects: &Objects) -> Result<Option<Vec<u8>>, ObjectError>;
+
+    fn phase(&self) -> OperationPhase {
+        self.status().map(|status| status.phase).unwrap_or_default()
+    }
+}
+
+impl<O: Operation + Debug> AnyOperation for O {
+    fn meta(&self) -> &ObjectMeta {
+        Resource::meta(self)
+    }
+    fn store_key(&self) -> String {
+        self.key()
+    }
+    fn status(&self) -> Option<&OperationStatus> {
+        self.operation_status()
+    }
+    fn status_value(&self) -> Option<Value> {
+        self.to_value().ok().map(|mut object| object["status"].take())
+    }
+    fn priority(&self) -> i32 {
+        Operation::priority(self)
+    }
+    fn ttl_seconds(&self) -> Option<i64> {
+        self.ttl_seconds_after_finished()
+    }
+    fn repeats(&self) -> bool {
+        self.repetition().is_some()
+    }
+    fn awaits(&self) -> Option<&RunAfter> {
+        self.run_after().filter(|_| self.is_blocked_by_predecessor())
+    }
+    fn as_dependency(&self) -> Predecessor {
+        Predecessor::of(self)
+    }
+    fn cancelled(&self, objects: &Objects) -> Result<Option<Vec<u8>>, ObjectError> {
+        if self.is_cancelled() {
+            return Ok(None);
+        }
+        let mut cancelled = self.clone();
+        cancelled.cancel();
+        objects.encode(&cancelled).map(Some)
+    }
+}
+
+/// The concurrency limits that a running operation counts against.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Slots {
+    pub clusters: Vec<String>,
+    /// Its source and target clusters: it takes a slot on each Link between them.
+    pub route: Option<(String, String)>,
+}
+
+/// An object to reconcile whenever an operation changes.
+#[derive(Debug, Clone)]
+pub(crate) enum Dependent {
+    Dataset(DatasetName),
+    Repository(String),
+}
+
+/// An operation of any kind.
+#[derive(Debug)]
+pub(crate) struct CachedOperation {
+    pub object: Box<dyn AnyOperation>,
+    pub revision: Revision,
+    pub slots: Slots,
+    pub dependent: Option<Dependent>,
+}
+
+impl CachedOperation {
+    pub fn typed<O: Operation>(&self) -> Option<Revisioned<&O>> {
+        let object: &dyn Any = &*self.object;
+        Some(Revisioned { value: object.downcast_ref()?, revision: self.revision })
+    }
+}
+
+/// Reads the stored operations of one kind.
+#[derive(Debug)]
+pub(crate) struct Decoder {
+    pub kind: &'static str,
+    /// The prefix of their keys in the store.
+    pub prefix: String,
+    pub decode: fn(&Objects, &KeyValue) -> Result<CachedOperation, ObjectError>,
+}
+
+/// All operations.
+#[derive(Debug, Default)]
+pub(crate) struct Operations {
+    decoders: Vec<Decoder>,
+    by_key: BTreeMap<OperationKey, CachedOperation>,
+    by_uid: HashMap<String, OperationKey>,
+    /// The unfinished operations that each dataset's status follows.
+    by_dataset: BTreeMap<DatasetName, BTreeSet<OperationKey>>,
+    /// Why each queued operation waits, by uid. It is computed at most once in a round of the planner.
+    pub queue_reasons: Option<BTreeMap<String, String>>,
+    /// The slots of operations that were just started, by uid: the cache shows them as Pending until the watch catches
+    /// up.
+    pub starting: HashMap<String, Slots>,
+}
+
+impl Operations {
+    pub(super) fn new(decoders: Vec<Decoder>) -> Self {
+        Self { decoders, ..Self::default() }
+    }
+
+    /// The operation that a key of the store names, if it names one.
+    pub(super) fn parse_key(&self, key: &str) -> Option<(OperationKey, &Decoder)> {
+        self.decoders.iter().find_map(|decoder| {
+            let (namespace, name) = key.strip_prefix(&decoder.prefix)?.split_once('/')?;
+            Some(((decoder.kind, (namespace.to_owned(), name.to_owned())), decoder))
+        })
+    }
+
+    pub(super) fn insert(&mut self, key: OperationKey, operation: CachedOperation) {
+        let uid = operation.object.meta().uid.clone();
+        self.take(&key);
+        if let Some(Dependent::Dataset(dataset)) = &operation.dependent
+            && !operation.object.phase().is_final()
+        {
+            self.by_dataset.entry(dataset.clone()).or_default().insert(key.clone());
+        }
+        self.by_key.insert(key.clone(), operation);
+        self.by_uid.insert(uid, key);
+    }
+
+    /// Takes an operation out of the table and its indexes.
+    fn take(&mut self, key: &OperationKey) -> Option<CachedOperation> {
+        let taken = self.by_key.remove(key)?;
+        self.by_uid.remove(&taken.object.meta().uid);
+        if let Some(Dependent::Dataset(dataset)) = &taken.dependent
+            && let Some(keys) = self.by_dataset.get_mut(dataset)
+        {
+            keys.remove(key);
+            if keys.is_empty() {
+                self.by_dataset.remove(dataset);
+            }
+        }
+        Some(taken)
+    }
+
+    pub(super) fn remove(&mut self, key: &OperationKey) -> Option<CachedOperation> {
+        let removed = self.take(key)?;
+        self.starting.remove(&removed.object.meta().uid);
+        Some(removed)
+    }
+
+    pub fn key_of(&self, uid: &str) -> Option<&OperationKey> {
+        self.by_uid.get(uid)
+    }
+
+    pub fn find(&self, kind: &'static str, namespace: &str, name: &str) -> Option<&CachedOperation> {
+        self.by_key.get(&(kind, (namespace.to_owned(), name.to_owned())))
+    }
+
+    pub fn get<O: Operation>(&self, (namespace, name): &NamespacedName) -> Option<Revisioned<&O>> {
+        self.find(O::INFO.kind, namespace, name)?.typed()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&OperationKey, &CachedOperation)> {
+        self.by_key.iter()
+    }
+
+    pub fn of_kind<O: Operation>(&self) -> impl Iterator<Item = &O> {
+        let from = self.by_key.range((O::INFO.kind, NamespacedName::default())..);
+        from.map_while(|(_, cached)| Some(cached.typed()?.value))
+    }
+
+    /// The unfinished operations of a kind that a dataset's status follows.
+    pub fn unfinished_on<O: Operation>(&self, dataset: &DatasetName) -> impl Iterator<Item = &O> + use<'_, O> {
+        let keys = self.by_dataset.get(dataset).into_iter().flatten();
+        keys.filter_map(|key| Some(self.by_key.get(key)?.typed()?.value))
+    }
+
+    /// The runs of a recurring operation, the oldest first.
+    pub fn runs_of<'a>(&'a self, kind: &'static str, of: &'a ObjectMeta) -> impl Iterator<Item = &'a CachedOperation> {
+        let is_owned =
+            |run: &&CachedOperation| run.object.meta().owner_references.iter().any(|owner| owner.uid == of.uid);
+        self.named_like_runs(kind, &of.namespace, &of.name).filter(is_owned)
+    }
+
+    /// The operations that are named like runs of this one.
+    pub fn named_like_runs<'a>(
+        &'a self,
+        kind: &'static str,
+        namespace: &str,
+        name: &str,
+    ) -> impl Iterator<Item = &'a CachedOperation> + use<'a> {
+        let first = (namespace.to_owned(), format!("{name}-"));
+        self.by_key
+            .range((kind, first.clone())..)
+            .take_while(move |((found, named), _)| {
+                *found == kind && named.0 == first.0 && named.1.starts_with(&first.1)
+            })
+            .map(|(_, cached)| cached)
+    }
+}

@@ -1,0 +1,203 @@
+//! The dataset controller's assignments and reports, indexed by dataset and by cluster.
+//!
+//! Every cached dataset has at least one assignment, and the planner only compares it with the desired one, so a
+//! fingerprint suffices. Reports are inputs to decisions and are kept whole.
+//!
+//! Deliberately absent: the work of operations, which are few ([`super::InformerCache::assignments`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+
+use fluvial_model::desired::Work;
+use fluvial_model::meta::ObjectMeta;
+use fluvial_model::report::{CacheReport, Report, StoredReport};
+use fluvial_model::store::Revision;
+
+/// Id prefixes of the work owned by the dataset controller.
+const OWN_WORK: [&str; 5] = ["scan", "cache", "engine", "remove", "mount"];
+
+/// The dataset that owns the work, as `NAMESPACE/NAME`. Its ids have the form `KIND/NAMESPACE/NAME/…`.
+pub(super) fn owner(id: &str) -> Option<&str> {
+    let (kind, rest) = id.split_once('/')?;
+    let (namespace, others) = rest.split_once('/')?;
+    let (name, _) = others.split_once('/')?;
+    OWN_WORK.contains(&kind).then(|| &rest[..namespace.len() + 1 + name.len()])
+}
+
+/// A summary of a stored assignment.
+#[derive(Debug)]
+pub(crate) struct Assigned {
+    pub(crate) revision: Revision,
+    /// Hash of the work; the chance of a collision is one in 2^64.
+    fingerprint: u64,
+    /// The version that a cache should hold.
+    pub(crate) root: Option<Box<str>>,
+}
+
+/// The assignment and report for one id in one cluster.
+#[derive(Debug, Default)]
+pub(crate) struct WorkEntry {
+    pub(crate) assigned: Option<Assigned>,
+    pub(crate) report: Option<Box<StoredReport>>,
+}
+
+/// A cache that a cluster is assigned.
+pub(crate) struct AssignedCache<'a> {
+    pub cluster: &'a str,
+    /// The desired version.
+    pub root: &'a str,
+    pub report: Option<&'a CacheReport>,
+}
+
+/// Id and cluster, ordered so that a dataset's entries are adjacent.
+type WorkKey = (Arc<str>, Arc<str>);
+
+/// All work of the dataset controller.
+#[derive(Debug, Default)]
+pub(crate) struct DatasetWorkIndex {
+    pieces: BTreeMap<WorkKey, WorkEntry>,
+    /// The same by cluster and id.
+    by_cluster: BTreeSet<WorkKey>,
+    fingerprints: RandomState,
+}
+
+impl DatasetWorkIndex {
+    pub(super) fn assign(&mut self, cluster: &str, id: &str, work: &Work, revision: Revision) {
+        let root = if let Work::Cache(work) = work { Some(work.root.as_str().into()) } else { None };
+        let assigned = Assigned { revision, fingerprint: self.fingerprints.hash_one(work), root };
+        self.piece(cluster, id).assigned = Some(assigned);
+    }
+
+    pub(super) fn report(&mut self, cluster: &str, id: &str, report: StoredReport) {
+        self.piece(cluster, id).report = Some(Box::new(report));
+    }
+
+    pub(super) fn unassign(&mut self, cluster: &str, id: &str) {
+        self.change(cluster, id, |piece| piece.assigned = None);
+    }
+
+    pub(super) fn forget_report(&mut self, cluster: &str, id: &str) {
+        self.change(cluster, id, |piece| piece.report = None);
+    }
+
+    /// Whether the stored assignment equals `work`.
+    pub(crate) fn is(&self, assigned: &Assigned, work: &Work) -> bool {
+        assigned.fingerprint == self.fingerprints.hash_one(work)
+    }
+
+    pub(crate) fn get(&self, cluster: &str, id: &str) -> Option<&WorkEntry> {
+        self.pieces.get(&(id.into(), cluster.into()))
+    }
+
+    /// Cluster, id and entry for all work of the dataset `NAMESPACE/NAME`.
+    pub(crate) fn of(&self, dataset: &str) -> impl Iterator<Item = (&str, &str, &WorkEntry)> {
+        OWN_WORK.into_iter().flat_map(move |kind| {
+            let start: Arc<str> = format!("{kind}/{dataset}/").into();
+            let from = (start.clone(), Arc::from(""));
+            let of_it = self.pieces.range(from..).take_while(move |((id, _), _)| id.starts_with(&*start));
+            of_it.map(|((id, cluster), piece)| (&**cluster, &**id, piece))
+        })
+    }
+
+    /// The caches of a dataset.
+    pub(crate) fn caches(&self, dataset: &ObjectMeta) -> impl Iterator<Item = AssignedCache<'_>> {
+        let id: Arc<str> = format!("cache/{}/{}/{}", dataset.namespace, dataset.name, dataset.uid).into();
+        let pieces = self.pieces.range((id.clone(), Arc::from(""))..).take_while(move |((of, _), _)| *of == id);
+        pieces.filter_map(|((_, cluster), piece)| {
+            let report = match piece.report.as_ref().map(|stored| &stored.report) {
+                Some(Report::Cache(report)) => Some(report),
+                _ => None,
+            };
+            Some(AssignedCache { cluster, root: piece.assigned.as_ref()?.root.as_deref()?, report })
+        })
+    }
+
+    /// The work ids in a cluster.
+    pub(crate) fn in_cluster(&self, cluster: &str) -> impl Iterator<Item = &str> {
+        let from: WorkKey = (cluster.into(), "".into());
+        let existing = self.by_cluster.range(from.clone()..).take_while(move |(of, _)| *of == from.0);
+        existing.map(|(_, id)| &**id)
+    }
+
+    /// The datasets that have work, as `NAMESPACE/NAME`; may contain duplicates.
+    pub(super) fn owners(&self) -> impl Iterator<Item = &str> {
+        self.pieces.keys().filter_map(|(id, _)| owner(id))
+    }
+
+    fn piece(&mut self, cluster: &str, id: &str) -> &mut WorkEntry {
+        // Intern the strings by reusing those of existing entries.
+        let cluster: Arc<str> = cluster.into();
+        let near = self.by_cluster.range((cluster.clone(), "".into())..).next();
+        let cluster = near.map(|(near, _)| near).filter(|near| **near == cluster).cloned().unwrap_or(cluster);
+        let id: Arc<str> = id.into();
+        let near = self.pieces.range((id.clone(), "".into())..).next();
+        let id = near.map(|((near, _), _)| near).filter(|near| **near == id).cloned().unwrap_or(id);
+        self.by_cluster.insert((cluster.clone(), id.clone()));
+        self.pieces.entry((id, cluster)).or_default()
+    }
+
+    fn change(&mut self, cluster: &str, id: &str, change: impl FnOnce(&mut WorkEntry)) {
+        let place: WorkKey = (id.into(), cluster.into());
+        let Some(piece) = self.pieces.get_mut(&place) else { return };
+        change(piece);
+        if piece.assigned.is_none() && piece.report.is_none() {
+            self.pieces.remove(&place);
+            self.by_cluster.remove(&(place.1, place.0));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::desired::{CacheWork, DatasetKey};
+    use fluvial_model::report::{CacheReport, Report};
+
+    use super::*;
+
+    fn cache(root: &str) -> Work {
+        let dataset = DatasetKey { namespace: "ns".into(), name: "d".into(), uid: "uid".into() };
+        Work::Cache(CacheWork { dataset, root: root.into(), ..CacheWork::default() })
+    }
+
+    #[test]
+    fn work_is_found_by_its_dataset_and_its_cluster_until_it_is_gone() {
+        let mut work = DatasetWorkIndex::default();
+        let report = || StoredReport { generation: 1, sequence: 0, report: Report::Cache(CacheReport::default()) };
+        for (cluster, id) in [("a", "cache/ns/d/uid"), ("b", "cache/ns/d/uid"), ("a", "cache/ns/d2/uid")] {
+            work.assign(cluster, id, &cache("r"), Revision(1));
+        }
+        work.report("c", "scan/ns/d/uid", report());
+        let of = |work: &DatasetWorkIndex| {
+            work.of("ns/d").map(|(cluster, id, _)| format!("{cluster} {id}")).collect::<Vec<_>>()
+        };
+        assert_eq!(of(&work), ["c scan/ns/d/uid", "a cache/ns/d/uid", "b cache/ns/d/uid"]);
+        assert_eq!(work.in_cluster("a").collect::<Vec<_>>(), ["cache/ns/d/uid", "cache/ns/d2/uid"]);
+        work.report("a", "cache/ns/d/uid", report());
+        work.unassign("a", "cache/ns/d/uid");
+        assert!(work.get("a", "cache/ns/d/uid").is_some_and(|piece| piece.assigned.is_none()), "its report is left");
+        work.forget_report("a", "cache/ns/d/uid");
+        work.unassign("b", "cache/ns/d/uid");
+        work.forget_report("c", "scan/ns/d/uid");
+        assert!(of(&work).is_empty());
+        assert_eq!((work.pieces.len(), work.by_cluster.len()), (1, 1), "nothing is left of it");
+    }
+
+    #[test]
+    fn fingerprint_matches_only_the_same_work() {
+        let mut work = DatasetWorkIndex::default();
+        work.assign("a", "cache/ns/d/uid", &cache("r1"), Revision(1));
+        let assigned = work.get("a", "cache/ns/d/uid").and_then(|piece| piece.assigned.as_ref()).unwrap();
+        assert!(work.is(assigned, &cache("r1")) && !work.is(assigned, &cache("r2")));
+        assert_eq!(assigned.root.as_deref(), Some("r1"));
+    }
+
+    #[test]
+    fn only_dataset_work_has_a_dataset_owner() {
+        assert_eq!(owner("cache/ns/d/uid"), Some("ns/d"));
+        assert_eq!(owner("remove/ns/d/place"), Some("ns/d"));
+        for other in ["migrate/ns/d/uid", "repository/-/r/uid", "cache/ns/d", "cache", ""] {
+            assert_eq!(owner(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The planner's work queue.
+//!
+//! Datasets have two priorities. Those affected by an individual event come first. Bulk changes affecting thousands,
+//! and a new leader's initial resync, are processed in low-priority batches so that they do not delay newer requests.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use fluvial_model::kinds::{BackupRepository, Cluster, Dataset, Placement, Storage};
+use fluvial_model::resource::Resource as _;
+
+use super::entry::NamespacedName;
+use super::names::DatasetName;
+use super::operations::OperationKey;
+
+/// Batches up to this size still get high priority.
+const SMALL_BATCH: usize = 1000;
+
+/// A round-robin queue of datasets.
+#[derive(Debug, Default)]
+struct RoundRobinQueue {
+    waiting: BTreeSet<DatasetName>,
+    /// The last dataset taken. Resuming after it keeps frequently requeued datasets from starving the others.
+    last: Option<DatasetName>,
+}
+
+impl RoundRobinQueue {
+    fn take(&mut self, max: usize) -> Vec<DatasetName> {
+        let mut taken = Vec::new();
+        while taken.len() < max {
+            let after = |last| self.waiting.range::<DatasetName, _>((Bound::Excluded(last), Bound::Unbounded)).next();
+            let next = self.last.as_ref().and_then(after).or_else(|| self.waiting.first());
+            let Some(next) = next.cloned() else { break };
+            self.waiting.remove(&next);
+            self.last = Some(next.clone());
+            taken.push(next);
+        }
+        taken
+    }
+}
+
+/// One object to reconcile.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum QueueItem {
+    Placement(NamespacedName),
+    Operation(OperationKey),
+    Repository(String),
+    Dataset(DatasetName),
+    Storage(String),
+    Cluster(String),
+}
+
+impl QueueItem {
+    /// The object's kind, namespace and name.
+    pub(crate) fn object(&self) -> (&'static str, &str, &str) {
+        match self {
+            Self::Placement((namespace, name)) => (Placement::INFO.kind, namespace, name),
+            Self::Operation((kind, (namespace, name))) => (kind, namespace, name),
+            Self::Repository(name) => (BackupRepository::INFO.kind, "", name),
+            Self::Dataset(dataset) => (Dataset::INFO.kind, dataset.namespace(), dataset.name()),
+            Self::Storage(name) => (Storage::INFO.kind, "", name),
+            Self::Cluster(name) => (Cluster::INFO.kind, "", name),
+        }
+    }
+}
+
+/// The objects to reconcile.
+#[derive(Debug, Default)]
+pub(crate) struct WorkQueue {
+    pub(super) placements: BTreeSet<NamespacedName>,
+    pub(super) operations: BTreeSet<OperationKey>,
+    /// The uids of deleted operations, which may still have work assigned.
+    pub(super) orphans: BTreeSet<String>,
+    first: RoundRobinQueue,
+    later: RoundRobinQueue,
+    pub(super) storages: BTreeSet<String>,
+    pub(super) clusters: BTreeSet<String>,
+    pub(super) repositories: BTreeSet<String>,
+}
+
+impl WorkQueue {
+    pub(crate) fn add(&mut self, item: QueueItem) {
+        match item {
+            QueueItem::Placement(name) => self.placements.insert(name),
+            QueueItem::Operation(key) => self.operations.insert(key),
+            QueueItem::Repository(name) => self.repositories.insert(name),
+            QueueItem::Dataset(name) => self.first.waiting.insert(name),
+            QueueItem::Storage(name) => self.storages.insert(name),
+            QueueItem::Cluster(name) => self.clusters.insert(name),
+        };
+    }
+    /// Enqueues a dataset at high priority.
+    pub(crate) fn dataset(&mut self, name: DatasetName) {
+        self.first.waiting.insert(name);
+    }
+    /// Enqueues datasets, at low priority if there are many.
+    pub(crate) fn datasets(&mut self, names: Vec<DatasetName>) {
+        let turns = if names.len() <= SMALL_BATCH { &mut self.first } else { &mut self.later };
+        turns.waiting.extend(names);
+    }
+    /// Enqueues datasets at low priority.
+    pub(super) fn all_datasets(&mut self, names: BTreeSet<DatasetName>) {
+        self.later.waiting.extend(names);
+    }
+    pub(crate) fn placement(&mut self, name: NamespacedName) {
+        self.placements.insert(name);
+    }
+    pub(crate) fn storage(&mut self, name: &str) {
+        if !self.storages.contains(name) {
+            self.storages.insert(name.to_owned());
+        }
+    }
+    pub(crate) fn cluster(&mut self, name: &str) {
+        if !self.clusters.contains(name) {
+            self.clusters.insert(name.to_owned());
+        }
+    }
+    /// Whether anything is still queued.
+    pub(crate) fn waits(&self) -> bool {
+        let datasets = !self.first.waiting.is_empty() || !self.later.waiting.is_empty();
+        let others = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
+        datasets
+            || !self.placements.is_empty()
+            || !self.operations.is_empty()
+            || others.iter().any(|set| !set.is_empty())
+    }
+    /// The length of the low-priority dataset queue.
+    pub(crate) fn backlog_len(&self) -> usize {
+        self.later.waiting.len()
+    }
+    pub(crate) fn take_placements(&mut self) -> BTreeSet<NamespacedName> {
+        std::mem::take(&mut self.placements)
+    }
+    pub(crate) fn take_operations(&mut self) -> BTreeSet<OperationKey> {
+        std::mem::take(&mut self.operations)
+    }
+    pub(crate) fn take_orphans(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.orphans)
+    }
+    /// Takes up to `max` high-priority datasets, or low-priority ones if there are none.
+    pub(crate) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
+        let turns = if self.first.waiting.is_empty() { &mut self.later } else { &mut self.first };
+        turns.take(max)
+    }
+    pub(crate) fn take_storages(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.storages)
+    }
+    pub(crate) fn take_repositories(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.repositories)
+    }
+    pub(crate) fn take_clusters(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.clusters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(names: &[&str]) -> Vec<DatasetName> {
+        names.iter().map(|name| DatasetName::new("ns", name)).collect()
+    }
+
+    #[test]
+    fn requeued_dataset_waits_behind_the_others() {
+        let mut turns = RoundRobinQueue::default();
+        turns.waiting.extend(names(&["a", "b", "c", "d"]));
+        assert_eq!(turns.take(2), names(&["a", "b"]));
+        turns.waiting.extend(names(&["a", "b"]));
+        assert_eq!(turns.take(3), names(&["c", "d", "a"]));
+        assert_eq!(turns.take(3), names(&["b"]));
+        assert!(turns.take(3).is_empty());
+    }
+
+    #[test]
+    fn single_event_has_priority_over_bulk_changes() {
+        let mut work_queue = WorkQueue::default();
+        work_queue.datasets((0..=SMALL_BATCH).map(|n| DatasetName::new("ns", &format!("{n:05}"))).collect());
+        work_queue.dataset(DatasetName::new("ns", "new"));
+        assert_eq!(work_queue.take_datasets(10), names(&["new"]));
+        assert_eq!(work_queue.take_datasets(10).len(), 10);
+        assert_eq!(work_queue.backlog_len(), SMALL_BATCH + 1 - 10);
+        assert!(work_queue.waits());
+    }
+}

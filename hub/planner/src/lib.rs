@@ -1,0 +1,225 @@
+//! ③⑧ The planner: turns desired state and agent reports into assignments and status.
+//!
+//! Every hub runs this task, but only the leader's is active. It keeps an informer cache ([`informer`]) and reconciles
+//! what changed: it gathers inputs from the cache and the catalog, decides with `fluvial-model`, and commits one
+//! transaction conditional on the revisions read. After a conflict, the conflicting write's watch event triggers a new
+//! plan. [`check_runtimes`] is the exception: every hub calls it while it admits a write.
+//!
+//! Invariants: all decisions are made by the model; leadership can be lost at any point because all state is in the
+//! store; a stale leader can write only what its preconditions allow; one object cannot stop the others ([`failures`]).
+
+mod apply;
+mod cluster;
+mod context;
+mod dataset;
+mod event;
+mod failures;
+mod gather;
+mod informer;
+mod operations;
+mod parts;
+mod placement;
+mod repository;
+mod runtime_check;
+mod storage;
+
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_hub_core::{garbage, quota};
+use fluvial_model::causes::chain;
+use fluvial_raft::{StoreError, Watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+pub use self::context::PlannerContext;
+use self::failures::Failures;
+use self::informer::{InformerCache, QueueItem};
+pub use self::runtime_check::check_runtimes;
+
+/// Interval for liveness checks, deadlines and retries.
+const TICK: Duration = Duration::from_secs(1);
+/// Maximum event batches (a few thousand events each) applied before planning, so that ticks are not starved.
+const BATCHES: usize = 32;
+/// How long to wait for the next batch.
+const CATCH_UP: Duration = Duration::from_millis(200);
+/// Maximum debounce delay after a slow round.
+const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
+/// Minimum interval between garbage collection passes.
+const GC_INTERVAL: Duration = Duration::from_secs(10);
+/// Datasets read per batch.
+const DATASETS: usize = 256;
+/// Time slice for reconciling datasets before checking for new events.
+const TIME_SLICE: Duration = Duration::from_millis(100);
+/// Delay before restarting after a store error.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Plans whenever this hub leads, until cancelled.
+pub async fn run(context: PlannerContext, cancel: CancellationToken) {
+    let mut leadership = context.objects.store.leadership();
+    loop {
+        if leadership.borrow_and_update().is_self {
+            let term = leadership.borrow().term;
+            info!(term, "planning begins");
+            let outcome = tokio::select! {
+                () = cancel.cancelled() => return,
+                outcome = lead(&context) => outcome,
+                never = housekeeping(&context) => match never {},
+                () = leadership_lost(leadership.clone(), term) => {
+                    info!(term, "planner stopping: this hub lost leadership");
+                    continue;
+                }
+            };
+            if let Err(error) = outcome {
+                warn!(error = %chain(&error), "planning was interrupted");
+            }
+            tokio::select! {
+                () = cancel.cancelled() => return,
+                () = tokio::time::sleep(PAUSE) => {}
+            }
+        } else {
+            tokio::select! {
+                () = cancel.cancelled() => return,
+                changed = leadership.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+}
+
+/// Returns when this hub no longer leads in `term`.
+async fn leadership_lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leadership>, term: u64) {
+    // A closed channel means that the store is gone, and leadership with it.
+    let _ = leadership.wait_for(|l| !l.is_self || l.term != term).await;
+}
+
+/// Fills the informer cache and reconciles until the store fails.
+async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
+    let (mut informer, mut watch) =
+        InformerCache::follow(&context.objects, operations::decoders(operations::KINDS)).await?;
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    informer.enqueue_all();
+    let leading = Instant::now();
+    let mut failures = Failures::default();
+    let mut backlog = informer.work_queue.backlog_len();
+    info!(datasets = backlog, "informer cache synced with the store");
+    loop {
+        let started = Instant::now();
+        reconcile(context, &mut informer, &mut failures).await?;
+        if backlog > 0 && informer.work_queue.backlog_len() == 0 {
+            info!(datasets = std::mem::take(&mut backlog), took = ?leading.elapsed(), "all datasets were reconciled");
+        }
+        // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
+        // make obsolete.
+        let debounce_end = tokio::time::Instant::now() + started.elapsed().min(MAX_DEBOUNCE);
+        tokio::select! {
+            biased;
+            // Ticks come first, so that a constant event stream cannot starve liveness checks.
+            _ = tick.tick() => {
+                // When rounds take over a second, a tick is always due. Apply events here too, or every plan would be
+                // stale and conflict forever.
+                catch_up(context, &mut informer, &mut watch, debounce_end).await?;
+                cluster::update_liveness(context, &informer, &mut failures, leading.elapsed()).await?;
+                if context.needs_resync.swap(false, Ordering::Relaxed) {
+                    informer.enqueue_all();
+                }
+                informer.enqueue_unfinished();
+                failures.enqueue_due(&mut informer.work_queue);
+                informer.enqueue_due(context.clock.now());
+                operations::expire(context, &informer).await?;
+                // Count the interval from the end of this tick, so that slow ticks cannot starve events.
+                tick.reset();
+            }
+            events = watch.next() => {
+                for event in &events.map_err(watching)? {
+                    informer.apply(&context.objects, event);
+                }
+                catch_up(context, &mut informer, &mut watch, debounce_end).await?;
+            }
+            // Work left in the queue.
+            () = std::future::ready(()), if informer.work_queue.waits() => {}
+        }
+    }
+}
+
+fn watching(source: StoreError) -> ObjectError {
+    ObjectError::Store { key: "/".to_owned(), source }
+}
+
+/// Applies pending events and, once caught up, those that arrive until `debounce_end`.
+///
+/// Batching matters: a dataset in many clusters gets reports from all at once, and a plan from a lagging cache would
+/// conflict with the previous plan's writes.
+async fn catch_up(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    watch: &mut Watch,
+    debounce_end: tokio::time::Instant,
+) -> Result<(), ObjectError> {
+    for _ in 0..BATCHES {
+        let caught_up = watch.revision() >= context.objects.store.revision();
+        let until = if caught_up { debounce_end } else { tokio::time::Instant::now() + CATCH_UP };
+        let Ok(events) = tokio::time::timeout_at(until, watch.next()).await else { break };
+        for event in &events.map_err(watching)? {
+            informer.apply(&context.objects, event);
+        }
+    }
+    Ok(())
+}
+
+/// Processes the work queue in dependency order.
+async fn reconcile(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    failures: &mut Failures,
+) -> Result<(), ObjectError> {
+    for key in informer.work_queue.take_placements() {
+        let outcome = placement::reconcile(context, informer, &key).await;
+        failures.isolate(context, QueueItem::Placement(key), outcome).await?;
+    }
+    operations::reconcile(context, informer, failures, operations::KINDS).await?;
+    for name in informer.work_queue.take_repositories() {
+        let outcome = repository::reconcile(context, informer, &name).await;
+        failures.isolate(context, QueueItem::Repository(name), outcome).await?;
+    }
+    let (started, mut requeue) = (Instant::now(), Vec::new());
+    while started.elapsed() < TIME_SLICE {
+        let names = informer.work_queue.take_datasets(DATASETS);
+        if names.is_empty() {
+            break;
+        }
+        requeue.extend(dataset::reconcile(context, informer, failures, names).await?);
+    }
+    for name in requeue {
+        informer.work_queue.dataset(name);
+    }
+    for name in informer.work_queue.take_storages() {
+        let outcome = storage::reconcile(context, informer, &name).await;
+        failures.isolate(context, QueueItem::Storage(name), outcome).await?;
+    }
+    for name in informer.work_queue.take_clusters() {
+        let outcome = cluster::reconcile(context, informer, &name).await;
+        failures.isolate(context, QueueItem::Cluster(name), outcome).await?;
+    }
+    Ok(())
+}
+
+/// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
+/// millions of objects.
+async fn housekeeping(context: &PlannerContext) -> Infallible {
+    let mut pause = GC_INTERVAL;
+    loop {
+        tokio::time::sleep(pause).await;
+        let started = Instant::now();
+        if let Err(error) = garbage::collect_garbage(&context.objects, context.clock.as_ref()).await {
+            warn!(error = %chain(&error), "failed to garbage-collect dependents");
+        }
+        if let Err(error) = quota::refresh(&context.objects).await {
+            warn!(error = %chain(&error), "failed to refresh quota usage");
+        }
+        // Spend at most 1% of the time scanning.
+        pause = GC_INTERVAL.max(started.elapsed() * 100);
+    }
+}

@@ -1,0 +1,103 @@
+//! ③⑧ The kinds of operations. A kind is one file that implements [`Handler`], and one line in [`KINDS`].
+//!
+//! [`controller`] reconciles all of them alike, with [`schedule`], [`pause`] and [`queue`].
+
+mod backup;
+mod controller;
+mod cost;
+mod dependencies;
+mod expire;
+mod flow;
+mod handler;
+mod load;
+mod migrate;
+mod pause;
+mod process;
+mod queue;
+mod restore;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_model::kinds;
+use fluvial_model::resource::KindInfo;
+use fluvial_model::store::KeyValue;
+use futures::future::BoxFuture;
+
+pub(super) use self::expire::expire;
+use self::handler::Handler;
+use super::apply::Change;
+use super::context::PlannerContext;
+use super::failures::Failures;
+use super::informer::{CachedOperation, Decoder, InformerCache, NamespacedName, QueueItem};
+
+/// Every kind of operation, in the order in which they are reconciled.
+pub(super) const KINDS: &[Registration] = &[
+    Registration::of::<kinds::DataMigrate>(),
+    Registration::of::<kinds::DataBackup>(),
+    Registration::of::<kinds::DataRestore>(),
+    Registration::of::<kinds::DataLoad>(),
+    Registration::of::<kinds::DataFlow>(),
+    Registration::of::<kinds::DataProcess>(),
+];
+
+type Reconcile =
+    for<'a> fn(&'a PlannerContext, &'a mut InformerCache, &'a NamespacedName) -> BoxFuture<'a, Result<(), ObjectError>>;
+
+/// The controller, instantiated for one kind.
+pub(super) struct Registration {
+    info: KindInfo,
+    decode: fn(&Objects, &KeyValue) -> Result<CachedOperation, ObjectError>,
+    reconcile: Reconcile,
+}
+
+impl Registration {
+    const fn of<O: Handler>() -> Self {
+        Self {
+            info: O::INFO,
+            decode: |objects, kv| {
+                let Stored { object, revision } = objects.decode::<O>(kv)?;
+                Ok(CachedOperation {
+                    slots: object.slots(),
+                    dependent: object.dependent(),
+                    object: Box::new(object),
+                    revision,
+                })
+            },
+            reconcile: |context, informer, name| Box::pin(controller::reconcile::<O>(context, informer, name)),
+        }
+    }
+}
+
+/// What the informer cache needs to follow these kinds.
+pub(super) fn decoders(kinds: &[Registration]) -> Vec<Decoder> {
+    kinds.iter().map(|kind| Decoder { kind: kind.info.kind, prefix: kind.info.prefix(), decode: kind.decode }).collect()
+}
+
+/// Reconciles the operations in the work queue, and unassigns the work of deleted ones.
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    failures: &mut Failures,
+    kinds: &[Registration],
+) -> Result<(), ObjectError> {
+    for uid in informer.work_queue.take_orphans() {
+        if informer.operations.key_of(&uid).is_none() {
+            let mut change = Change::default();
+            change.set_work(informer, &uid, &[])?;
+            change.commit(context).await?;
+        }
+    }
+    let queued = informer.work_queue.take_operations();
+    informer.operations.queue_reasons = None;
+    for registration in kinds {
+        for (kind, name) in &queued {
+            if *kind == registration.info.kind {
+                let outcome = (registration.reconcile)(context, informer, name).await;
+                failures.isolate(context, QueueItem::Operation((kind, name.clone())), outcome).await?;
+            }
+        }
+    }
+    Ok(())
+}

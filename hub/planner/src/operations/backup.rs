@@ -1,0 +1,40 @@
+//! ③⑧ DataBackup: one agent writes a snapshot of a dataset into a repository.
+
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::backup;
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::{DataBackup, OperationKind, Placement};
+
+use super::dependencies;
+use super::handler::{Handler, Plan, dataset_of};
+use crate::context::PlannerContext;
+use crate::informer::{Dependent, InformerCache, assignments};
+
+impl Handler for DataBackup {
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
+        let dataset = dataset_of(context, self).await?;
+        let assigned = assignments!(informer, &self.metadata.uid, Backup).next();
+        let names_dataset = |placement: &&Placement| {
+            placement.metadata.namespace == self.metadata.namespace
+                && placement.spec.datasets.names.contains(&self.spec.dataset)
+        };
+        let placements: Vec<_> = informer.placements.values().map(|at| &at.value).filter(names_dataset).collect();
+        let next = backup::step(&backup::Inputs {
+            operation: self,
+            dataset: dataset.as_ref().map(|stored| &stored.object),
+            repository: informer.repositories.get(&self.spec.repository).map(|at| &at.value),
+            storages: &informer.storages,
+            clusters: &informer.clusters,
+            placements: &placements,
+            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
+            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            dependency_state: dependencies::dependency_state(informer, OperationKind::DataBackup, self).as_ref(),
+            now: context.clock.now(),
+        });
+        Ok(Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Backup))
+    }
+
+    fn dependent(&self) -> Option<Dependent> {
+        Some(Dependent::Repository(self.spec.repository.clone()))
+    }
+}

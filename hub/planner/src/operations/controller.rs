@@ -1,0 +1,115 @@
+//! ③⑧ The controller shared by all kinds of operations: schedule, pause, plan, admit, commit.
+//!
+//! Invariant: the status, the assignments, the event and the writes to other objects of one step are one transaction,
+//! with the operation's revision as a precondition.
+
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::kinds::OperationPhase;
+use fluvial_model::{budget, dependency};
+use fluvial_raft::StoreError;
+
+use super::handler::{Handler, Plan};
+use super::{cost, pause, queue, schedule};
+use crate::context::PlannerContext;
+use crate::event::{self, Notice};
+use crate::informer::{InformerCache, NamespacedName, Revisioned};
+
+pub(super) async fn reconcile<O: Handler>(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    name: &NamespacedName,
+) -> Result<(), ObjectError> {
+    let Some(current) = informer.operations.get::<O>(name) else {
+        return schedule::cancel_runs::<O>(context, informer, name).await;
+    };
+    let current = Revisioned { value: current.value.clone(), revision: current.revision };
+    if let Some(repetition) = current.value.repetition() {
+        return schedule::reconcile(context, informer, &current, &repetition).await;
+    }
+    informer.operations.starting.remove(&current.value.meta().uid);
+    if pause::reconcile(context, informer, &current).await? {
+        return Ok(());
+    }
+    let mut plan = current.value.plan(context, informer).await?;
+    if let Some(waiting) = dependency::await_references(&current.value, &plan.operation, context.clock.now()) {
+        plan = Plan::new(waiting);
+    }
+    if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
+        plan = admit(context, informer, plan).await?;
+    }
+    let is_first_work = !plan.work.is_empty() && informer.work_of(&current.value.meta().uid).next().is_none();
+    let outcome = commit(context, informer, &current, plan).await;
+    if outcome.is_err() {
+        informer.operations.starting.remove(&current.value.meta().uid);
+    }
+    match outcome {
+        // No agent has started on it, so there is nothing to wait for.
+        Err(ObjectError::Store { source: source @ StoreError::TooLarge { .. }, .. })
+            if is_first_work && !current.value.phase().is_final() =>
+        {
+            let mut failed = current.value.clone();
+            let message = format!("it cannot start because {source}; split it into smaller operations");
+            let status = failed.operation_status_mut();
+            status.observed_generation = current.value.meta().generation;
+            status.finish(OperationPhase::Failed, "TooLarge", &message, context.clock.now());
+            commit(context, informer, &current, Plan::new(failed)).await
+        }
+        outcome => outcome,
+    }
+}
+
+/// Lets an operation start if there are slots and a budget for it. Otherwise only its status changes, to say why not.
+async fn admit<O: Handler>(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    mut plan: Plan<O>,
+) -> Result<Plan<O>, ObjectError> {
+    let (slots, now) = (plan.operation.slots(), context.clock.now());
+    if let Some(reason) = queue::wait_reason(informer, &plan.operation, &slots, now) {
+        plan.operation.operation_status_mut().set_queued(reason);
+        return Ok(Plan::new(plan.operation));
+    }
+    if plan.cost > 0.0 {
+        match cost::charge(&context.objects, &plan.operation.meta().namespace, plan.cost, now).await? {
+            Ok((compares, ops)) => {
+                plan.change.txn.compares.extend(compares);
+                plan.change.txn.ops.extend(ops);
+            }
+            Err(reason) => {
+                budget::refuse(plan.operation.operation_status_mut(), &reason, now);
+                return Ok(Plan::new(plan.operation));
+            }
+        }
+    }
+    informer.operations.starting.insert(plan.operation.meta().uid.clone(), slots);
+    Ok(plan)
+}
+
+async fn commit<O: Handler>(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    current: &Revisioned<O>,
+    plan: Plan<O>,
+) -> Result<(), ObjectError> {
+    let Plan { mut operation, work, mut change, remove_finalizer, .. } = plan;
+    let deleting = operation.meta().deletion_timestamp.is_some();
+    if deleting && remove_finalizer {
+        operation.meta_mut().finalizers.retain(|finalizer| Some(finalizer.as_str()) != O::FINALIZER);
+    }
+    change.require_revision(operation.key(), Some(current.revision));
+    if deleting && operation.meta().finalizers.is_empty() {
+        change.delete(operation.key(), current.revision);
+    } else if operation != current.value {
+        change.put(context, &operation, Some(current.revision))?;
+    }
+    change.set_work(informer, &operation.meta().uid, &work)?;
+    if let Some(status) = operation.operation_status()
+        && ![current.value.phase(), OperationPhase::Pending].contains(&status.phase)
+    {
+        let is_warning = status.phase == OperationPhase::Failed;
+        let notice = Notice { reason: status.phase.as_str(), message: &status.message, is_warning };
+        event::record(context, &mut change, &operation.meta().namespace, operation.as_owner(), notice)?;
+    }
+    change.commit(context).await?;
+    Ok(())
+}

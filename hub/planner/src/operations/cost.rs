@@ -1,0 +1,34 @@
+//! ③ Charges the cost of a migration to the quotas of its namespace.
+
+use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_hub_core::quota::in_namespace;
+use fluvial_model::budget;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Compare, Op};
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+
+/// Returns the preconditions and writes that charge a migration's cost to the namespace, or why its budget is
+/// insufficient.
+///
+/// # Errors
+/// A store error.
+pub(super) async fn charge(
+    objects: &Objects,
+    namespace: &str,
+    cost: f64,
+    now: Timestamp,
+) -> Result<Result<(Vec<Compare>, Vec<Op>), String>, ObjectError> {
+    let (mut compares, mut ops) = (Vec::new(), Vec::new());
+    for Stored { object: mut quota, revision } in in_namespace(objects, namespace, Consistency::Stale).await? {
+        match budget::charge(&quota, cost, now) {
+            Ok(Some(status)) => quota.status = Some(status),
+            Ok(None) => continue,
+            Err(why) => return Ok(Err(why)),
+        }
+        let key = quota.key();
+        compares.push(Compare::UnchangedSince { key: key.clone(), revision });
+        ops.push(Op::Put { key, value: objects.encode(&quota)? });
+    }
+    Ok(Ok((compares, ops)))
+}

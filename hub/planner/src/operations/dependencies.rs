@@ -1,0 +1,27 @@
+//! ③ `runAfter`: looks up the operation that another one depends on.
+
+use fluvial_model::dependency::{self, DependencyState};
+use fluvial_model::kinds::{Operation, OperationKind, OperationStatus};
+
+use crate::informer::InformerCache;
+
+/// Whether its dependency lets the operation start; `None` if it has none.
+pub(super) fn dependency_state(
+    informer: &InformerCache,
+    kind: OperationKind,
+    operation: &impl Operation,
+) -> Option<DependencyState> {
+    let after = operation.run_after()?;
+    let meta = operation.meta();
+    let find = |kind: OperationKind, name: &str| {
+        Some(informer.operations.find(kind.as_str(), &meta.namespace, name)?.object.as_dependency())
+    };
+    let fresh = OperationStatus::default();
+    Some(dependency::dependency_state((kind, &meta.name), after, operation.operation_status().unwrap_or(&fresh), find))
+}
+
+/// Whether the operation has no dependency, or one that is complete.
+pub(super) fn is_due(informer: &InformerCache, kind: OperationKind, operation: &impl Operation) -> bool {
+    dependency_state(informer, kind, operation)
+        .is_none_or(|dependency_state| dependency_state == DependencyState::Satisfied)
+}

@@ -1,0 +1,77 @@
+//! What differs between the kinds of operations.
+
+use std::fmt::Debug;
+
+use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::{Dataset, Recurring};
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+
+use crate::apply::Change;
+use crate::context::PlannerContext;
+use crate::informer::{Dependent, InformerCache, Slots};
+
+/// A kind of operation. Only [`Handler::plan`] is required.
+pub(super) trait Handler: Recurring + Debug + PartialEq {
+    /// The finalizer that keeps a deleted operation until its plan releases it.
+    const FINALIZER: Option<&'static str> = None;
+
+    /// Gathers the inputs and has the model decide the next step. Writes nothing.
+    fn plan(
+        &self,
+        context: &PlannerContext,
+        informer: &InformerCache,
+    ) -> impl Future<Output = Result<Plan<Self>, ObjectError>> + Send;
+
+    /// The slots that it takes while it runs: by default one in the cluster that executes it.
+    fn slots(&self) -> Slots {
+        Slots { clusters: self.operation_status().iter().map(|status| status.executor.clone()).collect(), route: None }
+    }
+
+    /// The object whose status follows this operation.
+    fn dependent(&self) -> Option<Dependent> {
+        None
+    }
+
+    /// Why it must pause without a user's request.
+    fn pause_reason(&self, _informer: &InformerCache, _now: Timestamp) -> Option<String> {
+        None
+    }
+}
+
+/// The next step of an operation. The controller commits all of it in one transaction.
+pub(super) struct Plan<O> {
+    /// The operation with its next status.
+    pub operation: O,
+    /// All of its work, by cluster. Other work that it has is unassigned.
+    pub work: Vec<(String, Work)>,
+    /// Writes to other objects.
+    pub change: Change,
+    /// The cost charged to its namespace's budget when it starts.
+    pub cost: f64,
+    /// Whether [`Handler::FINALIZER`] may be removed.
+    pub remove_finalizer: bool,
+}
+
+impl<O> Plan<O> {
+    /// A plan that only sets the status.
+    pub fn new(operation: O) -> Self {
+        Self { operation, work: Vec::new(), change: Change::default(), cost: 0.0, remove_finalizer: false }
+    }
+
+    /// Adds work of one variant, such as `Work::Load`.
+    pub fn assign<W>(mut self, work: impl IntoIterator<Item = (String, W)>, variant: fn(W) -> Work) -> Self {
+        self.work.extend(work.into_iter().map(|(cluster, work)| (cluster, variant(work))));
+        self
+    }
+}
+
+/// Reads the dataset that an operation works on: the informer cache does not keep whole datasets.
+pub(super) async fn dataset_of(
+    context: &PlannerContext,
+    operation: &impl Recurring,
+) -> Result<Option<Stored<Dataset>>, ObjectError> {
+    let (namespace, name) = operation.dataset_of();
+    context.objects.get(namespace, name, Consistency::Stale).await
+}

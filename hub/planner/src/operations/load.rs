@@ -1,0 +1,56 @@
+//! ③⑧ DataLoad: the agent of each cluster that caches the dataset prefetches it.
+
+use std::collections::BTreeMap;
+
+use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_model::dataset_controller::rescan;
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::{DataLoad, OperationKind};
+use fluvial_model::prefetch::{self, Inputs};
+
+use super::dependencies;
+use super::handler::{Handler, Plan, dataset_of};
+use crate::context::PlannerContext;
+use crate::informer::{InformerCache, Slots, assignments};
+
+impl Handler for DataLoad {
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
+        let dataset = dataset_of(context, self).await?;
+        let (mut caches, mut cache_reports) = (BTreeMap::new(), BTreeMap::new());
+        for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
+            caches.insert(cache.cluster.to_owned(), cache.root.to_owned());
+            cache_reports.extend(cache.report.map(|report| (cache.cluster.to_owned(), report)));
+        }
+        let (mut assigned, mut reports) = (BTreeMap::new(), BTreeMap::new());
+        for load in assignments!(informer, &self.metadata.uid, Load) {
+            assigned.insert(load.cluster.to_owned(), load.work.clone());
+            reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
+        }
+        let known = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
+        let pending_scan = known.and_then(|known| rescan::pending_scan(known, &informer.clusters));
+        let next = prefetch::step(&Inputs {
+            operation: self,
+            dataset: dataset.as_ref().map(|stored| &stored.object),
+            clusters: &informer.clusters.keys().cloned().collect(),
+            pending_scan: pending_scan.as_deref(),
+            caches: &caches,
+            cache_reports: &cache_reports,
+            assigned: &assigned,
+            reports: &reports,
+            dependency_state: dependencies::dependency_state(informer, OperationKind::DataLoad, self).as_ref(),
+            now: context.clock.now(),
+        });
+        let mut plan =
+            Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignments, Work::Load);
+        if let Some((request, Stored { object: mut dataset, revision })) = next.rescan.zip(dataset) {
+            dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), request);
+            plan.change.put(context, &dataset, Some(revision))?;
+        }
+        Ok(plan)
+    }
+
+    fn slots(&self) -> Slots {
+        let unfinished = self.status.iter().flat_map(|status| &status.clusters).filter(|load| !load.phase.is_final());
+        Slots { clusters: unfinished.map(|load| load.cluster.clone()).collect(), route: None }
+    }
+}

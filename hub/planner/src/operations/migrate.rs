@@ -1,0 +1,93 @@
+//! ③⑧ DataMigrate: one agent copies a dataset, through a relay if necessary; the dataset cuts over when the copy is
+//! verified.
+
+use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_model::dataset_controller::record_migration_end;
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
+use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
+use fluvial_model::migration::{self, Inputs, external};
+use fluvial_model::{bandwidth, copies};
+use jiff::Timestamp;
+
+use super::dependencies;
+use super::handler::{Handler, Plan, dataset_of};
+use crate::context::PlannerContext;
+use crate::informer::{DatasetName, Dependent, InformerCache, Slots, assignments};
+
+impl Handler for DataMigrate {
+    const FINALIZER: Option<&'static str> = Some(MIGRATE_FINALIZER);
+
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
+        let dataset = dataset_of(context, self).await?;
+        let assigned = assignments!(informer, &self.metadata.uid, Migrate).next();
+        let next = migration::step(&Inputs {
+            operation: self,
+            dataset: dataset.as_ref().map(|stored| &stored.object),
+            storages: &informer.storages,
+            clusters: &informer.clusters,
+            links: &informer.links,
+            earlier: earlier_migration(informer, self),
+            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
+            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            not_served: assignments!(informer, &self.metadata.uid, Serve)
+                .find_map(|relay| relay.report?.problem.as_ref()),
+            dependency_state: dependencies::dependency_state(informer, OperationKind::DataMigrate, self).as_ref(),
+            now: context.clock.now(),
+        });
+        let cost = next.status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
+        let plan = Plan::new(Self { status: Some(next.status), ..self.clone() })
+            .assign(next.assignment, Work::Migrate)
+            .assign(next.serving, Work::Serve);
+        let mut plan = Plan { cost, remove_finalizer: next.remove_finalizer, ..plan };
+        let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
+        let before = dataset.status.clone();
+        if let Some(cut_over) = next.cut_over {
+            let status = dataset.status.get_or_insert_default();
+            status.homes = cut_over.homes;
+            if let Some(version) = &cut_over.version {
+                copies::make_current(status, version);
+            }
+        } else if let Some(status) = external::arrived(&plan.operation, self.phase(), &dataset) {
+            dataset.status = Some(status);
+        }
+        let has_ended = plan.operation.phase().is_final() && !self.phase().is_final();
+        if let Some(status) = dataset.status.as_mut().filter(|_| has_ended) {
+            record_migration_end(status, &self.metadata.name, dataset.metadata.generation);
+        }
+        if dataset.status != before {
+            plan.change.put(context, &dataset, Some(revision))?;
+        }
+        Ok(plan)
+    }
+
+    fn slots(&self) -> Slots {
+        let Some(plan) = self.status.as_ref().and_then(|status| status.plan.as_ref()) else { return Slots::default() };
+        Slots {
+            clusters: vec![plan.executor.clone()],
+            route: Some((plan.from_cluster.clone(), plan.to_cluster.clone())),
+        }
+    }
+
+    fn dependent(&self) -> Option<Dependent> {
+        self.dataset().map(|(namespace, name)| Dependent::Dataset(DatasetName::new(namespace, name)))
+    }
+
+    /// A running migration pauses while a Link on its route is closed.
+    fn pause_reason(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
+        let (from, to) = self
+            .slots()
+            .route
+            .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))?;
+        bandwidth::closed(&informer.links, &informer.clusters, &from, &to, now)
+    }
+}
+
+/// The name of the migration that this one waits for: those of one dataset run one at a time, oldest first.
+fn earlier_migration<'a>(informer: &'a InformerCache, migration: &DataMigrate) -> Option<&'a str> {
+    let (namespace, name) = migration.dataset().filter(|_| !migration.spec.dry_run)?;
+    let mut all = informer.migrations_of(&DatasetName::new(namespace, name)).into_iter();
+    let first =
+        all.find(|other| !other.spec.dry_run && dependencies::is_due(informer, OperationKind::DataMigrate, *other))?;
+    (first.metadata.uid != migration.metadata.uid).then_some(&first.metadata.name)
+}

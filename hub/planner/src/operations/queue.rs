@@ -1,0 +1,83 @@
+//! ③ Concurrency limits: gathers which operations hold slots of clusters and Links, and which are queued for them.
+
+use std::collections::BTreeMap;
+
+use fluvial_model::bandwidth::{closed, links_between};
+use fluvial_model::concurrency::{QueuedOperation, SlotPool, queue_reasons};
+use fluvial_model::kinds::{OperationPhase, OperationStatus};
+use jiff::Timestamp;
+
+use crate::informer::{AnyOperation, InformerCache, Slots};
+
+/// Why an operation has to wait for these slots; `None` if it may start.
+pub(super) fn wait_reason(
+    informer: &mut InformerCache,
+    operation: &dyn AnyOperation,
+    slots: &Slots,
+    now: Timestamp,
+) -> Option<String> {
+    if pools(informer, slots).into_iter().all(|pool| limit(informer, pool).is_none()) {
+        return None;
+    }
+    // Thousands may wait, and all are planned every second, so they share one pass over the queue.
+    if informer.operations.queue_reasons.is_none() {
+        informer.operations.queue_reasons = Some(reasons(informer, None, now));
+    }
+    let uid = &operation.meta().uid;
+    let known = informer.operations.queue_reasons.as_ref().and_then(|reasons| reasons.get(uid)).cloned();
+    // Others may have started since, so only a new pass can let it start.
+    known.or_else(|| reasons(informer, Some(waiting(informer, operation, slots)), now).remove(uid))
+}
+
+fn limit(informer: &InformerCache, pool: SlotPool<'_>) -> Option<u32> {
+    match pool {
+        SlotPool::Cluster(name) => informer.clusters.get(name)?.spec.max_operations,
+        SlotPool::Link(name) => informer.links.get(name)?.spec.max_migrations,
+    }
+}
+
+/// Why each queued operation waits, by uid. `own` joins the queue, in place of what the cache has of it.
+fn reasons<'a>(
+    informer: &'a InformerCache,
+    own: Option<QueuedOperation<'a>>,
+    now: Timestamp,
+) -> BTreeMap<String, String> {
+    let (mut taken, mut queue) = (Vec::new(), Vec::new());
+    for (_, cached) in informer.operations.iter() {
+        let other = &*cached.object;
+        // The status of a schedule is that of its latest run, which is counted itself.
+        if other.repeats() || own.as_ref().is_some_and(|own| own.uid == other.meta().uid) {
+            continue;
+        }
+        if let Some(starting) = informer.operations.starting.get(&other.meta().uid) {
+            taken.extend(pools(informer, starting));
+        } else if other.phase() == OperationPhase::Executing {
+            taken.extend(pools(informer, &cached.slots));
+        } else if other.status().is_some_and(OperationStatus::is_queued) && !is_closed(informer, &cached.slots, now) {
+            queue.push(waiting(informer, other, &cached.slots));
+        }
+    }
+    queue.extend(own);
+    queue_reasons(taken, queue, |pool| limit(informer, pool))
+}
+
+fn waiting<'a>(informer: &'a InformerCache, operation: &'a dyn AnyOperation, slots: &'a Slots) -> QueuedOperation<'a> {
+    let meta = operation.meta();
+    QueuedOperation {
+        uid: &meta.uid,
+        priority: operation.priority(),
+        created: meta.creation_timestamp,
+        pools: pools(informer, slots),
+    }
+}
+
+fn pools<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>> {
+    let clusters = slots.clusters.iter().map(|name| SlotPool::Cluster(name));
+    let links = slots.route.iter().flat_map(|(from, to)| links_between(&informer.links, &informer.clusters, from, to));
+    clusters.chain(links.map(|(name, _)| SlotPool::Link(name))).collect()
+}
+
+/// An operation that waits for a Link's window to open does not hold up the queue.
+fn is_closed(informer: &InformerCache, slots: &Slots, now: Timestamp) -> bool {
+    slots.route.as_ref().is_some_and(|(from, to)| closed(&informer.links, &informer.clusters, from, to, now).is_some())
+}

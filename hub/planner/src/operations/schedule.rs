@@ -1,0 +1,220 @@
+//! ③⑧ Reconciles scheduled and event-triggered operations: starts runs, reports the latest run's status, and prunes old
+//! runs.
+//!
+//! A run is created in the transaction that records its start, so a leader change cannot start it twice.
+
+use fluvial_hub_core::clock::begin;
+use fluvial_hub_core::objects::{ObjectError, Objects};
+use fluvial_hub_core::quota;
+use fluvial_hub_core::status::ApiError;
+use fluvial_model::kinds::trigger::Repetition;
+use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
+use fluvial_model::meta::OwnerReference;
+use fluvial_model::report::Report;
+use fluvial_model::schedule::{self, Inputs, RUN_OF, Run};
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+
+use super::handler::Handler;
+use crate::apply::Change;
+use crate::context::PlannerContext;
+use crate::informer::{InformerCache, NamespacedName, Revisioned};
+
+/// The prefix of the hub's own finalizers.
+const OWN: &str = "fluvial.io/";
+
+/// Reconciles a recurring operation.
+pub(super) async fn reconcile<O: Handler>(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    at: &Revisioned<O>,
+    repetition: &Repetition,
+) -> Result<(), ObjectError> {
+    let mut operation = at.value.clone();
+    let mut change = Change::default();
+    let meta = operation.meta().clone();
+    if meta.deletion_timestamp.is_some() {
+        // The runs are garbage-collected as dependents and do their own cleanup.
+        operation.meta_mut().finalizers.retain(|finalizer| !finalizer.starts_with(OWN));
+        match operation.meta().finalizers.is_empty() {
+            true => change.delete(operation.key(), at.revision),
+            false if operation.meta().finalizers != meta.finalizers => {
+                change.put(context, &operation, Some(at.revision))?;
+            }
+            false => {}
+        }
+        change.commit(context).await?;
+        return Ok(());
+    }
+    let own: Vec<_> = informer.operations.runs_of(O::INFO.kind, &meta).filter_map(|run| run.typed::<O>()).collect();
+    let runs = own.iter().map(|at| Run { name: &at.value.meta().name, status: at.value.operation_status() });
+    let runs: Vec<Run<'_>> = runs.collect();
+    let fresh = Default::default();
+    let events = events(context, informer, &operation, repetition).await?;
+    let before = operation.operation_status();
+    let mut next = schedule::step(&Inputs {
+        name: &meta.name,
+        created: meta.creation_timestamp.unwrap_or_else(|| context.clock.now()),
+        generation: meta.generation,
+        repetition,
+        cancel: operation.is_cancelled(),
+        status: before.unwrap_or(&fresh),
+        runs: &runs,
+        events: &events,
+        now: context.clock.now(),
+    });
+    let named = |name: &String| own.iter().find(|at| at.value.meta().name == *name);
+    for run in next.forget.iter().filter_map(named) {
+        change.delete(run.value.key(), run.revision);
+    }
+    for run in next.cancel.iter().filter_map(named) {
+        change.cancel(context, run.value, run.revision)?;
+    }
+    if let Some(name) = &next.begin
+        && let Err(why) = add_run(context, &mut change, &operation, name).await?
+    {
+        // Keep the old status so that the run stays due.
+        next.status = before.cloned().unwrap_or_default();
+        next.status.message = format!("the next run cannot start: {why}");
+    }
+    if before != Some(&next.status) {
+        *operation.operation_status_mut() = next.status;
+        change.put(context, &operation, Some(at.revision))?;
+    }
+    change.commit(context).await?;
+    Ok(())
+}
+
+/// Cancels the runs of a deleted operation. The garbage collector deletes them later.
+pub(super) async fn cancel_runs<O: Handler>(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    gone: &NamespacedName,
+) -> Result<(), ObjectError> {
+    let mut change = Change::default();
+    let named = informer.operations.named_like_runs(O::INFO.kind, &gone.0, &gone.1);
+    for at in named.filter_map(|run| run.typed::<O>()).collect::<Vec<_>>() {
+        let is_owned = at.value.meta().owner_references.iter().any(|owner| owner.name == gone.1);
+        if is_owned && !at.value.phase().is_final() {
+            change.cancel(context, at.value, at.revision)?;
+        }
+    }
+    change.commit(context).await?;
+    Ok(())
+}
+
+/// Adds the creation of a run to `change`, or returns why it cannot start now.
+async fn add_run<O: Recurring>(
+    context: &PlannerContext,
+    change: &mut Change,
+    of: &O,
+    name: &str,
+) -> Result<Result<(), String>, ObjectError> {
+    let (mut run, owner) = (of.new_run(), of.meta());
+    if context.objects.get::<O>(&owner.namespace, name, Consistency::Stale).await?.is_some() {
+        return Ok(Err(format!("{} {name} already exists", O::INFO.kind)));
+    }
+    let (compares, ops) = match quota::admit(&context.objects, &O::INFO, &owner.namespace, name).await {
+        Ok(admitted) => admitted,
+        Err(ApiError::Forbidden { message, .. }) => return Ok(Err(message)),
+        Err(error) => return Ok(Err(error.to_string())),
+    };
+    change.txn.compares.extend(compares);
+    change.txn.ops.extend(ops);
+    let meta = run.meta_mut();
+    name.clone_into(&mut meta.name);
+    begin(meta, context.clock.now());
+    meta.labels.clone_from(&owner.labels);
+    meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
+    // Inherit the hub's finalizers for this kind.
+    meta.finalizers = owner.finalizers.iter().filter(|finalizer| finalizer.starts_with(OWN)).cloned().collect();
+    meta.owner_references = vec![OwnerReference { controller: Some(true), ..of.as_owner() }];
+    change.put(context, &run, None)?;
+    Ok(Ok(()))
+}
+
+/// The current state of each of the operation's event triggers.
+async fn events<O: Recurring>(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    operation: &O,
+    repetition: &Repetition,
+) -> Result<Vec<String>, ObjectError> {
+    let mut events = Vec::new();
+    let seen = operation.operation_status().and_then(|status| status.runs.as_ref()).map(|runs| runs.seen.as_slice());
+    for (number, rule) in repetition.trigger.events.iter().enumerate() {
+        let seen = seen.and_then(|seen| seen.get(number)).map(String::as_str).unwrap_or_default();
+        events.push(match rule.event {
+            EventKind::ClusterReady => last_transition(informer, rule, ClusterState::Ready, seen),
+            EventKind::ClusterLost => last_transition(informer, rule, ClusterState::Unreachable, seen),
+            EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
+            EventKind::CloudEvent => event_count(&context.objects, &operation.meta().namespace, rule).await?,
+            EventKind::SourceChanged => version(&context.objects, operation).await?,
+            EventKind::OperationEnded => {
+                ended(informer, &operation.meta().namespace, rule, seen, context.clock.now()).unwrap_or_default()
+            }
+        });
+    }
+    Ok(events)
+}
+
+/// The version of the dataset that an operation works on.
+async fn version<O: Recurring>(objects: &Objects, operation: &O) -> Result<String, ObjectError> {
+    let (namespace, name) = operation.dataset_of();
+    let dataset = objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
+    Ok(dataset.and_then(|stored| stored.object.status?.root).unwrap_or_default())
+}
+
+/// The hook's uid and its count of matching events; empty if there are none.
+async fn event_count(objects: &Objects, namespace: &str, rule: &EventRule) -> Result<String, ObjectError> {
+    let name = rule.hook.as_deref().unwrap_or_default();
+    let Some(hook) = objects.get::<SourceHook>(namespace, name, Consistency::Stale).await? else {
+        return Ok(String::new());
+    };
+    let events = hook.object.status.map(|status| status.events).unwrap_or_default();
+    let is_meant = |kind: &str| rule.kind.as_deref().is_none_or(|meant| meant == kind);
+    let count: u64 = events.iter().filter(|(kind, _)| is_meant(kind)).map(|(_, count)| count).sum();
+    Ok(if count == 0 { String::new() } else { format!("{} {count}", hook.object.metadata.uid) })
+}
+
+/// The latest transition of a matching cluster into `state`, or `seen` if that is later.
+fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterState, seen: &str) -> String {
+    let is_meant = |name: &str| rule.cluster.as_deref().is_none_or(|meant| meant == name);
+    let turned = informer.clusters.iter().filter(|(name, cluster)| is_meant(name) && cluster.state() == state);
+    let times = turned.filter_map(|(name, cluster)| {
+        let since = cluster.status.as_ref()?.state_since?;
+        // Zero-padded so that the strings sort by time.
+        Some(format!("{:020} {name}", since.as_millisecond()))
+    });
+    times.max().filter(|last| last.as_str() > seen).unwrap_or_else(|| seen.to_owned())
+}
+
+/// Returns `below` while a matching cache holds less than the rule's percentage of the dataset.
+fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &str)) -> String {
+    let is_meant = |cluster: &str| rule.cluster.as_deref().is_none_or(|meant| meant == cluster);
+    let level = u128::from(rule.percent.unwrap_or_default());
+    let dataset = format!("{namespace}/{name}");
+    let pieces = informer.dataset_work.of(&dataset);
+    let mut reports = pieces.filter(|(cluster, _, piece)| is_meant(cluster) && piece.assigned.is_some());
+    let is_below = reports.any(|(_, _, piece)| match piece.report.as_ref().map(|stored| &stored.report) {
+        Some(Report::Cache(held)) => u128::from(held.cached_bytes) * 100 < u128::from(held.total_bytes) * level,
+        _ => false,
+    });
+    if is_below { "below".to_owned() } else { String::new() }
+}
+
+/// The uid of the rule's operation, and when it or one of its runs last ended in the expected phase; `seen` if that is later.
+fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str, now: Timestamp) -> Option<String> {
+    let meant = rule.operation.as_ref()?;
+    let operation = &*informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
+    // A recurring operation's own status shows only its newest run.
+    let all =
+        informer.operations.runs_of(meant.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
+    let expected = all.filter(|it| it.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
+    // A time from a clock that was far ahead would hide every later end.
+    let is_plausible = |time: &Timestamp| time.duration_since(now) <= schedule::MAX_CLOCK_SKEW;
+    let last = expected.filter_map(|it| it.status()?.finished_time).filter(is_plausible).max()?;
+    let uid = &operation.meta().uid;
+    let seen_time = seen.strip_prefix(uid).and_then(|time| time.trim_start().parse().ok()).filter(is_plausible);
+    Some(format!("{uid} {}", seen_time.map_or(last, |seen| last.max(seen))))
+}

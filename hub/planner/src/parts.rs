@@ -1,0 +1,165 @@
+//! Splits a change that is too large for one transaction.
+//!
+//! A dataset in ten thousand clusters has as many assignments. A partial commit is harmless: a change to any of them
+//! reconciles them all, and the next plan writes what is missing.
+//!
+//! Invariants: every part carries the decision's preconditions. The first part writes the owner and the others are
+//! conditional on that write, so any newer decision aborts the remaining parts.
+
+use std::collections::{HashMap, HashSet};
+
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::store::{Compare, Op, Revision, Txn};
+use futures::stream::StreamExt as _;
+
+use super::apply::{Change, committed};
+use super::context::PlannerContext;
+
+/// Maximum writes per part: below the store's 512, leaving headroom for preconditions.
+const PART_OPS: usize = 250;
+/// Maximum bytes per part: a transaction may have 2 MiB, and four parts are in flight.
+const PART_BYTES: usize = 512 * 1024;
+/// Parts committed concurrently, sharing the store's group commits.
+const CONCURRENCY: usize = 4;
+
+/// Splits `txn` into the write of `owner` (if any), the other parts, and their shared preconditions except the owner's.
+fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
+    let written: HashSet<String> = txn.ops.iter().map(|op| op.key().to_owned()).collect();
+    let (own, mut base): (Vec<_>, Vec<_>) =
+        txn.compares.into_iter().partition(|compare| written.contains(compare.key()));
+    let mut own: HashMap<String, Compare> =
+        own.into_iter().map(|compare| (compare.key().to_owned(), compare)).collect();
+    let mut first = Txn { compares: base.clone(), ops: Vec::new(), audit: txn.audit };
+    base.retain(|compare| compare.key() != owner);
+    let mut parts: Vec<Txn> = Vec::new();
+    let (mut part, mut bytes) = (Txn::default(), 0);
+    for op in txn.ops {
+        let compare = own.remove(op.key());
+        if op.key() == owner {
+            first.compares.extend(compare);
+            first.ops.push(op);
+            continue;
+        }
+        let size = op.key().len() + if let Op::Put { value, .. } = &op { value.len() } else { 0 };
+        if part.ops.len() >= PART_OPS || (bytes + size > PART_BYTES && !part.ops.is_empty()) {
+            parts.push(std::mem::take(&mut part));
+            bytes = 0;
+        }
+        bytes += size;
+        part.compares.extend(compare);
+        part.ops.push(op);
+    }
+    if !part.ops.is_empty() {
+        parts.push(part);
+    }
+    (first, parts, base)
+}
+
+impl Change {
+    /// Commits the plan for `owner`, read at `revision`, in as many transactions as needed. Returns true if all
+    /// committed; otherwise the rest is planned again.
+    ///
+    /// # Errors
+    /// As [`Change::commit`].
+    pub(super) async fn commit_for(
+        self,
+        context: &PlannerContext,
+        owner: String,
+        revision: Option<Revision>,
+    ) -> Result<bool, ObjectError> {
+        self.commit_in_parts(context, Some((owner, revision))).await
+    }
+
+    /// Commits in parts, without an owner's revision as a precondition.
+    ///
+    /// # Errors
+    /// As [`Change::commit`].
+    pub(super) async fn commit_unbatched(self, context: &PlannerContext) -> Result<bool, ObjectError> {
+        self.commit_in_parts(context, None).await
+    }
+
+    async fn commit_in_parts(
+        self,
+        context: &PlannerContext,
+        owner: Option<(String, Option<Revision>)>,
+    ) -> Result<bool, ObjectError> {
+        let bytes: usize =
+            self.txn.ops.iter().map(|op| if let Op::Put { value, .. } = op { value.len() } else { 0 }).sum();
+        if self.txn.ops.len() <= PART_OPS && bytes <= PART_BYTES {
+            return self.commit(context).await;
+        }
+        let name = owner.as_ref().map_or("", |(name, _)| name.as_str());
+        let (first, parts, mut base) = split(self.txn, name);
+        if let Some((key, mut revision)) = owner {
+            if !first.ops.is_empty() {
+                let Some(written) = committed(context, first).await? else { return Ok(false) };
+                revision = Some(written);
+            }
+            base.push(match revision {
+                Some(revision) => Compare::UnchangedSince { key, revision },
+                None => Compare::Absent { key },
+            });
+        }
+        let commits = parts.into_iter().map(|mut part| {
+            part.compares.extend(base.iter().cloned());
+            committed(context, part)
+        });
+        let mut commits = futures::stream::iter(commits).buffer_unordered(CONCURRENCY);
+        let (mut is_complete, mut refused) = (true, None);
+        while let Some(outcome) = commits.next().await {
+            match outcome {
+                Ok(revision) => is_complete &= revision.is_some(),
+                // The assignments of other clusters do not depend on the one that is too large.
+                Err(error) if error.is_permanent() => refused = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        refused.map_or(Ok(is_complete), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(key: String, bytes: usize) -> (Compare, Op) {
+        (Compare::Absent { key: key.clone() }, Op::Put { key, value: vec![0; bytes] })
+    }
+
+    #[test]
+    fn split_keeps_writes_with_their_preconditions_and_owner_first() {
+        let mut txn = Txn::default();
+        txn.compares.push(Compare::UnchangedSince { key: "basis".into(), revision: Revision(3) });
+        for n in 0..1000 {
+            let (compare, op) = put(format!("k{n}"), 10);
+            txn.compares.push(compare);
+            txn.ops.push(op);
+        }
+        txn.compares.push(Compare::UnchangedSince { key: "owner".into(), revision: Revision(4) });
+        txn.ops.push(Op::Put { key: "owner".into(), value: Vec::new() });
+        // Reports are deleted unconditionally.
+        txn.ops.push(Op::Delete { key: "report".into() });
+        let (first, parts, base) = split(txn, "owner");
+        assert_eq!(first.ops.iter().map(Op::key).collect::<Vec<_>>(), ["owner"]);
+        assert_eq!(first.compares.len(), 2);
+        assert_eq!(base.iter().map(Compare::key).collect::<Vec<_>>(), ["basis"]);
+        assert_eq!(parts.iter().map(|part| part.ops.len()).collect::<Vec<_>>(), [250, 250, 250, 250, 1]);
+        let keys = |part: &Txn| part.ops.iter().map(|op| op.key().to_owned()).collect::<Vec<_>>();
+        let compared = |part: &Txn| part.compares.iter().map(|c| c.key().to_owned()).collect::<Vec<_>>();
+        assert!(parts[..4].iter().all(|part| keys(part) == compared(part)));
+        assert_eq!(keys(&parts[4]), ["report"]);
+    }
+
+    #[test]
+    fn split_respects_the_byte_limit() {
+        let mut txn = Txn::default();
+        for n in 0..4 {
+            let (compare, op) = put(format!("k{n}"), PART_BYTES / 2);
+            txn.compares.push(compare);
+            txn.ops.push(op);
+        }
+        let (first, parts, _) = split(txn, "owner");
+        assert!(first.ops.is_empty());
+        assert_eq!(parts.len(), 4, "two halves and their keys are more than one part");
+    }
+}

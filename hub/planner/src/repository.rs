@@ -1,0 +1,39 @@
+//! ③⑧ Reconciles a BackupRepository: has an agent list, check or prune it, and follows the report.
+
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::backup::repository;
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::{BackupRepository, DataBackup};
+
+use super::apply::Change;
+use super::context::PlannerContext;
+use super::informer::{InformerCache, assignments, repository_owner};
+
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    name: &str,
+) -> Result<(), ObjectError> {
+    let owner = repository_owner(name);
+    let (mut change, mut work) = (Change::default(), None);
+    if let Some(current) = informer.repositories.get(name) {
+        let assigned = assignments!(informer, &owner, Repository).next();
+        let backups = informer.operations.of_kind::<DataBackup>().filter(|backup| backup.spec.repository == name);
+        let next = repository::step(&repository::Inputs {
+            repository: &current.value,
+            clusters: &informer.clusters,
+            last_backup: backups.filter_map(|backup| backup.status.as_ref()?.operation.finished_time).max(),
+            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
+            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            now: context.clock.now(),
+        });
+        if next.status != current.value.status.clone().unwrap_or_default() {
+            let updated = BackupRepository { status: Some(next.status), ..current.value.clone() };
+            change.put(context, &updated, Some(current.revision))?;
+        }
+        work = next.assignment.map(|(cluster, work)| (cluster, Work::Repository(work)));
+    }
+    change.set_work(informer, &owner, work.as_slice())?;
+    change.commit(context).await?;
+    Ok(())
+}

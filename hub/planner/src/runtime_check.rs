@@ -1,0 +1,89 @@
+//! ① Checks a Dataset and its runtime against each other, whichever is written second.
+//!
+//! This check adds no preconditions: if the two are created at once, the Dataset's condition has the same reason.
+
+use fluvial_hub_core::admission::{AdmissionError, is};
+use fluvial_hub_core::objects::Objects;
+use fluvial_model::engines::{self, Mismatch, RUNTIMES, Runtime};
+use fluvial_model::field::{FieldErrors, Path};
+use fluvial_model::kinds::Dataset;
+use fluvial_model::registration::CLUSTER_LABEL;
+use fluvial_model::resource::{KindInfo, Resource as _};
+use fluvial_raft::Consistency;
+use futures::future::BoxFuture;
+use serde_json::Value;
+
+/// Returns a warning for each runtime whose engine cannot mount the Dataset. `old` is the object being replaced.
+///
+/// # Errors
+/// [`AdmissionError::Invalid`] if nothing can serve the pair, unless that was so before this write.
+pub fn check_runtimes<'a>(
+    objects: &'a Objects,
+    info: &'a KindInfo,
+    object: &'a Value,
+    old: Option<&'a Value>,
+) -> BoxFuture<'a, Result<Vec<String>, AdmissionError>> {
+    Box::pin(check(objects, info, object, old))
+}
+
+async fn check(
+    objects: &Objects,
+    info: &KindInfo,
+    object: &Value,
+    old: Option<&Value>,
+) -> Result<Vec<String>, AdmissionError> {
+    if old.is_some_and(|old| old["spec"] == object["spec"] || old["metadata"]["deletionTimestamp"].is_string()) {
+        return Ok(Vec::new());
+    }
+    let found = mismatches(objects, info, object).await?;
+    if let Some(fatal) = found.iter().find(|mismatch| mismatch.is_fatal) {
+        let before = match old {
+            Some(old) => mismatches(objects, info, old).await?,
+            None => Vec::new(),
+        };
+        if !before.iter().any(|mismatch| mismatch.is_fatal) {
+            let (parent, field) = if is::<Dataset>(info) { ("spec", "mounts") } else { ("metadata", "name") };
+            let mut errors = FieldErrors::default();
+            errors.push(&Path::root(parent).key(field), fatal.message.clone());
+            return Err(AdmissionError::Invalid(errors));
+        }
+    }
+    Ok(found.into_iter().map(|mismatch| mismatch.message).collect())
+}
+
+async fn mismatches(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Vec<Mismatch>, AdmissionError> {
+    if is::<Dataset>(info) {
+        let dataset = Dataset::from_value(object)?;
+        let all = stored_runtimes(objects, &dataset).await?;
+        return Ok(all.iter().filter_map(|runtime| engines::mismatch(&dataset, runtime, &all)).collect());
+    }
+    let [namespace, name] = ["namespace", "name"].map(|field| object["metadata"][field].as_str().unwrap_or_default());
+    if RUNTIMES.iter().any(|kind| kind.kind == info.kind)
+        && let Some(dataset) = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?
+        && dataset.object.metadata.deletion_timestamp.is_none()
+    {
+        let all = stored_runtimes(objects, &dataset.object).await?;
+        return Ok(engines::mismatch(&dataset.object, &read(info, name, object), &all).into_iter().collect());
+    }
+    Ok(Vec::new())
+}
+
+async fn stored_runtimes(objects: &Objects, dataset: &Dataset) -> Result<Vec<Runtime>, AdmissionError> {
+    // Most datasets can get a warning at worst, which is not worth a round trip to the leader.
+    let is_readable = dataset.spec.unsupported_mount().is_none();
+    let consistency = if is_readable { Consistency::Stale } else { Consistency::Linearizable };
+    let (name, mut all) = (&dataset.metadata.name, Vec::new());
+    for kind in RUNTIMES {
+        if let Some(stored) = objects.store.get(&kind.key(&dataset.metadata.namespace, name), consistency).await?
+            && let Ok(object) = serde_json::from_slice::<Value>(&stored.value)
+        {
+            all.push(read(kind, name, &object));
+        }
+    }
+    Ok(all)
+}
+
+fn read(kind: &KindInfo, name: &str, object: &Value) -> Runtime {
+    let cluster = object["metadata"]["labels"][CLUSTER_LABEL].as_str().map(str::to_owned);
+    Runtime { cluster, ..Runtime::new(kind.kind, name, &object["spec"]) }
+}

@@ -1,0 +1,41 @@
+//! A store with one node, for the tests of other crates. It exists only with debug assertions.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use fluvial_base::table::Projection;
+
+use crate::config::Config;
+use crate::node::RaftStore;
+use crate::store::Store as _;
+use crate::transport::{ConnectError, PeerConnector};
+
+/// Nothing listens here, and nothing connects to it.
+const ADDRESS: &str = "127.0.0.1:1";
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+struct NoPeers;
+
+#[async_trait]
+impl PeerConnector for NoPeers {
+    async fn connect(&self, id: u64, address: &str) -> Result<tonic::transport::Channel, ConnectError> {
+        Err(ConnectError { id, address: address.to_owned(), source: "there are no peers".into() })
+    }
+}
+
+/// Creates a store in an empty directory, and waits until it leads.
+pub async fn start(directory: &Path, projection: Projection) -> RaftStore {
+    let config = Config::new(1, "test", directory, ADDRESS, projection);
+    let store = RaftStore::open(config, Arc::new(NoPeers)).await.unwrap();
+    store.initialize(BTreeMap::from([(1, ADDRESS.to_owned())])).await.unwrap();
+    let mut leadership = store.leadership();
+    tokio::time::timeout(ELECTION_TIMEOUT, leadership.wait_for(|leadership| leadership.is_self))
+        .await
+        .unwrap()
+        .unwrap();
+    store
+}
