@@ -1,13 +1,13 @@
 //! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error.
 //!
-//! It has the commands that link the hub, the agent or the model's decisions. All others are in `fluvial-client`, which
-//! a change to those does not recompile.
+//! It has the commands that link the hub, and `schedule`. Those for agents are in `fluvial-member-commands`, and all
+//! others in `fluvial-client`; a change to the hub recompiles neither.
 //!
 //! Deliberately absent: decisions and I/O of their own; every command calls the hub's crate or its API.
 
 mod commands;
-mod engines;
 mod local;
+mod sbom;
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -15,9 +15,10 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_client::{nouns, signals};
+use fluvial_member_commands::{children, member, node};
 use tracing_subscriber::EnvFilter;
 
-use crate::commands::{children, demo, hub, member, node, schedule, up};
+use crate::commands::{demo, hub, schedule, up};
 
 /// A federation hub for datasets.
 #[derive(Debug, Parser)]
@@ -126,7 +127,7 @@ fn main() -> ExitCode {
                 Command::Down(arguments) => up::down(kubeconfig, arguments).await,
                 Command::Demo(arguments) => demo::run(arguments).await,
                 Command::Hub(command) => hub::run(kubeconfig, command).await,
-                Command::Member(command) => member::run(kubeconfig, command).await,
+                Command::Member(command) => member::run(kubeconfig, command, sbom::build_sbom).await,
                 Command::Node(command) => node::run(kubeconfig, command).await,
                 Command::Schedule(command) => schedule::run(kubeconfig, command).await,
                 Command::ServeMount(arguments) => children::serve_mount(arguments).await,

@@ -143,10 +143,22 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "clients use the hub's API, and a change to a decision, the hub or the agent must not recompile them",
     },
     AllowedDependencies {
-        from: "fluvial",
+        from: "fluvial-member-commands",
         to: &[
             "fluvial-client",
             "fluvial-kube",
+            "fluvial-member-agent",
+            "fluvial-model",
+            "fluvial-mount",
+            "fluvial-operator",
+        ],
+        why: "a change to the hub must not recompile the commands for agents",
+    },
+    AllowedDependencies {
+        from: "fluvial",
+        to: &[
+            "fluvial-client",
+            "fluvial-member-commands",
             "fluvial-model",
             "fluvial-proto",
             "fluvial-raft",

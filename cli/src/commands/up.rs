@@ -15,14 +15,14 @@ use clap::Args;
 use fluvial_client::args::duration;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{client, output};
+use fluvial_member_commands::engines::EngineOptions;
+use fluvial_member_commands::member::metrics::MetricsOptions;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::Instant;
 
-use super::member::metrics::MetricsOptions;
-use crate::engines::EngineOptions;
 use crate::local::{Federation, FederationConfig};
 
 const PID_FILE: &str = "up.pid";

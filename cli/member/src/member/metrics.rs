@@ -7,7 +7,7 @@ use clap::Args;
 use fluvial_member_agent::metrics::endpoint::Config;
 
 #[derive(Debug, Args)]
-pub(crate) struct MetricsOptions {
+pub struct MetricsOptions {
     /// Serve Prometheus metrics at /metrics on this address, over plain HTTP.
     #[arg(long, value_name = "IP:PORT", value_parser = fluvial_client::args::listen_address)]
     metrics_listen: Option<SocketAddr>,
@@ -17,7 +17,7 @@ pub(crate) struct MetricsOptions {
 }
 
 impl MetricsOptions {
-    pub(crate) fn config(self) -> Option<Config> {
+    pub fn config(self) -> Option<Config> {
         Some(Config { listen: self.metrics_listen?, token_file: self.metrics_token_file })
     }
 }

@@ -3,10 +3,9 @@
 mod image;
 mod install;
 mod manifest;
-pub(super) mod metrics;
+pub mod metrics;
 mod parse;
 mod s3;
-mod sbom;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,6 +18,7 @@ use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_member_agent::platform::host::TierConfig;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
+use futures::future::LocalBoxFuture;
 use secrecy::SecretString;
 
 use self::parse::bytes;
@@ -27,7 +27,7 @@ use super::kubernetes;
 use crate::engines::EngineOptions;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub enum Command {
     /// Join this machine or a Kubernetes cluster to the fleet, with a token from `fluvial token create --cluster`.
     Join {
         /// What joins: this machine, or the Kubernetes cluster that --kubeconfig names.
@@ -101,7 +101,7 @@ pub(crate) enum Command {
 
 /// Options for providing datasets on this machine.
 #[derive(Debug, Args)]
-pub(crate) struct Volumes {
+pub struct Volumes {
     /// Serve the CSI driver on this socket.
     #[arg(long, value_name = "unix:///PATH", value_parser = socket)]
     pub(super) csi_endpoint: Option<PathBuf>,
@@ -150,7 +150,15 @@ fn user(text: &str) -> Result<(u32, u32), String> {
     fluvial_member_agent::processes::user(text).map_err(|error| error.to_string())
 }
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+pub fn run(
+    kubeconfig: Option<PathBuf>,
+    command: Command,
+    build_sbom: image::BuildSbom,
+) -> LocalBoxFuture<'static, Result<()>> {
+    Box::pin(dispatch(kubeconfig, command, build_sbom))
+}
+
+async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: image::BuildSbom) -> Result<()> {
     match command {
         Command::Join { platform: kubernetes::Kind::Kubernetes, manifest, data_dir, cluster, timeout } => {
             if data_dir.is_some() {
@@ -173,7 +181,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             Ok(())
         }
         Command::Manifest(options) => output::print(&options.render()?),
-        Command::Image(options) => options.write(),
+        Command::Image(options) => options.write(build_sbom),
         Command::Run {
             data_dir,
             tiers,

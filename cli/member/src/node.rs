@@ -18,6 +18,7 @@ use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::resource::Resource as _;
 use fluvial_mount::device::{FS_TYPE, mounted_at};
+use futures::future::LocalBoxFuture;
 use http::Method;
 use jiff::Timestamp;
 use secrecy::SecretString;
@@ -27,7 +28,7 @@ use super::member::metrics::MetricsOptions;
 use super::member::{Volumes, label, memory, serve, tier};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub enum Command {
     /// Add this machine to an existing cluster, with a token from `fluvial token create --cluster`.
     Join {
         /// A hub, https://HOST:PORT.
@@ -197,7 +198,11 @@ async fn run_sidecar(pod: PodConfig, folder: &Path, config: AgentConfig) -> Resu
     Ok(shown.and(hidden)?)
 }
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'static, Result<()>> {
+    Box::pin(dispatch(kubeconfig, command))
+}
+
+async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Join { hub, token, data_dir, node_name, cluster } => {
             let shown = data_dir.display().to_string();

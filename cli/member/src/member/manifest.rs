@@ -22,7 +22,7 @@ const END: &str = "\n{{- end }}";
 pub(super) const IMAGE: &str = concat!("fluvial:", env!("CARGO_PKG_VERSION"));
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub struct Options {
     /// A hub, https://HOST:PORT.
     #[arg(long)]
     pub(super) hub: String,

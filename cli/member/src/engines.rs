@@ -10,7 +10,7 @@ use fluvial_model::engines::{ENGINES, Template};
 use fluvial_client::documents;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct EngineOptions {
+pub struct EngineOptions {
     /// Let runtimes start a cache engine on this machine: juicefs[=PROGRAM], vineyard[=PROGRAM], alluxio[=DIR], or a
     /// file or directory with ThinRuntimeProfiles and CacheRuntimeClasses.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets mark optional parts")]
@@ -19,7 +19,7 @@ pub(crate) struct EngineOptions {
 }
 
 impl EngineOptions {
-    pub(crate) fn config(&self) -> Result<Config> {
+    pub fn config(&self) -> Result<Config> {
         let mut enabled = BTreeMap::new();
         for text in &self.engines {
             enabled.extend(installations(text).with_context(|| format!("--engine {text}"))?);

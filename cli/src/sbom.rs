@@ -5,15 +5,13 @@
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// The SBOM's path in the image.
-pub(super) const IMAGE_PATH: &str = "fluvial.spdx.json";
 /// Name, version and licence of each package, a line for each; made by the build.
 const PACKAGES: &str = include_str!(concat!(env!("OUT_DIR"), "/packages"));
 const DOCUMENT: &str = "SPDXRef-DOCUMENT";
 const NO_ASSERTION: &str = "NOASSERTION";
 
 /// Builds the SBOM for the program and these `(path, content)` files. The output is deterministic.
-pub(super) fn build_sbom(files: &[(String, Vec<u8>)]) -> Vec<u8> {
+pub(crate) fn build_sbom(files: &[(String, Vec<u8>)]) -> Vec<u8> {
     let package = |id: usize, name: &str| {
         json!({
             "SPDXID": format!("SPDXRef-{id}"), "name": name, "downloadLocation": NO_ASSERTION, "filesAnalyzed": false,

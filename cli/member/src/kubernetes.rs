@@ -9,7 +9,7 @@ use fluvial_member_agent::platform::kubernetes::{ApiServer, Platform};
 use fluvial_operator::{Service, engines, webhook};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
+pub enum Kind {
     #[default]
     Host,
     Kubernetes,
@@ -17,7 +17,7 @@ pub(crate) enum Kind {
 
 /// The options of `member run` for a cluster of Kubernetes.
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub struct Options {
     /// The type of cluster; with `kubernetes`, the agent serves the cluster's Datasets to its pods.
     #[arg(long, value_enum, default_value_t)]
     platform: Kind,

@@ -8,25 +8,25 @@ use fluvial_member_agent::{mounts, processes};
 
 /// The process that serves one mount, for the agent of this data directory.
 #[derive(Debug, Args)]
-pub(crate) struct ServeMount {
+pub struct ServeMount {
     #[arg(long)]
     data_dir: PathBuf,
     #[arg(long)]
     mount: String,
 }
 
-pub(crate) async fn serve_mount(arguments: ServeMount) -> Result<()> {
+pub async fn serve_mount(arguments: ServeMount) -> Result<()> {
     let (_directory, socket) = mounts::socket_in(&arguments.data_dir).context("opening the agent's data directory")?;
     Ok(fluvial_mount::process::run(socket, arguments.mount).await?)
 }
 
 /// The supervisor of a DataProcess on a host.
 #[derive(Debug, Args)]
-pub(crate) struct Supervise {
+pub struct Supervise {
     #[arg(long)]
     folder: PathBuf,
 }
 
-pub(crate) fn supervise(arguments: &Supervise) -> Result<()> {
+pub fn supervise(arguments: &Supervise) -> Result<()> {
     processes::supervise(&arguments.folder).with_context(|| format!("looking after {}", arguments.folder.display()))
 }

@@ -7,7 +7,7 @@ use fluvial_member_agent::reads::Config;
 use url::Url;
 
 #[derive(Debug, Args)]
-pub(crate) struct S3Options {
+pub struct S3Options {
     /// Serve datasets as a read-only S3 endpoint on this address, over plain HTTP, and to local programs over a socket.
     #[arg(long, value_name = "IP:PORT")]
     s3_listen: Option<SocketAddr>,

@@ -1,7 +1,7 @@
 //! `fluvial member image`: packages this program as a container image, without a registry or an image builder.
 //!
-//! The image contains only the program, its shared libraries, this machine's trusted CA certificates and an SBOM
-//! ([`sbom`]): no shell, no packages. The same program yields a byte-identical image. The output is an OCI
+//! The image contains only the program, its shared libraries, this machine's trusted CA certificates and an SBOM:
+//! no shell, no packages. The same program yields a byte-identical image. The output is an OCI
 //! archive, which `docker load` also reads.
 
 use std::fs::File;
@@ -15,15 +15,19 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::manifest::IMAGE;
-use super::sbom;
 
 /// The program's path in the image.
 const PROGRAM: &str = "fluvial";
+/// The SBOM's path in the image.
+const SBOM: &str = "fluvial.spdx.json";
 /// The standard path of the CA bundle.
 const AUTHORITIES: &str = "etc/ssl/certs/ca-certificates.crt";
 
+/// Builds the SBOM from the bundled `(path, content)` files. The binary provides it; only it knows what is linked.
+pub type BuildSbom = fn(&[(String, Vec<u8>)]) -> Vec<u8>;
+
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub struct Options {
     /// The file to write, such as fluvial.tar: for `docker load`, `podman load`, `ctr --namespace k8s.io images import`, or to
     /// be pushed by `skopeo copy oci-archive:FILE docker://REGISTRY/…`.
     file: PathBuf,
@@ -33,10 +37,10 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(super) fn write(&self) -> Result<()> {
+    pub(super) fn write(&self, build_sbom: BuildSbom) -> Result<()> {
         let name = full_name(&self.image)?;
         let program = std::env::current_exe().context("finding this program")?;
-        let layer = layer(&program)?;
+        let layer = layer(&program, build_sbom)?;
         let file = File::create(&self.file).with_context(|| format!("making {}", self.file.display()))?;
         archive(&name, &layer, file).with_context(|| format!("writing {}", self.file.display()))?;
         fluvial_client::output::print(&format!("{name} is in {}", self.file.display()))
@@ -58,7 +62,7 @@ fn full_name(name: &str) -> Result<String> {
 }
 
 /// Builds the image's layer as a tar archive.
-fn layer(program: &Path) -> Result<Vec<u8>> {
+fn layer(program: &Path, build_sbom: BuildSbom) -> Result<Vec<u8>> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("reading {}", file.display()));
     let found = libraries(program)?.into_iter();
     let libraries = found.map(|file| Ok((file.trim_start_matches('/').to_owned(), read(Path::new(&file))?)));
@@ -82,7 +86,7 @@ fn layer(program: &Path) -> Result<Vec<u8>> {
         add(at, 0o755, content)?;
     }
     add(AUTHORITIES, 0o644, pem::encode_many(&authorities).as_bytes())?;
-    add(sbom::IMAGE_PATH, 0o644, &sbom::build_sbom(&libraries))?;
+    add(SBOM, 0o644, &build_sbom(&libraries))?;
     layer.into_inner().context("packing the image")
 }
 
