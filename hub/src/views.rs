@@ -32,6 +32,7 @@ mod copies;
 mod credentials;
 mod direct;
 mod file;
+mod handler;
 mod hubs;
 mod keys;
 mod log;
@@ -48,6 +49,7 @@ mod tree;
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, post};
 
+use self::handler::boxed;
 pub use self::state::{MetricSources, ViewsState};
 
 /// The router for these endpoints, with `rest` as its fallback.
@@ -59,25 +61,28 @@ pub fn router(state: ViewsState, rest: Router) -> Router {
 /// Lists every route, so that tests can check the authorization of each.
 pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
     vec![
-        ("/metrics", get(metrics::scrape)),
-        ("/apis/fluvial.io/v1alpha1/tokens", post(tokens::create)),
-        ("/apis/fluvial.io/v1alpha1/hubs", get(hubs::list)),
-        ("/apis/fluvial.io/v1alpha1/hubs/{id}", delete(hubs::leave)),
-        ("/apis/fluvial.io/v1alpha1/users/{name}/credentials", post(credentials::create).delete(credentials::revoke)),
-        ("/apis/fluvial.io/v1alpha1/hubs/snapshot", post(snapshot::save)),
-        ("/apis/fluvial.io/v1alpha1/hubs/keys", get(keys::show)),
-        ("/apis/fluvial.io/v1alpha1/hubs/keys/{key}", post(keys::change)),
-        ("/apis/fluvial.io/v1alpha1/hubs/recovery", get(snapshot::recovery).delete(snapshot::settle)),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(tree::list)),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(tree::diff)),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(file::read)),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/access", post(direct::create)),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/clusters", get(machine::clusters)),
-        ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(storage::check)),
+        ("/metrics", get(boxed(metrics::scrape))),
+        ("/apis/fluvial.io/v1alpha1/tokens", post(boxed(tokens::create))),
+        ("/apis/fluvial.io/v1alpha1/hubs", get(boxed(hubs::list))),
+        ("/apis/fluvial.io/v1alpha1/hubs/{id}", delete(boxed(hubs::leave))),
+        (
+            "/apis/fluvial.io/v1alpha1/users/{name}/credentials",
+            post(boxed(credentials::create)).delete(boxed(credentials::revoke)),
+        ),
+        ("/apis/fluvial.io/v1alpha1/hubs/snapshot", post(boxed(snapshot::save))),
+        ("/apis/fluvial.io/v1alpha1/hubs/keys", get(boxed(keys::show))),
+        ("/apis/fluvial.io/v1alpha1/hubs/keys/{key}", post(boxed(keys::change))),
+        ("/apis/fluvial.io/v1alpha1/hubs/recovery", get(boxed(snapshot::recovery)).delete(boxed(snapshot::settle))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(boxed(tree::list))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(boxed(tree::diff))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(boxed(file::read))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/access", post(boxed(direct::create))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/clusters", get(boxed(machine::clusters))),
+        ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(boxed(storage::check))),
         (
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies",
-            delete(copies::remove).post(copies::transfer),
+            delete(boxed(copies::remove)).post(boxed(copies::transfer)),
         ),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(log::read)),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(boxed(log::read))),
     ]
 }
