@@ -17,7 +17,6 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 
-use std::future::Future;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -250,22 +249,22 @@ impl Hub {
             tasks.spawn(revocations.run());
             tasks.spawn(rights.clone().run(shared.clone()));
             tasks.spawn(namespaces.run(shared.clone()));
-            tasks.spawn(hook_task);
+            tasks.spawn(hook_task.boxed());
             tasks.spawn(audit.clone().run());
             tasks.spawn(context.secrets.clone().run(shared));
             tasks.spawn(context.rates.clone().run(objects.clone(), clock.clone()));
             tasks.spawn(recovery::follow(objects.clone(), clock.clone(), recovering_tx));
             tasks.spawn(forward_heartbeats(context.liveness.clone(), peers.clone()));
-            tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()));
+            tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()).boxed());
             tasks.spawn(certificate.clone().run_renewal());
             let follower = Follower { own: record.node_id, keys, objects: objects.clone(), peers, certificate };
             tasks.spawn(follower.run());
             tasks.spawn(lead(objects.clone(), clock.clone()));
             tasks.spawn(run_maintenance(maintained_blocks, objects.clone()));
             if record.first {
-                tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()));
+                tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());
             } else {
-                tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()));
+                tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()).boxed());
             }
             let planning = PlannerContext {
                 objects: objects.clone(),
@@ -302,7 +301,7 @@ struct Tasks {
 }
 
 impl Tasks {
-    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+    fn spawn(&mut self, task: BoxFuture<'static, ()>) {
         let cancelled = self.cancel.clone().run_until_cancelled_owned(task);
         self.set.spawn(cancelled.map(drop).boxed());
     }

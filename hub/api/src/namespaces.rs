@@ -14,6 +14,7 @@ use fluvial_api::resource::Resource as _;
 use fluvial_base::store::{Event, KeyValue, Revision};
 use fluvial_hub_core::objects::follow;
 use fluvial_raft::{Store, StoreError};
+use futures::future::BoxFuture;
 
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
@@ -73,14 +74,16 @@ impl Namespaces {
     }
 
     /// Watches the store forever.
-    pub async fn run(self, store: Arc<dyn Store>) {
-        loop {
-            if let Err(error) = self.follow(&*store).await {
-                tracing::debug!(%error, "namespaces watch failed");
+    pub fn run(self, store: Arc<dyn Store>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Err(error) = self.follow(&*store).await {
+                    tracing::debug!(%error, "namespaces watch failed");
+                }
+                *self.known.write().unwrap_or_else(PoisonError::into_inner) = None;
+                tokio::time::sleep(RETRY).await;
             }
-            *self.known.write().unwrap_or_else(PoisonError::into_inner) = None;
-            tokio::time::sleep(RETRY).await;
-        }
+        })
     }
 
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {

@@ -15,6 +15,7 @@ use fluvial_api::kinds::IdentityProvider;
 use fluvial_base::causes::chain;
 use fluvial_certs::Identity;
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use jsonwebtoken::jwk::{Jwk, JwkSet, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
@@ -109,32 +110,36 @@ impl Providers {
     ///
     /// # Errors
     /// See [`Problem`].
-    pub async fn authenticate(
-        &self,
-        rights: &AuthorizationCache,
-        token: &str,
+    pub fn authenticate<'a>(
+        &'a self,
+        rights: &'a AuthorizationCache,
+        token: &'a str,
         now: Timestamp,
-    ) -> Result<OidcIdentity, Problem> {
-        if token.len() > MAX_TOKEN {
-            return Err(Problem::Unknown);
-        }
-        let header = jsonwebtoken::decode_header(token).map_err(|_| Problem::Unknown)?;
-        if !ALGORITHMS.contains(&header.alg) {
-            return Err(Problem::Algorithm(header.alg));
-        }
-        // Unverified, and used only to select the provider.
-        let claimed: Issued = jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Problem::Unknown)?;
-        let provider = rights.provider(&claimed.iss).ok_or(Problem::Unknown)?;
-        let key = self.key(&provider, header.kid.as_deref(), header.alg).await?;
-        let mut validation = Validation::new(header.alg);
-        // Expiry and audience are validated with the other claims, using the hub's clock.
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        validation.required_spec_claims.clear();
-        let claims = jsonwebtoken::decode::<Value>(token, &key, &validation).map_err(|_| Problem::Signature)?.claims;
-        let vouched = provider.user(&claims, now)?;
-        let identity = Identity::User { name: vouched.user, groups: vouched.groups };
-        Ok(OidcIdentity { identity, until: vouched.until, provider: provider.metadata.uid })
+    ) -> BoxFuture<'a, Result<OidcIdentity, Problem>> {
+        Box::pin(async move {
+            if token.len() > MAX_TOKEN {
+                return Err(Problem::Unknown);
+            }
+            let header = jsonwebtoken::decode_header(token).map_err(|_| Problem::Unknown)?;
+            if !ALGORITHMS.contains(&header.alg) {
+                return Err(Problem::Algorithm(header.alg));
+            }
+            // Unverified, and used only to select the provider.
+            let claimed: Issued =
+                jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Problem::Unknown)?;
+            let provider = rights.provider(&claimed.iss).ok_or(Problem::Unknown)?;
+            let key = self.key(&provider, header.kid.as_deref(), header.alg).await?;
+            let mut validation = Validation::new(header.alg);
+            // Expiry and audience are validated with the other claims, using the hub's clock.
+            validation.validate_exp = false;
+            validation.validate_aud = false;
+            validation.required_spec_claims.clear();
+            let claims =
+                jsonwebtoken::decode::<Value>(token, &key, &validation).map_err(|_| Problem::Signature)?.claims;
+            let vouched = provider.user(&claims, now)?;
+            let identity = Identity::User { name: vouched.user, groups: vouched.groups };
+            Ok(OidcIdentity { identity, until: vouched.until, provider: provider.metadata.uid })
+        })
     }
 
     /// The key that a token says it is signed with.

@@ -18,6 +18,7 @@ use fluvial_base::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_certs::revocation::Denied;
 use fluvial_certs::{DenyList, Identity, SpkiPin, Verified};
 use fluvial_raft::{Consistency, ListRequest, Store, StoreError};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -224,13 +225,15 @@ impl RevocationWatcher {
     }
 
     /// Watches the store forever.
-    pub async fn run(self) {
-        loop {
-            if let Err(error) = self.follow().await {
-                tracing::debug!(%error, "revocations watch failed");
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Err(error) = self.follow().await {
+                    tracing::debug!(%error, "revocations watch failed");
+                }
+                tokio::time::sleep(RETRY).await;
             }
-            tokio::time::sleep(RETRY).await;
-        }
+        })
     }
 
     async fn follow(&self) -> Result<(), StoreError> {

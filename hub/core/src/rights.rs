@@ -19,6 +19,7 @@ use fluvial_api::resource::Resource as _;
 use fluvial_base::store::Revision;
 use fluvial_certs::{Identity, UserSecret};
 use fluvial_raft::{Consistency, Store, StoreError};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
@@ -165,13 +166,15 @@ impl AuthorizationCache {
     }
 
     /// Watches the store forever.
-    pub async fn run(self, store: Arc<dyn Store>) {
-        loop {
-            if let Err(error) = self.follow(&*store).await {
-                tracing::debug!(%error, "watch on roles and users failed");
+    pub fn run(self, store: Arc<dyn Store>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Err(error) = self.follow(&*store).await {
+                    tracing::debug!(%error, "watch on roles and users failed");
+                }
+                tokio::time::sleep(RETRY).await;
             }
-            tokio::time::sleep(RETRY).await;
-        }
+        })
     }
 
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {

@@ -15,6 +15,7 @@ use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::{Consistency, StoreError};
+use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -87,18 +88,20 @@ pub fn channel() -> (watch::Sender<bool>, watch::Receiver<bool>) {
 }
 
 /// Polls until the recovery ends. On the leader, also starts and ends the grace period.
-pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sender<bool>) {
-    loop {
-        match reconcile_once(&objects, &clock).await {
-            Ok(true) => {}
-            Ok(false) => {
-                recovering.send_replace(false);
-                return;
+pub fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sender<bool>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            match reconcile_once(&objects, &clock).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    recovering.send_replace(false);
+                    return;
+                }
+                Err(error) => tracing::debug!(%error, "failed to read the recovery state"),
             }
-            Err(error) => tracing::debug!(%error, "failed to read the recovery state"),
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    })
 }
 
 /// Whether a recovery is under way.

@@ -31,6 +31,7 @@ use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::{garbage, quota};
 use fluvial_model::causes::chain;
 use fluvial_raft::{StoreError, Watch};
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -57,35 +58,37 @@ const TIME_SLICE: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Plans whenever this hub leads, until cancelled.
-pub async fn run(context: PlannerContext, cancel: CancellationToken) {
-    let mut leadership = context.objects.store.leadership();
-    loop {
-        if leadership.borrow_and_update().is_self {
-            let term = leadership.borrow().term;
-            info!(term, "planning begins");
-            let outcome = tokio::select! {
-                () = cancel.cancelled() => return,
-                outcome = lead(&context) => outcome,
-                never = housekeeping(&context) => match never {},
-                () = leadership_lost(leadership.clone(), term) => {
-                    info!(term, "planner stopping: this hub lost leadership");
-                    continue;
+pub fn run(context: PlannerContext, cancel: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut leadership = context.objects.store.leadership();
+        loop {
+            if leadership.borrow_and_update().is_self {
+                let term = leadership.borrow().term;
+                info!(term, "planning begins");
+                let outcome = tokio::select! {
+                    () = cancel.cancelled() => return,
+                    outcome = lead(&context) => outcome,
+                    never = housekeeping(&context) => match never {},
+                    () = leadership_lost(leadership.clone(), term) => {
+                        info!(term, "planner stopping: this hub lost leadership");
+                        continue;
+                    }
+                };
+                if let Err(error) = outcome {
+                    warn!(error = %chain(&error), "planning was interrupted");
                 }
-            };
-            if let Err(error) = outcome {
-                warn!(error = %chain(&error), "planning was interrupted");
-            }
-            tokio::select! {
-                () = cancel.cancelled() => return,
-                () = tokio::time::sleep(PAUSE) => {}
-            }
-        } else {
-            tokio::select! {
-                () = cancel.cancelled() => return,
-                changed = leadership.changed() => if changed.is_err() { return },
+                tokio::select! {
+                    () = cancel.cancelled() => return,
+                    () = tokio::time::sleep(PAUSE) => {}
+                }
+            } else {
+                tokio::select! {
+                    () = cancel.cancelled() => return,
+                    changed = leadership.changed() => if changed.is_err() { return },
+                }
             }
         }
-    }
+    })
 }
 
 /// Returns when this hub no longer leads in `term`.

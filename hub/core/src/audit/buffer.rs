@@ -6,6 +6,7 @@ use std::time::Duration;
 use fluvial_base::audit::{Entry, EntryBuffer};
 use fluvial_base::store::Txn;
 use fluvial_raft::Store;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 /// Flush interval.
@@ -85,12 +86,14 @@ impl AuditBuffer {
     }
 
     /// Flushes periodically, forever.
-    pub async fn run(self) {
-        loop {
-            tokio::time::sleep(FLUSH_INTERVAL).await;
-            let due = self.due();
-            self.write(due).await;
-        }
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(FLUSH_INTERVAL).await;
+                let due = self.due();
+                self.write(due).await;
+            }
+        })
     }
 
     /// Flushes everything at shutdown.

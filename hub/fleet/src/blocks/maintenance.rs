@@ -15,6 +15,7 @@ use fluvial_model::kinds::Dataset;
 use fluvial_model::manifest::Root;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
+use futures::future::BoxFuture;
 use thiserror::Error;
 
 use super::{BlockError, Blocks};
@@ -48,24 +49,26 @@ fn roots_in(value: &[u8]) -> Vec<Root> {
 }
 
 /// Runs replication and garbage collection forever.
-pub async fn run_maintenance(blocks: Blocks, objects: Objects) {
-    let mut next_sweep = tokio::time::Instant::now() + FIRST_SWEEP_DELAY;
-    loop {
-        let followed = tokio::time::timeout_at(next_sweep, follow(&blocks, &objects)).await;
-        if let Ok(Err(error)) = followed {
-            tracing::debug!(error = &error as &dyn std::error::Error, "the dataset version watch failed");
-            tokio::time::sleep(RETRY).await;
-            continue;
-        }
-        match collect_blocks(&blocks, &objects, GRACE_PERIOD).await {
-            Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "removed blocks that no version references any more"),
-            Err(error) => {
-                tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks");
+pub fn run_maintenance(blocks: Blocks, objects: Objects) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut next_sweep = tokio::time::Instant::now() + FIRST_SWEEP_DELAY;
+        loop {
+            let followed = tokio::time::timeout_at(next_sweep, follow(&blocks, &objects)).await;
+            if let Ok(Err(error)) = followed {
+                tracing::debug!(error = &error as &dyn std::error::Error, "the dataset version watch failed");
+                tokio::time::sleep(RETRY).await;
+                continue;
             }
+            match collect_blocks(&blocks, &objects, GRACE_PERIOD).await {
+                Ok(0) => {}
+                Ok(removed) => tracing::info!(removed, "removed blocks that no version references any more"),
+                Err(error) => {
+                    tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks");
+                }
+            }
+            next_sweep = tokio::time::Instant::now() + POLL_INTERVAL;
         }
-        next_sweep = tokio::time::Instant::now() + POLL_INTERVAL;
-    }
+    })
 }
 
 /// Watches datasets and fetches the missing blocks of new versions.

@@ -11,6 +11,7 @@ use fluvial_hub_core::vault::DataKey;
 use fluvial_model::rotation::{HubKeyState, Rotation, SharedKey};
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
+use futures::future::BoxFuture;
 use secrecy::SecretString;
 
 use super::{KEYS, KeyError, Keys, Trust, is_of, key_report_key, stored};
@@ -40,13 +41,15 @@ impl fmt::Debug for Follower {
 
 impl Follower {
     /// Follows key rotations. Never returns.
-    pub async fn run(self) {
-        loop {
-            if let Err(error) = self.follow().await {
-                tracing::debug!(error = &error as &dyn std::error::Error, "the key rotation watch failed");
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Err(error) = self.follow().await {
+                    tracing::debug!(error = &error as &dyn std::error::Error, "the key rotation watch failed");
+                }
+                tokio::time::sleep(RETRY).await;
             }
-            tokio::time::sleep(RETRY).await;
-        }
+        })
     }
 
     async fn follow(&self) -> Result<(), KeyError> {

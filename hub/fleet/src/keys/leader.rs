@@ -12,6 +12,7 @@ use fluvial_model::resource::Resource as _;
 use fluvial_model::rotation::{Finish, HubKeyState, Phase, Rotation, SharedKey, Step, step};
 use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 
 use super::{KEY_REPORTS, KeyError, audit_action, rotation_key, stored};
@@ -93,23 +94,25 @@ async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
 }
 
 /// Advances rotations whenever this hub is the leader.
-pub async fn lead(objects: Objects, clock: SharedClock) {
-    let mut leadership = objects.store.leadership();
-    loop {
-        if leadership.wait_for(|l| l.is_self).await.is_err() {
-            return;
-        }
-        let mut under_way = false;
-        for key in SharedKey::ALL {
-            match reconcile_once(&objects, key, &clock).await {
-                Ok(found) => under_way |= found,
-                Err(error) => {
-                    tracing::debug!(%key, error = &error as &dyn std::error::Error, "key rotation cannot advance yet");
+pub fn lead(objects: Objects, clock: SharedClock) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut leadership = objects.store.leadership();
+        loop {
+            if leadership.wait_for(|l| l.is_self).await.is_err() {
+                return;
+            }
+            let mut under_way = false;
+            for key in SharedKey::ALL {
+                match reconcile_once(&objects, key, &clock).await {
+                    Ok(found) => under_way |= found,
+                    Err(error) => {
+                        tracing::debug!(%key, error = &error as &dyn std::error::Error, "key rotation cannot advance yet");
+                    }
                 }
             }
+            tokio::time::sleep(if under_way { POLL_INTERVAL } else { IDLE_INTERVAL }).await;
         }
-        tokio::time::sleep(if under_way { POLL_INTERVAL } else { IDLE_INTERVAL }).await;
-    }
+    })
 }
 
 /// Advances the key's rotation by one step. Returns whether one is in progress.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, due};
 use fluvial_hub_core::clock::SharedClock;
+use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::address::server_names;
@@ -108,28 +109,33 @@ impl OwnCertificate {
     }
 
     /// Renews the certificate whenever it is due. Never returns.
-    pub async fn run_renewal(self: Arc<Self>) {
-        let mut changed = self.keys.changed();
-        let mut jitter: f64 = rand::random();
-        loop {
-            let verified = self.credentials.current().bundle.verified(self.keys.trust_domain());
-            let wait = match verified.map(|v| due(v.issued_at, v.not_after, self.clock.now(), jitter)) {
-                Ok(Due::In(wait)) => wait.min(POLL_INTERVAL),
-                Ok(Due::Now) | Err(_) => Duration::ZERO,
-            };
-            tokio::select! {
-                () = tokio::time::sleep(wait), if !wait.is_zero() => continue,
-                Ok(()) = changed.changed(), if !wait.is_zero() => {}
-                else => {}
-            }
-            match self.renewed_by(jitter) {
-                Ok(()) => jitter = rand::random(),
-                Err(error) => {
-                    tracing::error!(error = &error as &dyn std::error::Error, "failed to renew the hub's certificate");
-                    tokio::time::sleep(RETRY).await;
+    pub fn run_renewal(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changed = self.keys.changed();
+            let mut jitter: f64 = rand::random();
+            loop {
+                let verified = self.credentials.current().bundle.verified(self.keys.trust_domain());
+                let wait = match verified.map(|v| due(v.issued_at, v.not_after, self.clock.now(), jitter)) {
+                    Ok(Due::In(wait)) => wait.min(POLL_INTERVAL),
+                    Ok(Due::Now) | Err(_) => Duration::ZERO,
+                };
+                tokio::select! {
+                    () = tokio::time::sleep(wait), if !wait.is_zero() => continue,
+                    Ok(()) = changed.changed(), if !wait.is_zero() => {}
+                    else => {}
+                }
+                match self.renewed_by(jitter) {
+                    Ok(()) => jitter = rand::random(),
+                    Err(error) => {
+                        tracing::error!(
+                            error = &error as &dyn std::error::Error,
+                            "failed to renew the hub's certificate"
+                        );
+                        tokio::time::sleep(RETRY).await;
+                    }
                 }
             }
-        }
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use fluvial_model::store::Txn;
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_service_server::HubService;
 use fluvial_raft::Consistency;
+use futures::future::BoxFuture;
 use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};
 
@@ -132,19 +133,22 @@ impl HubService for HubCalls {
 }
 
 /// Forwards cluster heartbeats to the leader, forever.
-pub async fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
-    let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tick.tick().await;
-        let age_ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let seen = liveness.within(HEARTBEAT_TIMEOUT);
-        let beats: Vec<_> = seen.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
-        if beats.is_empty() {
-            continue;
+pub fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            let age_ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            let seen = liveness.within(HEARTBEAT_TIMEOUT);
+            let beats: Vec<_> =
+                seen.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
+            if beats.is_empty() {
+                continue;
+            }
+            if let Err(status) = peers.send_beats_to_leader(beats).await {
+                tracing::debug!(%status, "failed to forward agent heartbeats to the leader");
+            }
         }
-        if let Err(status) = peers.send_beats_to_leader(beats).await {
-            tracing::debug!(%status, "failed to forward agent heartbeats to the leader");
-        }
-    }
+    })
 }

@@ -18,6 +18,7 @@ use fluvial_model::resource::Resource;
 use fluvial_model::store::{Event, KeyValue};
 use fluvial_proto::v1;
 use fluvial_raft::{Consistency, ListRequest, Watch};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -90,16 +91,18 @@ impl Rates {
     }
 
     /// Recomputes allocations as the store and the Links' time windows change, forever.
-    pub async fn run(self, objects: Objects, clock: SharedClock) {
-        loop {
-            if let Err(error) = self.follow(&objects, clock.as_ref()).await {
-                tracing::debug!(
-                    error = &error as &dyn std::error::Error,
-                    "failed to compute rate allocations for links"
-                );
+    pub fn run(self, objects: Objects, clock: SharedClock) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Err(error) = self.follow(&objects, clock.as_ref()).await {
+                    tracing::debug!(
+                        error = &error as &dyn std::error::Error,
+                        "failed to compute rate allocations for links"
+                    );
+                }
+                tokio::time::sleep(RETRY).await;
             }
-            tokio::time::sleep(RETRY).await;
-        }
+        })
     }
 
     async fn follow(&self, objects: &Objects, clock: &dyn Clock) -> Result<(), ObjectError> {

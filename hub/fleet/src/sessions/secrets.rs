@@ -6,6 +6,7 @@ use std::time::Duration;
 use fluvial_model::kinds::Secret;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Store, StoreError};
+use futures::future::BoxFuture;
 use tokio::sync::broadcast;
 
 /// Broadcast capacity. A session that lags further rereads all its Secrets.
@@ -34,13 +35,15 @@ impl SecretChanges {
     }
 
     /// Watches the store forever.
-    pub async fn run(self, store: Arc<dyn Store>) {
-        loop {
-            if let Err(error) = self.follow(&*store).await {
-                tracing::debug!(%error, "failed to watch the secrets");
+    pub fn run(self, store: Arc<dyn Store>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Err(error) = self.follow(&*store).await {
+                    tracing::debug!(%error, "failed to watch the secrets");
+                }
+                tokio::time::sleep(RETRY).await;
             }
-            tokio::time::sleep(RETRY).await;
-        }
+        })
     }
 
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
