@@ -14,6 +14,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("cargo:rustc-link-arg-bins=-no-pie");
         // The build ID is a hash of the whole file.
         println!("cargo:rustc-link-arg-bins=-Wl,--build-id=none");
+        // Finding the unused functions takes longer than writing them.
+        println!("cargo:rustc-link-arg-bins=-Wl,--no-gc-sections");
     }
     let mut tree = Command::new(env::var("CARGO")?);
     // Proc macros and their dependencies are not linked. The rest is already downloaded, so this works offline.
