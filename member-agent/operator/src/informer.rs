@@ -99,12 +99,31 @@ where
     K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     K::DynamicType: Eq + Hash + Clone + Debug + Send + Sync,
 {
-    let events = watcher(api, config).default_backoff().modify(move |object| {
+    let events = with_backoff(watcher(api, config)).modify(move |object| {
         // Managed fields are unused here and make up half of an object.
         object.meta_mut().managed_fields = None;
         strip(object);
     });
     remember(kind, events)
+}
+
+/// Backs off after errors. `Init` precedes every attempt to list and would reset the backoff, so it is held back until
+/// the list answers.
+fn with_backoff<K>(
+    events: impl Stream<Item = watcher::Result<watcher::Event<K>>>,
+) -> impl Stream<Item = watcher::Result<watcher::Event<K>>> {
+    let mut init = None;
+    let held = events.flat_map(move |event| {
+        futures::stream::iter(match event {
+            Ok(watcher::Event::Init) => {
+                init = Some(event);
+                Vec::new()
+            }
+            Ok(_) => init.take().into_iter().chain([event]).collect(),
+            Err(_) => vec![event],
+        })
+    });
+    held.default_backoff()
 }
 
 /// Feeds watch events into a cache.
@@ -186,13 +205,37 @@ pub(crate) fn reference(kind: &ApiResource, namespace: &str, name: &str) -> Obje
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use std::convert::Infallible;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures::stream;
     use kube::ResourceExt as _;
     use tokio::sync::Notify;
     use tokio::task::{JoinSet, yield_now};
 
     use super::*;
+
+    /// Asserts that `watch` neither gives up nor keeps retrying quickly when the API server refuses every request.
+    pub(crate) async fn assert_backs_off(watch: impl AsyncFnOnce(Client)) {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counted = requests.clone();
+        let refuse = tower::service_fn(move |_| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            async {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                Ok::<_, Infallible>(http::Response::builder().status(403).body(kube::client::Body::empty()).unwrap())
+            }
+        });
+        let watched = tokio::time::timeout(Duration::from_secs(60), watch(Client::new(refuse, "default"))).await;
+        assert!(watched.is_err(), "it gave up");
+        assert!((2..10).contains(&requests.load(Ordering::Relaxed)), "{requests:?} requests in a minute");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_list_backs_off() {
+        assert_backs_off(async |client| nodes(&client).1.for_each(|_| std::future::ready(())).await).await;
+    }
 
     /// Datasets are reconciled concurrently, each in its own task.
     #[tokio::test]
@@ -228,7 +271,7 @@ mod tests {
             InitApply(serde_json::from_value::<Node>(serde_json::json!({ "metadata": metadata })).unwrap())
         };
         let events = [Init, node("kept", "1"), node("deleted", "1"), InitDone, Init, node("kept", "2"), InitDone];
-        let (nodes, touched) = remember((), stream::iter(events).map(Ok));
+        let (nodes, touched) = remember((), with_backoff(stream::iter(events).map(Ok)));
 
         let cached_version = |touched: watcher::Result<Node>| {
             let name = touched.unwrap().name_any();

@@ -317,25 +317,12 @@ pub(crate) async fn forget(client: &Client) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
     use super::*;
+    use crate::informer::tests::assert_backs_off;
 
     #[tokio::test(start_paused = true)]
     async fn refused_profile_watch_backs_off() {
-        let requests = Arc::new(AtomicUsize::new(0));
-        let counted = requests.clone();
-        let refuse = tower::service_fn(move |_| {
-            counted.fetch_add(1, Ordering::Relaxed);
-            async {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                Ok::<_, Infallible>(http::Response::builder().status(403).body(kube::client::Body::empty()).unwrap())
-            }
-        });
-        let (client, profile) = (Client::new(refuse, "default"), ("default".to_owned(), "plugins".to_owned()));
-        let followed = tokio::time::timeout(Duration::from_secs(60), follow_profile(&client, &profile, |_| ())).await;
-        assert!(followed.is_err(), "it gave up");
-        assert!((2..10).contains(&requests.load(Ordering::Relaxed)), "{requests:?} requests in a minute");
+        let profile = ("default".to_owned(), "plugins".to_owned());
+        assert_backs_off(async |client| follow_profile(&client, &profile, |_| ()).await).await;
     }
 }
