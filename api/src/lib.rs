@@ -9,6 +9,7 @@
 pub mod access;
 pub mod catalog;
 pub mod cloudevent;
+pub mod credentials;
 pub mod default_roles;
 pub mod dialect;
 pub mod display;

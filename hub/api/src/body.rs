@@ -10,11 +10,11 @@ use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use fluvial_api::dialect;
 use fluvial_api::field::FieldErrors;
 use fluvial_api::field::Path;
 use fluvial_api::kinds::{BackupRepository, Dataset, Storage};
 use fluvial_api::resource::{DecodeError, Kind, Resource as _};
+use fluvial_api::{credentials, dialect};
 use fluvial_hub_core::status::{ApiError, Subject};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -240,6 +240,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     }
     if [Dataset::INFO.kind, Storage::INFO.kind, BackupRepository::INFO.kind].contains(&info.kind) {
         warnings.extend(dialect::warnings(&object["spec"]));
+        warnings.extend(credentials::warnings(&object["spec"]));
     }
     Ok(Incoming { object, warnings })
 }

@@ -23,6 +23,21 @@ fn with_source(name: &str, scheme: &str) -> Value {
     json!({ "metadata": { "name": name }, "spec": { "mounts": mounts } })
 }
 
+#[tokio::test]
+async fn password_in_an_engine_option_is_accepted_with_a_warning() {
+    let hub = Hub::start().await;
+    let mount = json!({ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://:hunter2@redis/1" } });
+
+    let reply = hub.post(DATASETS, &json!({ "metadata": { "name": "volume" }, "spec": { "mounts": [mount] } })).await;
+
+    assert_eq!(reply.code, 201);
+    let warning = reply.headers["warning"].to_str().unwrap();
+    assert!(
+        warning.contains("spec.mounts[0].options.metaurl shows a secret") && !warning.contains("hunter2"),
+        "{warning}"
+    );
+}
+
 /// Creates a pair in both orders. Returns the table's word for the hub's answer, and the reason that it gave.
 async fn cell(hub: &Hub, scheme: &str, engine: &Definition) -> (&'static str, Option<String>) {
     let mut answers = Vec::new();

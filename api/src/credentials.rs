@@ -1,0 +1,94 @@
+//! ③ Finds credentials that a spec contains in plain text.
+//!
+//! Validation refuses the known secret options, and passwords in locations of our own schemes. Those that an external
+//! engine reads are valid, so they get a warning, which never quotes the value.
+
+use serde_json::Value;
+
+use crate::kinds::source::is_secret_option;
+use crate::names::printable;
+
+/// Warnings for one object: clients limit the number of headers.
+const MAX_WARNINGS: usize = 10;
+
+/// Warnings for the spec of a Dataset, Storage or BackupRepository.
+#[must_use]
+pub fn warnings(spec: &Value) -> Vec<String> {
+    let mounts = spec["mounts"].as_array().into_iter().flatten().enumerate();
+    let locations = mounts.map(|(index, mount)| (format!("spec.mounts[{index}]"), mount));
+    let mut exposed = Vec::new();
+    for (path, location) in locations.chain([("spec".to_owned(), spec)]) {
+        if location["mountPoint"].as_str().is_some_and(has_password) {
+            exposed.push((format!("{path}.mountPoint"), "encryptOptions"));
+        }
+        for (plain, secret) in [("options", "encryptOptions"), ("sharedOptions", "sharedEncryptOptions")] {
+            for (key, value) in location[plain].as_object().into_iter().flatten() {
+                if is_spelling_of_secret(key) || value.as_str().is_some_and(has_password) {
+                    exposed.push((format!("{path}.{plain}.{}", printable(key)), secret));
+                }
+            }
+        }
+    }
+    let warning = |(field, remedy)| {
+        format!("{field} shows a secret to everyone who can read the object: put it in a Secret and use {remedy}")
+    };
+    exposed.into_iter().take(MAX_WARNINGS).map(warning).collect()
+}
+
+/// Whether `key` is a secret option, with hyphens or with underscores.
+fn is_spelling_of_secret(key: &str) -> bool {
+    is_secret_option(&key.replace('-', "_")) || is_secret_option(&key.replace('_', "-"))
+}
+
+/// Whether `text` has the form `[SCHEME://][USER]:PASSWORD@HOST`.
+fn has_password(text: &str) -> bool {
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let Some((user, password)) = rest.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) else {
+        return false;
+    };
+    // In `HOST:PORT/a@b` and `HOST:/a@b`, the `@` is part of a path.
+    let is_path = user.contains('/') || password.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('/');
+    !password.is_empty() && !is_path
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn passwords_are_told_from_ports_and_paths() {
+        for text in ["redis://:pw@r:6379/1", "postgres://u:a/b@c@db/x", "u:1234@db", "ftp://u:pw@[::1]/"] {
+            assert!(has_password(text), "{text}");
+        }
+        for text in ["redis://r:6379/1", "postgres://u:@db", "sftp://u@h:22/", "nfs://h:2049/a@b", "h:/a@b", "/a:b@c"] {
+            assert!(!has_password(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn warnings_name_the_field_and_not_the_value() {
+        let spec = json!({
+            "mounts": [
+                { "mountPoint": "juicefs:///", "options": { "metaurl": "redis://:hunter2@r", "storage": "s3" } },
+                { "mountPoint": "ftp://ann:hunter2@host/data" },
+            ],
+            "sharedOptions": { "session-token": "hunter2", "secret_key": "hunter2" },
+        });
+
+        let warnings = warnings(&spec);
+
+        let mut fields: Vec<_> = warnings.iter().filter_map(|warning| warning.split(' ').next()).collect();
+        fields.sort_unstable();
+        let expected = [
+            "spec.mounts[0].options.metaurl",
+            "spec.mounts[1].mountPoint",
+            "spec.sharedOptions.secret_key",
+            "spec.sharedOptions.session-token",
+        ];
+        assert_eq!(fields, expected);
+        assert!(warnings[3].ends_with("use sharedEncryptOptions"), "{warnings:?}");
+        assert!(!warnings.concat().contains("hunter2"), "{warnings:?}");
+    }
+}
