@@ -5,11 +5,9 @@
 
 use serde_json::Value;
 
+use crate::dialect::MAX_WARNINGS;
 use crate::kinds::source::is_secret_option;
 use crate::names::printable;
-
-/// Warnings for one object: clients limit the number of headers.
-const MAX_WARNINGS: usize = 10;
 
 /// Warnings for the spec of a Dataset, Storage or BackupRepository.
 #[must_use]

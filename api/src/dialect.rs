@@ -83,8 +83,8 @@ const ENGINES: [&str; 3] = ["alluxio.", "fs.", "aws."];
 
 /// How many edits away from an alias a name is taken for a misspelling of it.
 const MAX_TYPOS: usize = 2;
-/// Warnings for one object: clients limit the number of headers.
-const MAX_WARNINGS: usize = 10;
+/// Warnings of one kind for one object: clients limit the number of headers.
+pub(crate) const MAX_WARNINGS: usize = 10;
 
 fn aliases() -> impl Iterator<Item = &'static str> {
     NAMES.into_iter().flat_map(|name| name.others.iter().copied())
