@@ -9,6 +9,7 @@
 pub mod audit;
 pub mod cache;
 pub mod causes;
+pub mod file_report;
 pub mod manifest;
 pub mod problem;
 pub mod store;

@@ -42,4 +42,4 @@ pub use fluvial_api::{
     access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
     schema, selector, uri,
 };
-pub use fluvial_base::{audit, causes, manifest, store};
+pub use fluvial_base::{audit, causes, file_report, manifest, store};

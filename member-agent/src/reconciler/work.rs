@@ -308,7 +308,7 @@ impl WorkContext {
             request,
             found: Some(version),
             problem: None,
-            skipped: found.skipped.summary(),
+            skipped: found.skipped.line(),
             top_mode: fluvial_transfer::listing::top_mode(&mounts)
                 .await?
                 .filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),

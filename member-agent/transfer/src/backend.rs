@@ -20,6 +20,7 @@ use std::any::Any;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
@@ -43,9 +44,10 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// [`TransferError::NotFound`]. Returns `Ok` early if the receiver is dropped.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
 
-    /// What listings have left out since the last call, because a dataset cannot hold it.
-    fn take_skipped(&self) -> skipped::Skipped {
-        skipped::Skipped::default()
+    /// What listings have left out or found unreadable since the last call. A file that exists but cannot be read is
+    /// both listed and named here; so is a directory whose contents are unknown.
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        Vec::new()
     }
 
     /// The mode of a directory or of the root, if the backend records one.

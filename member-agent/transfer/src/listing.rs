@@ -360,7 +360,7 @@ impl Listing {
     }
 }
 
-fn built(error: BuildError<TransferError>) -> TransferError {
+pub(crate) fn built(error: BuildError<TransferError>) -> TransferError {
     match error {
         BuildError::Sink(error) => error,
         BuildError::NotADirectory { path } => TransferError::MountConflict { path: path.to_string() },

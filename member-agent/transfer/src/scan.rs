@@ -1,5 +1,6 @@
 //! Builds a manifest of a dataset's sources without reading file contents.
 
+use fluvial_base::file_report::{self, Summary};
 use fluvial_base::manifest::{Root, Totals};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -7,7 +8,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backend::Detail;
 use crate::backend::local::blocking;
-use crate::backend::skipped::Skipped;
 use crate::listing::{Listing, OpenMount};
 use crate::{BlockStore, TransferError};
 
@@ -21,7 +21,7 @@ pub struct Scan {
     /// Whether the files have digests: never, contents are not read.
     pub digested: bool,
     /// What the sources have and the manifest does not.
-    pub skipped: Skipped,
+    pub skipped: Summary,
 }
 
 /// Lists the mounts and stores their manifest, without digests.
@@ -41,7 +41,11 @@ pub fn scan<'a>(
             blocking(move || {
                 let built = listing.build_undigested(&blocks)?;
                 drop(scratch);
-                Ok(Scan { root: built.root, totals: built.totals, digested: false, skipped: listing.skipped.take() })
+                let files = listing.skipped.take().into_iter().map(Ok);
+                let skipped = file_report::write(files, |_, bytes| blocks.put(&bytes).map(drop))
+                    .map_err(crate::listing::built)?
+                    .unwrap_or_default();
+                Ok(Scan { root: built.root, totals: built.totals, digested: false, skipped })
             })
             .await
         };

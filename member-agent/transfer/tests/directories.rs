@@ -40,7 +40,7 @@ fn unreadable_lost_and_found_is_left_out_but_other_directories_are_not() {
     let scanned = || async { scan(&at_root(local(&source)), &bench.blocks(), CancellationToken::new()).await };
     add_closed("lost+found");
     let found = unprivileged(&bench, scanned()).unwrap();
-    assert_eq!(found.skipped.summary(), "1 left out: \"lost+found\" (only root can read it)");
+    assert_eq!(found.skipped.line(), "1 left out: \"lost+found\" (only root can read it)");
     let job = job("1", local(&source), local(&bench.path("target")));
     let copied = unprivileged(&bench, async { copy(job, bench.context()).await }).unwrap();
     assert_eq!((copied.totals, found.totals.files), (found.totals, 1));

@@ -302,7 +302,7 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
         let mut source = local(&bench.path(name));
         source.options.insert("skip_unsupported".into(), "true".into());
         let found = scan(&at_root(source.clone()), &bench.blocks(), CancellationToken::new()).await.unwrap();
-        assert_eq!((found.totals.files, found.skipped.count), (1, 1));
+        assert_eq!((found.totals.files, found.skipped.left_out), (1, 1));
         copy(job("1", source, local(&bench.path("target"))), bench.context()).await.unwrap();
     }
 }

@@ -126,7 +126,7 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
         let location = minio.location_at(proxy.port, "x");
         let found = scanned(location.clone()).await.unwrap();
         assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
-        let summary = found.skipped.summary();
+        let summary = found.skipped.line();
         assert!(["3 left out", "\"a//b\"", "\"out/\"", "\"a\""].iter().all(|part| summary.contains(part)), "{summary}");
         let backend = location.open().unwrap();
         let shown = backend.downcast_ref::<S3Backend>().unwrap().children(&RelativePath::root()).await.unwrap();

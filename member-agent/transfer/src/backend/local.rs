@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{File, RelativePath};
 use nix::libc::{ELOOP, ENOTDIR};
 use tokio::sync::mpsc;
@@ -23,7 +24,7 @@ use tokio::sync::mpsc;
 use self::files::{Inner, mtime_of, read_range, tag_of};
 use super::StorageBackend;
 use super::calls::{Calls, joined};
-use super::skipped::{SkipLog, Skipped};
+use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
@@ -134,7 +135,7 @@ impl StorageBackend for LocalBackend {
         blocking(move || walk::walk(&inner, &found)).await
     }
 
-    fn take_skipped(&self) -> Skipped {
+    fn take_skipped(&self) -> Vec<ReportedFile> {
         self.inner.skipped.take()
     }
 

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use opendal::layers::{RetryEvent, RetryInterceptor, RetryLayer};
@@ -31,7 +32,7 @@ use super::StorageBackend;
 use super::dal::{Dal, mtime_of};
 use super::http::{FIRST_PAUSE, MAX_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
 use super::s3::{parse_seconds, show_seconds};
-use super::skipped::{SkipLog, Skipped};
+use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, check_link, if_present};
 use crate::TransferError;
 use crate::location::Access;
@@ -302,7 +303,7 @@ impl StorageBackend for Objects {
         if any || self.prefix.is_empty() { Ok(()) } else { Err(self.not_found_error("list", &RelativePath::root())) }
     }
 
-    fn take_skipped(&self) -> Skipped {
+    fn take_skipped(&self) -> Vec<ReportedFile> {
         self.skipped.take()
     }
 

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
@@ -31,7 +32,7 @@ use self::checksum::{Header, Receipts, Sum};
 use self::client::{Client, Reply};
 use super::StorageBackend;
 use super::local::blocking;
-use super::skipped::{SkipLog, Skipped};
+use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, if_present};
 use crate::TransferError;
 use crate::location::{Access, Location};
@@ -334,7 +335,7 @@ impl StorageBackend for S3Backend {
         self.list_tree(detail, found).await
     }
 
-    fn take_skipped(&self) -> Skipped {
+    fn take_skipped(&self) -> Vec<ReportedFile> {
         self.skipped.take()
     }
 

@@ -1,55 +1,29 @@
-//! Entries that a listing left out because a dataset cannot hold them: all are counted, the first few are named.
+//! Entries that a listing left out, or that it shows to be unreadable.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Entries that are named. With [`MAX_EXAMPLE`] a summary stays below 2 KiB, since it goes into a status.
-const EXAMPLES: usize = 5;
-/// Bytes of a name with its reason.
-const MAX_EXAMPLE: usize = 360;
+use fluvial_base::file_report::{Reason, ReportedFile};
 
-/// What was left out.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Skipped {
-    /// How many entries.
-    pub count: u64,
-    /// The first few, each with its reason.
-    pub examples: Vec<String>,
-}
-
-impl Skipped {
-    /// One line for a status; empty if nothing was left out.
-    #[must_use]
-    pub fn summary(&self) -> String {
-        let more = if self.count > self.examples.len() as u64 { ", …" } else { "" };
-        if self.count == 0 {
-            String::new()
-        } else {
-            format!("{} left out: {}{more}", self.count, self.examples.join(", "))
-        }
-    }
-}
-
-/// Collects what is left out. Clones share one collection.
-#[derive(Clone, Default)]
-pub(crate) struct SkipLog(Arc<Mutex<Skipped>>);
+/// Collects such entries until the receiver of the listing takes them, which it does as the listing runs. Clones share one
+/// collection.
+#[derive(Debug, Clone, Default)]
+pub struct SkipLog(Arc<Mutex<Vec<ReportedFile>>>);
 
 impl SkipLog {
-    /// Records one entry by its escaped name.
+    /// Records an entry that a dataset cannot hold.
     pub(crate) fn record(&self, name: impl Display, why: impl Display) {
-        let mut example = format!("\"{name}\" ({why})");
-        example.truncate(example.floor_char_boundary(MAX_EXAMPLE));
-        self.extend(Skipped { count: 1, examples: vec![example] });
+        self.extend([ReportedFile::new(name, Reason::Unsupported, why)]);
     }
 
-    pub(crate) fn extend(&self, more: Skipped) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.count += more.count;
-        all.examples.extend(more.examples);
-        all.examples.truncate(EXAMPLES);
+    /// Records entries with any reason.
+    pub fn extend(&self, files: impl IntoIterator<Item = ReportedFile>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(files);
     }
 
-    pub(crate) fn take(&self) -> Skipped {
+    /// What was recorded since the last call.
+    #[must_use]
+    pub fn take(&self) -> Vec<ReportedFile> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

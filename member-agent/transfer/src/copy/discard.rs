@@ -94,7 +94,7 @@ async fn own_files_among_others(
         // The journal lacks the files written last, and the source's listing may have been lost in a crash.
         let source = Listing::open(&listing_file(&journal, &job, "source"))?;
         let (mut rows, mut own) = (Rows::of(&at_target), Vec::new());
-        let mut has_others = at_target.skipped.take().count > 0;
+        let mut has_others = !at_target.skipped.take().is_empty();
         while let Some(row) = rows.next()? {
             if row.entry.is_directory() {
                 continue;

@@ -1,0 +1,203 @@
+//! ⑦ The files that a scan or an operation names: those it left out, could not copy, found damaged or would change.
+//!
+//! A report may name millions, so a status holds only its [`Summary`]. The rows are JSON lines, cut into the link targets
+//! of a manifest: hubs then replicate, save and collect a report as they do a version.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::block::MAX_TARGET_BYTES;
+use crate::manifest::{BlockHash, BuildError, Entry, ReadError, RelativePath, Root, TreeBuilder, walk};
+
+/// Files that a summary names. With [`MAX_EXAMPLE_BYTES`] it stays below 2 KiB.
+const EXAMPLES: usize = 5;
+const MAX_EXAMPLE_BYTES: usize = 360;
+
+/// Why a file is in a report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Reason {
+    /// It may not or cannot be read. For a directory, its contents are unknown.
+    Unreadable,
+    /// The store must restore it first.
+    Archived,
+    /// The target does not take its name, or refused to write or remove it.
+    Refused,
+    /// It changed during every attempt to read it.
+    Changing,
+    /// A copy lacks it.
+    Missing,
+    /// A copy has other contents.
+    Different,
+    /// A dataset cannot hold it, or the source's options leave it out as unsupported.
+    Unsupported,
+    /// It left the source between being listed and being read.
+    Vanished,
+    /// It was copied without some of its metadata.
+    MetadataDropped,
+    /// Somebody else put it at the target, where it stays.
+    Foreign,
+    Added,
+    Changed,
+    Renamed,
+    Removed,
+    /// The target may have it already, which only its contents can show.
+    Compared,
+    Repaired,
+}
+
+impl Reason {
+    /// Whether such a file keeps an operation from being Complete.
+    #[must_use]
+    pub const fn is_failure(self) -> bool {
+        matches!(
+            self,
+            Self::Unreadable | Self::Archived | Self::Refused | Self::Changing | Self::Missing | Self::Different
+        )
+    }
+
+    /// Whether the source has or had such a file, and the result rightly does not.
+    #[must_use]
+    pub const fn is_left_out(self) -> bool {
+        matches!(self, Self::Unsupported | Self::Vanished)
+    }
+}
+
+/// One row of a report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedFile {
+    /// It need not be a valid path. Bytes that are not UTF-8 are escaped.
+    pub path: String,
+    pub reason: Reason,
+    pub message: String,
+}
+
+impl ReportedFile {
+    #[must_use]
+    pub fn new(path: impl ToString, reason: Reason, message: impl ToString) -> Self {
+        Self { path: path.to_string(), reason, message: message.to_string() }
+    }
+}
+
+/// The counts of a report, and where its rows are.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Summary {
+    /// Files that could not be read or written, or are damaged.
+    pub failed: u64,
+    /// Entries that a dataset cannot hold, or that vanished.
+    pub left_out: u64,
+    /// The number of rows for each reason.
+    pub reasons: BTreeMap<String, u64>,
+    /// The first few files that failed; if none did, the first that were left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub examples: Vec<String>,
+    /// The blocks that hold all rows.
+    pub rows_root: String,
+}
+
+impl Summary {
+    #[must_use]
+    pub fn count(&self, reason: Reason) -> u64 {
+        self.reasons.get(&format!("{reason:?}")).copied().unwrap_or(0)
+    }
+
+    /// One line for a status; empty if nothing failed or was left out.
+    #[must_use]
+    pub fn line(&self) -> String {
+        let named = |count: u64| {
+            format!("{}{}", self.examples.join(", "), if count > self.examples.len() as u64 { ", …" } else { "" })
+        };
+        match (self.failed, self.left_out) {
+            (0, 0) => String::new(),
+            (0, left_out) => format!("{left_out} left out: {}", named(left_out)),
+            (failed, 0) => format!("{failed} failed: {}", named(failed)),
+            (failed, left_out) => format!("{left_out} left out, {failed} failed: {}", named(failed)),
+        }
+    }
+
+    fn add(&mut self, file: &ReportedFile) {
+        *self.reasons.entry(format!("{:?}", file.reason)).or_default() += 1;
+        if file.reason.is_failure() && self.failed == 0 {
+            self.examples.clear();
+        }
+        self.failed += u64::from(file.reason.is_failure());
+        self.left_out += u64::from(file.reason.is_left_out());
+        let is_example = if self.failed > 0 { file.reason.is_failure() } else { file.reason.is_left_out() };
+        if is_example && self.examples.len() < EXAMPLES {
+            let mut example = format!("{:?} ({})", file.path, file.message);
+            example.truncate(example.floor_char_boundary(MAX_EXAMPLE_BYTES));
+            self.examples.push(example);
+        }
+    }
+}
+
+/// Stores a report in blocks, which go to `sink`. `None` if it has no rows.
+///
+/// # Errors
+/// The first error of `files` or `sink`.
+pub fn write<E: std::error::Error + 'static>(
+    files: impl Iterator<Item = Result<ReportedFile, E>>,
+    sink: impl FnMut(BlockHash, Vec<u8>) -> Result<(), E>,
+) -> Result<Option<Summary>, BuildError<E>> {
+    let (mut summary, mut tree) = (Summary::default(), TreeBuilder::new(sink));
+    let (mut files, mut text, mut pieces) = (files.peekable(), String::new(), 0_u64);
+    while let Some(file) = files.next() {
+        let file = file.map_err(BuildError::Sink)?;
+        summary.add(&file);
+        text += &format!("{}\n", serde_json::json!(file));
+        while text.len() >= MAX_TARGET_BYTES || (files.peek().is_none() && !text.is_empty()) {
+            let target = text.drain(..text.floor_char_boundary(MAX_TARGET_BYTES)).collect();
+            let name = RelativePath::parse(&format!("{pieces:012}")).expect("digits are a valid name");
+            tree.push(&name, Entry::Symlink { target })?;
+            pieces += 1;
+        }
+    }
+    if pieces == 0 {
+        return Ok(None);
+    }
+    Ok(Some(Summary { rows_root: tree.finish()?.root.to_string(), ..summary }))
+}
+
+/// The rows of a report, in the order in which they were written. They stay JSON, so that reasons of later releases pass.
+pub fn read<G: Fn(&BlockHash) -> Option<Bytes>>(root: Root, get: G) -> impl Iterator<Item = Result<String, ReadError>> {
+    let (mut pieces, mut text) = (walk(root, get), String::new());
+    std::iter::from_fn(move || {
+        loop {
+            if let Some(end) = text.find('\n') {
+                return Some(Ok(text.drain(..=end).collect()));
+            }
+            match pieces.next()? {
+                Ok((_, Entry::Symlink { target })) => text += &target,
+                Ok(_) => {}
+                Err(error) => return Some(Err(error)),
+            }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+    use std::convert::Infallible;
+
+    use super::*;
+
+    #[test]
+    fn rows_of_any_length_and_text_read_back_and_failures_are_named_first() {
+        let mut files = vec![ReportedFile::new("a//b\n\0", Reason::Unsupported, "é".repeat(9000))];
+        files.extend((0..5000).map(|number| ReportedFile::new(number, Reason::Archived, "cold")));
+        let mut blocks = HashMap::new();
+        let sink = |hash, bytes| {
+            blocks.insert(hash, Bytes::from(bytes));
+            Ok::<_, Infallible>(())
+        };
+        let summary = write(files.iter().cloned().map(Ok), sink).unwrap().unwrap();
+        assert!(summary.line().starts_with("1 left out, 5000 failed: \"0\" (cold), "), "{}", summary.line());
+        assert_eq!(summary.count(Reason::Archived), 5000);
+        let rows = read(summary.rows_root.parse().unwrap(), |hash| blocks.get(hash).cloned());
+        assert_eq!(rows.map(|row| serde_json::from_str(&row.unwrap()).unwrap()).collect::<Vec<ReportedFile>>(), files);
+    }
+}
