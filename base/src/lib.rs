@@ -12,6 +12,7 @@ pub mod causes;
 pub mod file_report;
 pub mod manifest;
 pub mod problem;
+pub mod source_filter;
 pub mod store;
 pub mod table;
 pub mod text;

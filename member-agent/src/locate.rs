@@ -121,6 +121,7 @@ mod tests {
             uri: Uri::parse("s3://bucket/prefix").unwrap(),
             options: BTreeMap::from([("region".to_owned(), "eu".to_owned())]),
             secrets: BTreeMap::from([("access_key_id".to_owned(), reference)]),
+            filter: Default::default(),
         };
         let missing = mount(&endpoint, &Secrets::default()).unwrap_err().to_string();
         let expected = "open s3://bucket/prefix: the value of option \"access_key_id\" (secret team/keys/id) is missing \

@@ -17,9 +17,10 @@ use std::time::Duration;
 
 use fluvial_model::desired::Work;
 use fluvial_model::engines::NodeReport;
+use fluvial_model::features;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::report::{
-    AgentReport, CachePhase, CacheReport, LoadReport, Report, StoredReport, merge, merge_loads,
+    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, merge, merge_loads,
 };
 use fluvial_model::share::Node;
 use fluvial_transfer::BlockStore;
@@ -163,6 +164,19 @@ impl Nodes {
         (stored.generation == generation).then(|| stored.report.clone())
     }
 
+    /// Why an assignment is withheld from a connected node for which `is_involved` holds, if it lacks a feature.
+    pub fn too_old(&self, id: &str, is_involved: impl Fn(&str) -> bool) -> Option<Problem> {
+        let needed = features::needed(&self.shared.ledger.entry(id)?.assignment.work);
+        if needed.is_empty() {
+            return None;
+        }
+        let message = self.table().nodes.iter().filter(|(name, _)| is_involved(name)).find_map(|(name, known)| {
+            let AgentReport { version, features: offered, .. } = &known.report;
+            features::too_old(format_args!("the agent of node \"{name}\" (version {version})"), offered, &needed)
+        })?;
+        Some(Problem { reason: features::AGENT_TOO_OLD.to_owned(), message, retrying: true })
+    }
+
     /// Each connected node's latest report on its own part of an engine.
     #[must_use]
     pub fn engine_reports(&self, id: &str) -> Vec<NodeReport> {
@@ -234,13 +248,28 @@ impl Nodes {
     fn write_merged_report(&self, ledger: &Ledger, id: &str) -> Result<(), ledger::Error> {
         let Some((generation, own)) = self.table().own.get(id).cloned() else { return Ok(()) };
         let merged = match own {
-            Report::Cache(own) => Report::Cache(self.table().merge_caches(id, own, self.shared.caches)),
+            Report::Cache(own) => {
+                let mut merged = self.table().merge_caches(id, own, self.shared.caches);
+                if let Some(problem) = self.too_old(id, |_| true) {
+                    merged.problem.get_or_insert(problem);
+                    if merged.phase == CachePhase::Ready {
+                        merged.phase = CachePhase::Filling;
+                    }
+                }
+                Report::Cache(merged)
+            }
             Report::Load(own) => {
                 let workers = self.shared.workers.as_ref();
                 let work = ledger.assignment(id).map(|assignment| assignment.work);
                 Report::Load(match workers.zip(work) {
                     Some((workers, Work::Load(load))) if !load.adopted => {
-                        self.table().merge_loads(id, generation, own, &workers.of(&load.dataset.uid))
+                        let workers = workers.of(&load.dataset.uid);
+                        let merged = self.table().merge_loads(id, generation, own, &workers);
+                        let is_worker = |name: &str| workers.iter().any(|worker| worker.name == name);
+                        LoadReport {
+                            problem: self.too_old(&load.dataset.cache_id(), is_worker).or(merged.problem),
+                            ..merged
+                        }
                     }
                     _ => own,
                 })

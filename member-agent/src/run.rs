@@ -528,6 +528,7 @@ impl Profile {
         AgentReport {
             platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            features: fluvial_model::features::supported(),
             instance: self.agent.instance.clone(),
             process: self.process.clone(),
             machine: fluvial_mount::machine::id(),

@@ -55,6 +55,7 @@ impl Bed {
             uri: Uri::parse(&format!("file://{}", self.path(name).display())).unwrap(),
             options: BTreeMap::new(),
             secrets: BTreeMap::new(),
+            filter: Default::default(),
         }
     }
 

@@ -29,6 +29,7 @@ use crate::{registration, route};
 mod context;
 mod mountable;
 mod mounts;
+mod old_agents;
 pub mod rescan;
 mod runtimes;
 pub mod writes;
@@ -54,6 +55,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     homes(inputs, &mut next);
     caches(inputs, &mut next);
     mounts::plan(inputs, &mut next);
+    old_agents::explain(inputs, &mut next);
     summary(inputs, &mut next.status, &next.cache_locations);
     next
 }
@@ -232,6 +234,7 @@ fn scanners(inputs: &Inputs<'_>) -> Vec<String> {
         let state = inputs.clusters.get(name).map(Cluster::state);
         matches!(state, Some(ClusterState::Ready | ClusterState::Suspect)) && seen.insert(name.clone())
     });
+    old_agents::try_last(inputs, &mut order);
     order
 }
 

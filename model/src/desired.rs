@@ -194,6 +194,9 @@ pub struct MountWork {
     /// The mode of a read-only mount's top directory, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,
+    /// The features that the cache of this version needs. An agent without them keeps the mount as it is.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cache_features: Vec<String>,
 }
 
 /// Write a snapshot of a dataset into a repository.

@@ -9,6 +9,7 @@ use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::source::EncryptOption;
 use crate::kinds::{Dataset, Mount, SecretKeySelector};
 use crate::manifest::short_hash;
+use crate::source_filter::SourceFilter;
 use crate::uri::Uri;
 
 /// A storage location to read or write, with references to its credentials.
@@ -23,9 +24,24 @@ pub struct Endpoint {
     /// Option name → the Secret's key that gives its value. The namespace is always filled in.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SecretKeySelector>,
+    /// For a dataset's source: which of its files belong to the dataset.
+    #[serde(default, skip_serializing_if = "SourceFilter::is_empty")]
+    pub filter: SourceFilter,
 }
 
 impl Endpoint {
+    /// A whole location at the root of the tree, without options.
+    #[must_use]
+    pub fn new(uri: Uri) -> Self {
+        let (path, options, secrets, filter) = Default::default();
+        Self { path, uri, options, secrets, filter }
+    }
+
+    /// Whether one of a dataset's sources is at its root and has others beside it.
+    pub fn are_nested<'a>(mut sources: impl ExactSizeIterator<Item = &'a Self>) -> bool {
+        sources.len() > 1 && sources.any(|source| source.path.is_empty())
+    }
+
     /// The option `endpoint`: the address of the store's server. Empty for the store's default.
     #[must_use]
     pub fn server(&self) -> &str {
@@ -35,7 +51,7 @@ impl Endpoint {
     /// The mount of the dataset's external engine.
     #[must_use]
     pub fn engine() -> Self {
-        Self { path: String::new(), uri: Uri::engine(), options: BTreeMap::new(), secrets: BTreeMap::new() }
+        Self::new(Uri::engine())
     }
 
     /// The Secrets that the hub resolves. It must skip a member cluster's: a hub Secret with that name is unrelated.
@@ -98,6 +114,7 @@ pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
         path: mount.tree_path().to_owned(),
         secrets: secrets(uri.scheme(), &mount.encrypt_options, &dataset.metadata.namespace, true),
         options: dialect::options(uri.scheme(), &mount.options),
+        filter: mount.filter(),
         uri,
     };
     dataset.spec.readable_mounts().into_iter().map(endpoint).collect()

@@ -20,6 +20,7 @@ pub mod dependency;
 pub mod desired;
 mod endpoint;
 pub mod engines;
+pub mod features;
 pub mod job;
 mod json;
 pub mod liveness;
@@ -42,4 +43,4 @@ pub use fluvial_api::{
     access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
     schema, selector, uri,
 };
-pub use fluvial_base::{audit, causes, file_report, manifest, store};
+pub use fluvial_base::{audit, causes, file_report, manifest, source_filter, store};

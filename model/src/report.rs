@@ -378,6 +378,9 @@ pub struct AgentReport {
     /// `host` or `kubernetes`.
     pub platform: String,
     pub version: String,
+    /// See [`crate::features`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub features: Vec<String>,
     /// Identifies one installation of the agent (one data directory).
     pub instance: String,
     /// Identifies one process of that installation; regenerated at each start.

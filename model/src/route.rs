@@ -53,6 +53,7 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
         path: String::new(),
         options: dialect::options(uri.scheme(), &storage.spec.options),
         secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
+        filter: Default::default(),
         uri,
     }
 }
@@ -110,7 +111,8 @@ pub fn refreshed_sources(
     dataset: &Dataset,
     storages: &BTreeMap<String, Storage>,
 ) -> Option<Vec<Endpoint>> {
-    let is_same = |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path;
+    let is_same =
+        |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path && old.filter == new.filter;
     let mut candidates = sources(dataset, storages).into_iter().map(|source| source.endpoints);
     candidates.find(|endpoints| endpoints.len() == known.len() && known.iter().zip(endpoints).all(is_same))
 }
@@ -344,6 +346,7 @@ mod tests {
             uri: Uri::parse(uri).unwrap(),
             options: BTreeMap::new(),
             secrets: BTreeMap::new(),
+            filter: Default::default(),
         };
         Source {
             endpoints: vec![endpoint],

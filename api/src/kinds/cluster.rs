@@ -104,6 +104,9 @@ pub struct ClusterStatus {
     pub last_seen: Option<Timestamp>,
     pub platform: String,
     pub agent_version: String,
+    /// The optional features that the agent supports. Work that needs another one waits for an upgrade.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub features: Vec<String>,
     pub engines: Vec<String>,
     pub nodes: Vec<NodeUsage>,
     /// The size of the caches, summed over all nodes and media.

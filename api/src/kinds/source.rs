@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::source_filter::SourceFilter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -85,9 +86,24 @@ pub struct Mount {
     pub read_only: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// Only files that match one of these patterns, as in `.gitignore`, belong to the dataset. All if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub include: Vec<String>,
+    /// Files and directories to leave out, as in `.gitignore`. Takes precedence over `include`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
+    /// In a folder or claim, a symbolic link stands for the file or directory that it points to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow_links: bool,
 }
 
 impl Mount {
+    /// Which of the source's files belong to the dataset.
+    #[must_use]
+    pub fn filter(&self) -> SourceFilter {
+        SourceFilter { include: self.include.clone(), exclude: self.exclude.clone(), follow_links: self.follow_links }
+    }
+
     /// The path inside the dataset, without slashes at either end; empty for the root.
     #[must_use]
     pub fn tree_path(&self) -> &str {

@@ -11,6 +11,7 @@ mod flow;
 mod handler;
 mod load;
 mod migrate;
+mod old_agents;
 mod pause;
 mod process;
 mod queue;

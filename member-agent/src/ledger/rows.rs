@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use fluvial_model::desired::Work;
+use fluvial_model::features;
 use fluvial_model::report::{Report, StoredReport};
 use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, params};
@@ -18,12 +19,22 @@ CREATE TABLE IF NOT EXISTS assignments(
 CREATE TABLE IF NOT EXISTS reports(
   id TEXT PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, report TEXT NOT NULL,
   stored INTEGER NOT NULL) WITHOUT ROWID;
+-- Work that needs features, and its reports. Agents from before feature negotiation do not read these tables: after a
+-- downgrade they would run the work without the fields that they do not know.
+CREATE TABLE IF NOT EXISTS gated_assignments(
+  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, work TEXT NOT NULL, secrets TEXT NOT NULL,
+  withdrawn INTEGER NOT NULL, features TEXT NOT NULL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS gated_reports(
+  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, report TEXT NOT NULL,
+  stored INTEGER NOT NULL) WITHOUT ROWID;
 DROP TABLE IF EXISTS pushed;
 ";
 
 /// Keys of the `state` table.
 const EPOCH: &str = "epoch";
 const CURSOR: &str = "cursor";
+/// The cursor up to which the gated tables are current.
+const GATED_CURSOR: &str = "gated-cursor";
 const NEWEST_EPOCH: &str = "newest-epoch";
 
 /// An error that has no operation name attached yet.
@@ -62,6 +73,7 @@ fn read(number: i64) -> u64 {
 pub(super) fn open(file: &Path) -> Result<(Connection, LedgerState), Fault> {
     let connection = open_exclusive(file, Durability::Full)?;
     connection.execute_batch(SCHEMA)?;
+    drop_unusable(&connection)?;
     let mut held = LedgerState::default();
     assignments(&connection, &mut held)?;
     reports(&connection, &mut held)?;
@@ -81,8 +93,25 @@ pub(super) fn open(file: &Path) -> Result<(Connection, LedgerState), Fault> {
     Ok((connection, held))
 }
 
+/// Drops gated work that this build cannot do, or whose end an older agent may have been told of. The hub sends all gated
+/// work again in each session.
+fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
+    connection.execute(
+        "DELETE FROM gated_assignments WHERE id IN (SELECT id FROM assignments)
+           OR (SELECT value FROM state WHERE name = ?1) IS NOT (SELECT value FROM state WHERE name = ?2)
+           OR EXISTS (SELECT value FROM json_each(features) EXCEPT SELECT value FROM json_each(?3))",
+        params![CURSOR, GATED_CURSOR, serde_json::json!(features::SUPPORTED).to_string()],
+    )?;
+    connection.execute("DELETE FROM gated_reports WHERE id NOT IN (SELECT id FROM gated_assignments)", [])?;
+    connection.execute("REPLACE INTO state SELECT ?2, value FROM state WHERE name = ?1", [CURSOR, GATED_CURSOR])?;
+    Ok(())
+}
+
 fn assignments(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
-    let mut statement = connection.prepare("SELECT id, generation, work, secrets, withdrawn FROM assignments")?;
+    let mut statement = connection.prepare(
+        "SELECT id, generation, work, secrets, withdrawn FROM assignments
+         UNION ALL SELECT id, generation, work, secrets, withdrawn FROM gated_assignments",
+    )?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let (id, work, secrets): (String, String, String) = (row.get(0)?, row.get(2)?, row.get(3)?);
@@ -99,7 +128,10 @@ fn assignments(connection: &Connection, held: &mut LedgerState) -> Result<(), Fa
 }
 
 fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
-    let mut statement = connection.prepare("SELECT id, generation, sequence, report, stored FROM reports")?;
+    let mut statement = connection.prepare(
+        "SELECT id, generation, sequence, report, stored FROM reports
+         UNION ALL SELECT id, generation, sequence, report, stored FROM gated_reports",
+    )?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let (id, report): (String, String) = (row.get(0)?, row.get(3)?);
@@ -131,30 +163,53 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
     let number = |name: &str, value: u64| {
         execute("INSERT OR REPLACE INTO state(name, value) VALUES(?1, ?2)", params![name, stored(value)])
     };
+    let forget = |prefix: &str, id: &str| {
+        execute(&format!("DELETE FROM {prefix}assignments WHERE id = ?1"), params![id])?;
+        execute(&format!("DELETE FROM {prefix}reports WHERE id = ?1"), params![id])
+    };
     match change {
-        Change::Assign(Assignment { id, generation, work, secrets, unassigned }) => execute(
-            "INSERT OR REPLACE INTO assignments(id, generation, work, secrets, withdrawn) VALUES(?1, ?2, ?3, ?4, ?5)",
-            params![
-                id,
-                stored(*generation),
-                json(id, work.to_json())?,
-                json(id, serde_json::to_string(secrets))?,
-                unassigned
-            ],
-        )?,
-        Change::StoreReport(id, StoredReport { generation, sequence, report }) => execute(
-            "INSERT OR REPLACE INTO reports(id, generation, sequence, report, stored) VALUES(?1, ?2, ?3, ?4, 0)",
-            params![id, stored(*generation), stored(*sequence), json(id, report.to_json())?],
-        )?,
-        Change::Stored(id) => execute("UPDATE reports SET stored = 1 WHERE id = ?1", params![id])?,
-        Change::Resend => execute("UPDATE reports SET stored = 0", &[])?,
+        Change::Assign(Assignment { id, generation, work, secrets, unassigned }) => {
+            let (needed, generation) = (features::needed(work), stored(*generation));
+            let (work, secrets) = (json(id, work.to_json())?, json(id, serde_json::to_string(secrets))?);
+            let (to, from) = if needed.is_empty() {
+                execute(
+                    "REPLACE INTO assignments VALUES(?1, ?2, ?3, ?4, ?5)",
+                    params![id, generation, work, secrets, unassigned],
+                )?;
+                ("", "gated_")
+            } else {
+                execute(
+                    "REPLACE INTO gated_assignments VALUES(?1, ?2, ?3, ?4, ?5, ?6)",
+                    params![id, generation, work, secrets, unassigned, json(id, serde_json::to_string(&needed))?],
+                )?;
+                ("gated_", "")
+            };
+            execute(&format!("REPLACE INTO {to}reports SELECT * FROM {from}reports WHERE id = ?1"), params![id])?;
+            forget(from, id)?;
+        }
+        Change::StoreReport(id, StoredReport { generation, sequence, report }) => {
+            let is_gated = connection.prepare_cached("SELECT 1 FROM gated_assignments WHERE id = ?1")?.exists([id])?;
+            let table = if is_gated { "gated_reports" } else { "reports" };
+            execute(
+                &format!("REPLACE INTO {table} VALUES(?1, ?2, ?3, ?4, 0)"),
+                params![id, stored(*generation), stored(*sequence), json(id, report.to_json())?],
+            )?;
+        }
+        Change::Stored(id) => {
+            execute("UPDATE reports SET stored = 1 WHERE id = ?1", params![id])?;
+            execute("UPDATE gated_reports SET stored = 1 WHERE id = ?1", params![id])?;
+        }
+        Change::Resend => {
+            connection.execute_batch("UPDATE reports SET stored = 0; UPDATE gated_reports SET stored = 0")?
+        }
         Change::Forget(id) => {
-            execute("DELETE FROM assignments WHERE id = ?1", params![id])?;
-            execute("DELETE FROM reports WHERE id = ?1", params![id])?;
+            forget("", id)?;
+            forget("gated_", id)?;
         }
         Change::Position(Position { epoch, cursor }) => {
             number(EPOCH, *epoch)?;
             number(CURSOR, *cursor)?;
+            number(GATED_CURSOR, *cursor)?;
         }
         Change::NewestEpoch(epoch) => number(NEWEST_EPOCH, *epoch)?,
     }

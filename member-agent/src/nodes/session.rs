@@ -10,6 +10,7 @@ use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::desired::{CacheWork, Work};
+use fluvial_model::features;
 use fluvial_model::liveness::UNREACHABLE_AFTER;
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::report::{AgentReport, Report, StoredReport};
@@ -100,8 +101,8 @@ impl AgentService for Nodes {
             Caller::Exporter(namespace) => format!("a pod with claims of {namespace}"),
         };
         let (out, messages) = mpsc::channel(OUTBOUND);
-        let (sent, number, scanned, seen) = Default::default();
-        let session = Session { nodes: self.clone(), caller, node, out, sent, number, scanned, seen };
+        let (sent, number, scanned, seen, features) = Default::default();
+        let session = Session { nodes: self.clone(), caller, node, out, sent, number, scanned, seen, features };
         self.shared.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
@@ -180,6 +181,8 @@ struct Session {
     scanned: bool,
     /// The ledger cursor up to which changes have been sent.
     seen: u64,
+    /// The features of the caller.
+    features: Vec<String>,
 }
 
 impl Session {
@@ -200,6 +203,7 @@ impl Session {
         };
         let report = read_report(&hello.agent_report)?;
         let shared = self.nodes.shared.clone();
+        self.features.clone_from(&report.features);
         self.enter(report)?;
         let mut changes = shared.ledger.changes();
         let mut sharing = shared.sharing.subscribe();
@@ -219,7 +223,7 @@ impl Session {
         self.send_node_list(&mut sharing).await?;
         let mut reported = Instant::now();
         self.assign(true).await?;
-        let kept = self.sent.iter().filter(|(_, (_, secrets))| secrets.is_none()).map(|(id, _)| id.clone()).collect();
+        let kept = self.withheld();
         self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept })).await?;
         let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
         let silence = tokio::time::sleep(UNREACHABLE_AFTER);
@@ -251,6 +255,11 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// The assignments that could not be sent.
+    fn withheld(&self) -> Vec<String> {
+        self.sent.iter().filter(|(_, (_, secrets))| secrets.is_none()).map(|(id, _)| id.clone()).collect()
     }
 
     fn is_node(&self) -> bool {
@@ -314,7 +323,7 @@ impl Session {
             table.nodes.remove(&self.node).map(|known| known.reports.into_keys().collect::<Vec<_>>())
         };
         self.nodes.share();
-        let message = [message.unwrap_or_default(), self.nodes.loads()].concat();
+        let message = [message.unwrap_or_default(), self.nodes.loads(), self.withheld()].concat();
         if let Err(error) = self.nodes.remerge_reports(message).await {
             tracing::error!(error = &error as &dyn std::error::Error, "failed to record a node's disconnection");
         }
@@ -383,6 +392,12 @@ impl Session {
         }
         for Assignment { id, generation, work, mut secrets, .. } in wanted {
             self.sent.entry(id.clone()).or_insert((generation, None));
+            let needed = features::needed(&work);
+            if features::too_old(&self.node, &self.features, &needed).is_some() {
+                self.sent.insert(id.clone(), (generation, None));
+                self.nodes.remerge_reports(vec![id]).await.map_err(|error| refused(&error))?;
+                continue;
+            }
             if self.nodes.shared.kubernetes.as_ref().is_some_and(|kubernetes| kubernetes.has_foreign_template(&work)) {
                 continue;
             }
@@ -399,8 +414,13 @@ impl Session {
                 continue;
             }
             let work = work.to_json().map(String::into_bytes).map_err(|error| Status::internal(error.to_string()))?;
-            let assign =
-                v1::Assign { id: id.clone(), generation, work: work.into(), secrets: secrets.0.into_iter().collect() };
+            let assign = v1::Assign {
+                id: id.clone(),
+                generation,
+                work: work.into(),
+                secrets: secrets.0.into_iter().collect(),
+                features: needed,
+            };
             if !assign.fits_in_a_message() {
                 tracing::warn!(
                     id,

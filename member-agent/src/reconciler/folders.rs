@@ -52,7 +52,7 @@ mod tests {
         let dataset = || DatasetKey { namespace: "n".into(), name: "set".into(), uid: "u".into() };
         let sources = |uri: &str| {
             let uri = Uri::parse(uri).unwrap();
-            vec![Endpoint { path: String::new(), uri, options: Default::default(), secrets: Default::default() }]
+            vec![Endpoint::new(uri)]
         };
         let scan = |uri: &str| {
             Work::Scan(ScanWork {

@@ -325,6 +325,9 @@ impl WorkContext {
                 let message = "no node is connected to list the host directory".to_owned();
                 return Err(WorkError::Problem(Problem { reason: "NodeAway".to_owned(), message, retrying: true }));
             };
+            if let Some(problem) = nodes.too_old(id, |name| name == node) {
+                return Err(WorkError::Problem(problem));
+            }
             match nodes.last_report(&node, id, generation) {
                 Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if !problem.retrying => {
                     return Err(WorkError::Problem(problem));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use fluvial_certs::Identity;
 use fluvial_model::desired::{Acceptance, Work};
+use fluvial_model::features;
 use fluvial_model::liveness::HEARTBEAT;
 use fluvial_model::report::AgentReport;
 use fluvial_model::share::Node;
@@ -337,10 +338,13 @@ impl Session<'_> {
     }
 
     async fn assign(&mut self, assign: Assign) -> Result<(), SessionError> {
-        let Assign { id, generation, work, secrets } = assign;
+        let Assign { id, generation, work, secrets, features: needed } = assign;
         if let Some(mentioned) = &mut self.mentioned {
             // A refused assignment is still desired, so the sync must not unassign it.
             mentioned.insert(id.clone());
+        }
+        if let Some(why) = features::too_old("this agent", features::SUPPORTED, &needed) {
+            return self.acknowledge(id, generation, why).await;
         }
         let work = match Work::from_json(&work) {
             Ok(work) if work.id() == id => work,

@@ -334,7 +334,7 @@ impl Service {
                 let message = match desired {
                     Some((generation, work)) => {
                         let work = serde_json::to_vec(&work).unwrap().into();
-                        FromHub::Assign(Assign { id, generation, work, secrets: HashMap::new() })
+                        FromHub::Assign(Assign { id, generation, work, ..Assign::default() })
                     }
                     None => FromHub::Withdraw(Withdraw { id, generation: revision }),
                 };

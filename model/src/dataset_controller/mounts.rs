@@ -6,6 +6,7 @@ use super::runtimes;
 use super::writes::{self, Refusal};
 use crate::desired::{MountWork, Work};
 use crate::engines::Access;
+use crate::features;
 use crate::kinds::{DatasetMount, DatasetMountPhase, DatasetMountStatus};
 use crate::report::{MountReport, Report};
 use crate::route;
@@ -57,6 +58,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                         write_targets: targets.endpoints,
                         read_only_paths: targets.read_only_paths,
                         top_mode: None,
+                        cache_features: Vec::new(),
                     });
                     assign(inputs, next, mount, work, &mut status)
                 }
@@ -75,6 +77,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                     write_targets: Vec::new(),
                     read_only_paths: Vec::new(),
                     top_mode: next.status.top_mode,
+                    cache_features: features::needed_to_read(&source.endpoints),
                 });
                 assign(inputs, next, mount, work, &mut status)
             }

@@ -40,6 +40,7 @@ pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
         } else {
             BTreeMap::new()
         },
+        filter: Default::default(),
     };
     Work::Cache(CacheWork {
         dataset: DatasetKey { namespace: cluster.to_owned(), name: format!("d{dataset}"), uid: "u".into() },

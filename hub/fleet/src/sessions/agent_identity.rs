@@ -112,6 +112,7 @@ fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatu
     };
     status.platform.clone_from(&report.platform);
     status.agent_version.clone_from(&report.version);
+    status.features.clone_from(&report.features);
     status.engines.clone_from(&report.engines);
     status.nodes.clone_from(&report.nodes);
     status.instance.clone_from(&report.instance);
@@ -135,6 +136,7 @@ mod tests {
         let report = AgentReport {
             platform: "host".into(),
             version: "1".into(),
+            features: vec!["sync".into()],
             instance: "i".into(),
             machine: String::new(),
             address: "h:1".into(),
@@ -148,6 +150,7 @@ mod tests {
         let expected = ClusterStatus {
             platform: "host".into(),
             agent_version: "1".into(),
+            features: vec!["sync".into()],
             instance: "i".into(),
             machine: String::new(),
             address: "h:1".into(),

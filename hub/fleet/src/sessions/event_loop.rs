@@ -134,7 +134,9 @@ impl Session {
         let entry = self.context.registry.enter(&self.cluster, &report.instance);
         self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
         let cursor = Revision(hello.cursor);
-        let feed = Box::pin(Feed::open(&self.context.objects, &self.cluster, hello.epoch == epoch, cursor)).await;
+        let same_history = hello.epoch == epoch;
+        let feed =
+            Box::pin(Feed::open(&self.context.objects, &self.cluster, &report.features, same_history, cursor)).await;
         let feed = feed.map_err(|error| object_status(&error))?;
         tracing::info!(cluster = self.cluster, full = feed.full, cursor = cursor.0, "session begins");
         let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_model::desired::{Endpoint, Work, assignment_key, assignments_prefix, split_assignment_key};
+use fluvial_model::features;
 use fluvial_model::kinds::Secret;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Event, KeyValue, Revision};
@@ -30,11 +31,13 @@ pub(super) struct Feed {
 pub(super) struct Queue {
     objects: Objects,
     cluster: String,
+    /// The features of the agent in this session.
+    features: Vec<String>,
     /// Id → the newest revision at which we know it changed.
     pending: BTreeMap<String, Revision>,
     /// Id → keys of the Secrets that it names.
     secrets: HashMap<String, BTreeSet<String>>,
-    /// Assignments that are too large to send. The agent keeps its earlier version of each.
+    /// Assignments that are too large to send, or need a feature that the agent lacks. It keeps its earlier version of each.
     withheld: BTreeSet<String>,
     /// The revision of the last `Synced` sent.
     synced: Option<Revision>,
@@ -46,6 +49,7 @@ impl Feed {
     pub(super) async fn open(
         objects: &Objects,
         cluster: &str,
+        features: &[String],
         same_history: bool,
         cursor: Revision,
     ) -> Result<Self, ObjectError> {
@@ -56,7 +60,7 @@ impl Feed {
             match objects.store.watch(&prefix, after).await {
                 Ok(watch) => {
                     let listing = list(objects, &prefix, Consistency::Stale).await?;
-                    let mut queue = Queue::new(objects, cluster);
+                    let mut queue = Queue::new(objects, cluster, features);
                     for kv in &listing.items {
                         queue.resume(kv).await?;
                     }
@@ -69,7 +73,7 @@ impl Feed {
         // The agent drops whatever is not listed, so the list must be linearizable.
         let listing = list(objects, &prefix, Consistency::Linearizable).await?;
         let watch = objects.store.watch(&prefix, listing.revision).await.map_err(failed)?;
-        let mut queue = Queue::new(objects, cluster);
+        let mut queue = Queue::new(objects, cluster, features);
         for kv in &listing.items {
             queue.enqueue(&kv.key, kv.mod_revision);
         }
@@ -87,13 +91,16 @@ struct Resolved {
     generation: Revision,
     values: HashMap<String, String>,
     secrets: BTreeSet<String>,
+    /// The features that it needs.
+    features: Vec<String>,
 }
 
 impl Queue {
-    fn new(objects: &Objects, cluster: &str) -> Self {
+    fn new(objects: &Objects, cluster: &str, features: &[String]) -> Self {
         Self {
             objects: objects.clone(),
             cluster: cluster.to_owned(),
+            features: features.to_vec(),
             pending: BTreeMap::new(),
             secrets: HashMap::new(),
             withheld: BTreeSet::new(),
@@ -103,11 +110,11 @@ impl Queue {
     }
 
     /// Tracks an assignment that the agent may already have. Resends it if its generation comes from a Secret, since
-    /// the cursor does not cover Secrets.
+    /// the cursor does not cover Secrets, or if it needs a feature, since it may have been withheld before an upgrade.
     async fn resume(&mut self, kv: &KeyValue) -> Result<(), ObjectError> {
         let Some((_, id)) = split_assignment_key(&kv.key) else { return Ok(()) };
         let Some(resolved) = resolve(&self.objects, kv).await? else { return Ok(()) };
-        if resolved.generation > kv.mod_revision {
+        if resolved.generation > kv.mod_revision || !resolved.features.is_empty() {
             self.pending.insert(id.to_owned(), resolved.generation);
         }
         self.remember(id, resolved.secrets);
@@ -172,8 +179,18 @@ impl Queue {
         };
         let Some(resolved) = resolved else { return Ok(None) };
         self.remember(&id, resolved.secrets);
-        let assign =
-            v1::Assign { id, generation: resolved.generation.0, work: kv.value.into(), secrets: resolved.values };
+        if let Some(why) = features::too_old("the agent", &self.features, &resolved.features) {
+            tracing::debug!(key = kv.key, "an assignment is not sent: {why}");
+            self.withheld.insert(id);
+            return Ok(None);
+        }
+        let assign = v1::Assign {
+            id,
+            generation: resolved.generation.0,
+            work: kv.value.into(),
+            secrets: resolved.values,
+            features: resolved.features,
+        };
         if !assign.fits_in_a_message() {
             tracing::warn!(key = kv.key, "an assignment is not sent: with its Secrets it has more than 4 MiB");
             self.withheld.insert(assign.id);
@@ -211,7 +228,12 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
             return Ok(None);
         }
     };
-    let mut resolved = Resolved { generation: kv.mod_revision, values: HashMap::new(), secrets: BTreeSet::new() };
+    let mut resolved = Resolved {
+        generation: kv.mod_revision,
+        values: HashMap::new(),
+        secrets: BTreeSet::new(),
+        features: features::needed(&work),
+    };
     let mut read: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
     for reference in work.endpoints().flat_map(Endpoint::hub_secrets) {
         let key = Secret::INFO.key(&reference.namespace, &reference.name);
@@ -304,6 +326,7 @@ mod tests {
             uri: Uri::parse("s3://bucket/").unwrap(),
             options: BTreeMap::new(),
             secrets: [("secret_access_key".to_owned(), reference)].into(),
+            filter: Default::default(),
         };
         let work = Work::Cache(CacheWork {
             dataset: DatasetKey { namespace: "n".into(), name: "d".into(), uid: "u".into() },

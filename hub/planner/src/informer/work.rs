@@ -10,6 +10,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use fluvial_model::desired::Work;
+use fluvial_model::features;
 use fluvial_model::meta::ObjectMeta;
 use fluvial_model::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
@@ -33,6 +34,8 @@ pub(crate) struct Assigned {
     fingerprint: u64,
     /// The version that a cache should hold.
     pub(crate) root: Option<Box<str>>,
+    /// The features that the work needs.
+    pub(crate) features: Box<[String]>,
 }
 
 /// The assignment and report for one id in one cluster.
@@ -65,7 +68,12 @@ pub(crate) struct DatasetWorkIndex {
 impl DatasetWorkIndex {
     pub(super) fn assign(&mut self, cluster: &str, id: &str, work: &Work, revision: Revision) {
         let root = if let Work::Cache(work) = work { Some(work.root.as_str().into()) } else { None };
-        let assigned = Assigned { revision, fingerprint: self.fingerprints.hash_one(work), root };
+        let assigned = Assigned {
+            revision,
+            fingerprint: self.fingerprints.hash_one(work),
+            root,
+            features: features::needed(work).into(),
+        };
         self.piece(cluster, id).assigned = Some(assigned);
     }
 

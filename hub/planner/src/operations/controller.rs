@@ -9,7 +9,7 @@ use fluvial_model::{budget, dependency};
 use fluvial_raft::StoreError;
 
 use super::handler::{Handler, Plan};
-use super::{cost, pause, queue, schedule};
+use super::{cost, old_agents, pause, queue, schedule};
 use crate::context::PlannerContext;
 use crate::event::{self, Notice};
 use crate::informer::{InformerCache, NamespacedName, Revisioned};
@@ -34,6 +34,7 @@ pub(super) async fn reconcile<O: Handler>(
     if let Some(waiting) = dependency::await_references(&current.value, &plan.operation, context.clock.now()) {
         plan = Plan::new(waiting);
     }
+    plan = old_agents::hold(informer, &current.value, plan, context.clock.now());
     if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
         plan = admit(context, informer, plan).await?;
     }

@@ -132,7 +132,7 @@ fn work(name: &str, secret: Option<&str>) -> Work {
     Work::Cache(CacheWork {
         dataset: DatasetKey { namespace: "default".into(), name: name.into(), uid: "u".into() },
         root: "0".repeat(64),
-        sources: vec![Endpoint { path: String::new(), uri, options: BTreeMap::new(), secrets }],
+        sources: vec![Endpoint { secrets, ..Endpoint::new(uri) }],
         ..CacheWork::default()
     })
 }

@@ -72,7 +72,8 @@ impl WorkContext {
             let report = match nodes.last_report(&work.node, id, generation) {
                 Some(reported @ Report::Mount(_)) => reported,
                 _ if nodes.is_connected(&work.node) => {
-                    Report::Mount(MountReport { root: work.root.clone(), ..MountReport::default() })
+                    let problem = nodes.too_old(id, |node| node == work.node);
+                    Report::Mount(MountReport { root: work.root.clone(), problem, ..MountReport::default() })
                 }
                 _ => Report::Mount(away()),
             };

@@ -1,0 +1,64 @@
+//! ③ Holds back operations whose work needs a feature that its agent lacks.
+
+use fluvial_model::desired::Work;
+use fluvial_model::features;
+use fluvial_model::kinds::OperationPhase;
+use jiff::Timestamp;
+
+use super::handler::{Handler, Plan};
+use crate::informer::{DatasetName, InformerCache};
+
+/// Amends the plan for `current`. An operation that has not begun stays Pending; one that has keeps its work, which
+/// sessions withhold until the agent is upgraded.
+pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: Plan<O>, now: Timestamp) -> Plan<O> {
+    if plan.operation.phase().is_final() {
+        return plan;
+    }
+    if current.is_cancelled() || current.meta().deletion_timestamp.is_some() {
+        // Such an agent will never confirm that it has stopped. A relay is not asked to.
+        let mut awaited = plan.work.iter().filter(|(_, work)| !matches!(work, Work::Serve(_)));
+        if let Some(why) = awaited.find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work))) {
+            let message = format!("stopped, but what it has written may remain, because {why}");
+            plan.operation.operation_status_mut().finish(OperationPhase::Cancelled, "Cancelled", &message, now);
+            plan.work.clear();
+            plan.remove_finalizer = true;
+        }
+        return plan;
+    }
+    let own = plan.work.iter().find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work)));
+    match own {
+        Some(why)
+            if current.phase() == OperationPhase::Pending && informer.work_of(&current.meta().uid).next().is_none() =>
+        {
+            plan = Plan::new(current.clone());
+            let status = plan.operation.operation_status_mut();
+            status.observed_generation = current.meta().generation;
+            status.wait(why);
+        }
+        own => {
+            if let Some(why) = own.or_else(|| withheld_prerequisite(informer, &plan)) {
+                plan.operation.operation_status_mut().message = why;
+            }
+        }
+    }
+    plan
+}
+
+fn too_old(informer: &InformerCache, cluster: &str, needed: &[String]) -> Option<String> {
+    features::cluster_too_old(informer.clusters.get(cluster)?, needed)
+}
+
+/// Why the dataset's own work, which the operation waits for, is withheld: the cache that it reads, or a scan.
+fn withheld_prerequisite<O: Handler>(informer: &InformerCache, plan: &Plan<O>) -> Option<String> {
+    let withheld = |cluster: &str, id: &str| {
+        too_old(informer, cluster, &informer.dataset_work.get(cluster, id)?.assigned.as_ref()?.features)
+    };
+    if plan.operation.phase() == OperationPhase::Pending && plan.work.is_empty() {
+        let (namespace, name) = plan.operation.dataset_of();
+        let dataset = DatasetName::new(namespace, name);
+        let mut scans = informer.dataset_work.of(dataset.as_str()).take_while(|(_, id, _)| id.starts_with("scan/"));
+        return scans.find_map(|(cluster, id, _)| withheld(cluster, id));
+    }
+    let mut readers = plan.work.iter().filter(|(_, work)| matches!(work, Work::Load(_) | Work::Process(_)));
+    readers.find_map(|(cluster, work)| withheld(cluster, &work.dataset().cache_id()))
+}

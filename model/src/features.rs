@@ -1,0 +1,69 @@
+//! ④ Feature negotiation. Agents ignore fields that they do not know, so an old one would do half of a newer job.
+//!
+//! A field or kind of work that an agent must not ignore gets a constant here, a place in [`SUPPORTED`] and a case in
+//! [`needed`]. Sessions, the ledger and the planner do the rest. A name is never reused or given a wider meaning.
+
+use std::collections::BTreeSet;
+
+use crate::desired::{Endpoint, Work};
+use crate::kinds::Cluster;
+
+/// Copies that are updated in place, and their verification.
+pub const SYNC: &str = "sync";
+/// `include`, `exclude` and `followLinks` of a source.
+pub const SOURCE_FILTERS: &str = "source-filters";
+/// A source at the root of a dataset with others beside it.
+pub const NESTED_SOURCES: &str = "nested-sources";
+
+/// The features of this build.
+pub const SUPPORTED: &[&str] = &[NESTED_SOURCES, SOURCE_FILTERS, SYNC];
+
+/// The reason in a status when work waits for the upgrade of an agent.
+pub const AGENT_TOO_OLD: &str = "AgentTooOld";
+
+/// The features that an agent needs for this work.
+#[must_use]
+pub fn needed(work: &Work) -> Vec<String> {
+    let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
+    if let Work::Mount(mount) = work.underlying() {
+        features.extend(mount.cache_features.iter().cloned());
+    }
+    features.into_iter().collect()
+}
+
+/// The features that an agent needs to read a dataset from these sources.
+#[must_use]
+pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
+    let nested = Endpoint::are_nested(sources.iter()).then_some(NESTED_SOURCES);
+    let filtered = sources.iter().any(|source| !source.filter.is_empty()).then_some(SOURCE_FILTERS);
+    nested.into_iter().chain(filtered).map(str::to_owned).collect()
+}
+
+/// [`SUPPORTED`], as an agent reports it.
+#[must_use]
+pub fn supported() -> Vec<String> {
+    SUPPORTED.iter().copied().map(str::to_owned).collect()
+}
+
+/// Whether the cluster's agent has reported this feature.
+#[must_use]
+pub fn supports(cluster: &Cluster, feature: &str) -> bool {
+    cluster.status.as_ref().is_some_and(|status| status.features.iter().any(|known| known == feature))
+}
+
+/// Why `agent`, which has the features `offered`, cannot be given work; `None` if it can.
+#[must_use]
+pub fn too_old(agent: impl std::fmt::Display, offered: &[impl AsRef<str>], needed: &[String]) -> Option<String> {
+    let is_missing = |feature: &&str| !offered.iter().any(|known| known.as_ref() == *feature);
+    let missing: Vec<&str> = needed.iter().map(String::as_str).filter(is_missing).collect();
+    (!missing.is_empty())
+        .then(|| format!("{agent} is too old: it lacks support for {}; upgrade it", missing.join(", ")))
+}
+
+/// [`too_old`] for a cluster's agent. Nothing is known of one that has never connected.
+#[must_use]
+pub fn cluster_too_old(cluster: &Cluster, needed: &[String]) -> Option<String> {
+    let status = cluster.status.as_ref().filter(|status| !status.agent_version.is_empty())?;
+    let (name, version) = (&cluster.metadata.name, &status.agent_version);
+    too_old(format_args!("the agent of cluster \"{name}\" (version {version})"), &status.features, needed)
+}
