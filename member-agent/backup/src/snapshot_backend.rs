@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath, Selection};
-use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
+use fluvial_transfer::backend::{Attributes, Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::{Access, TransferError};
 use rustic_core::TreeId;
 use rustic_core::repofile::Node;
@@ -212,7 +212,7 @@ impl StorageBackend for SnapshotBackend {
         read_only(&self.inner.name)
     }
 
-    async fn begin(&self, _: &RelativePath, _: &File) -> Result<String, TransferError> {
+    async fn begin(&self, _: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
         read_only(&self.inner.name)
     }
 

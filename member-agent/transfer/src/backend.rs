@@ -3,9 +3,12 @@
 //! One contract suite (`tests/contract.rs`) covers every implementation. Paths are relative to the backend's root;
 //! entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never mixed.
 
+pub mod advice;
+mod attributes;
 mod calls;
 mod dal;
 mod http;
+mod in_place;
 pub mod limited;
 pub mod local;
 pub(crate) mod objects;
@@ -21,10 +24,11 @@ use std::any::Any;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
-pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link};
+pub use self::attributes::Attributes;
+pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, is_md5_tag, written_mode};
 use crate::TransferError;
 use crate::location::Access;
 
@@ -85,12 +89,17 @@ pub trait StorageBackend: Send + Sync + 'static {
 
     /// Reads the data and metadata of a file listed with `tag` and `size`. Fails with [`TransferError::Changed`] if the
     /// version differs.
-    async fn read_listed(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<(Entry, Bytes), TransferError> {
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
         let found = self.stat(path).await?;
         if found.tag != *tag {
             return Err(TransferError::Changed { backend: self.name().to_owned(), path: path.to_string() });
         }
-        Ok((found.entry, self.read(path, Some(tag), 0, size).await?))
+        Ok((found.entry, self.attributes(path).await?, self.read(path, Some(tag), 0, size).await?))
     }
 
     /// Reads `length` bytes from `offset`; fewer at end of file. With a `tag`, any other version fails with
@@ -103,6 +112,43 @@ pub trait StorageBackend: Send + Sync + 'static {
         length: u64,
     ) -> Result<Bytes, TransferError>;
 
+    /// A file's content headers, user metadata and tags.
+    async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
+        Ok(Attributes::default())
+    }
+
+    /// Whether files have [`Attributes`] here.
+    fn keeps_attributes(&self) -> bool {
+        false
+    }
+
+    /// A sentence on what writes leave out of these attributes or respell, and on what could not be read. Ask after the
+    /// write: only that shows whether the store refuses tags.
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
+        (*attributes != Attributes::default())
+            .then(|| "only object stores keep content headers, user metadata and tags".to_owned())
+    }
+
+    /// Why this path cannot be written here. Makes no request.
+    fn refuses_name(&self, _path: &RelativePath) -> Option<String> {
+        None
+    }
+
+    /// Whether two paths of this backend that both have this tag have equal bytes.
+    fn tag_identifies_contents(&self, _tag: &Tag) -> bool {
+        false
+    }
+
+    /// The digest of the version `tag`, if it can be had without transferring the contents.
+    async fn remote_digest(
+        &self,
+        _path: &RelativePath,
+        _tag: &Tag,
+        _size: u64,
+    ) -> Result<Option<Digest>, TransferError> {
+        Ok(None)
+    }
+
     /// The detail needed for verification: only version tokens, if they identify everything written.
     fn verify_detail(&self) -> Detail;
 
@@ -112,8 +158,14 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Writes a small file atomically (for a copy target, as of the commit).
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError>;
 
-    /// Like [`StorageBackend::put`], and also reports whether the backend verified the data.
-    async fn put_checked(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Written, TransferError> {
+    /// Like [`StorageBackend::put`], with attributes, and also reports whether the backend verified the data.
+    async fn put_checked(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        _attributes: &Attributes,
+        data: Bytes,
+    ) -> Result<Written, TransferError> {
         Ok(Written { tag: self.put(path, file, data).await?, checked: false })
     }
 
@@ -130,8 +182,26 @@ pub trait StorageBackend: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Gives `to` the contents of the version `tag` of `from` without a transfer, with this mode, time and attributes.
+    /// `from` may remain. Returns `None` if that is not possible, which includes that the version is gone.
+    async fn rename(
+        &self,
+        _from: &RelativePath,
+        _tag: &Tag,
+        _to: &RelativePath,
+        _file: &File,
+        _attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        Ok(None)
+    }
+
+    /// Gives an existing file the mode and time of `file` where that needs no rewrite, and returns its tag.
+    async fn adopt(&self, _path: &RelativePath, tag: &Tag, _file: &File) -> Result<Tag, TransferError> {
+        Ok(tag.clone())
+    }
+
     /// Starts a multipart upload and returns its id.
-    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError>;
+    async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError>;
 
     /// Whether an upload that was started can still be continued.
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError>;
@@ -187,6 +257,11 @@ pub trait StorageBackend: Send + Sync + 'static {
 
     /// Removes one file, link or empty directory. Succeeds if it does not exist.
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError>;
+
+    /// Removes the temporary files of killed runs that [`StorageBackend::list`] came across on this instance.
+    async fn remove_leftovers(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
 
     /// Removes the whole tree, including its root. Succeeds if it does not exist.
     async fn remove_all(&self) -> Result<(), TransferError>;

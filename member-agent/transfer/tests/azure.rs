@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
+use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::backend::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use tokio_util::sync::CancellationToken;
@@ -180,7 +181,7 @@ async fn names_that_the_store_would_alter_are_rejected() {
     }
     // Out-of-order parts are rejected.
     let path = RelativePath::parse("large").unwrap();
-    let upload = backend.begin(&path, &file).await.unwrap();
+    let upload = backend.begin(&path, &file, &Attributes::default()).await.unwrap();
     let refused = backend.put_part(&path, &upload, 1, 1 << 20, Bytes::from_static(b"1")).await;
     assert!(matches!(refused, Err(TransferError::BadJob { .. })), "{refused:?}");
 }

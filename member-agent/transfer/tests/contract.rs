@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::backend::limited::{Limit, Limited};
-use fluvial_transfer::backend::{Detail, Found, StorageBackend, TargetState};
+use fluvial_transfer::backend::{Attributes, Detail, Found, StorageBackend, TargetState};
 use fluvial_transfer::{Access, Location, TransferError};
 use tokio::sync::mpsc;
 
@@ -69,7 +69,7 @@ async fn holds_behind(
     let part = backend.part_limits().smallest.max(64 << 10) as usize;
     let data = Bytes::from(bytes(5, 2 * part + 3));
     let large = path("large");
-    let upload = backend.begin(&large, &file(data.len() as u64)).await.unwrap();
+    let upload = backend.begin(&large, &file(data.len() as u64), &Attributes::default()).await.unwrap();
     assert_eq!(backend.can_continue(&large, &upload).await.unwrap(), !in_order);
     let mut receipts = vec![String::new(); 3];
     for number in if in_order { &[0, 1, 2][..] } else { &[2, 0, 1, 0] } {
@@ -141,7 +141,7 @@ async fn holds_behind(
     assert!(matches!(missing, Err(TransferError::NotFound { .. })), "{missing:?}");
 
     // Abort and remove are idempotent.
-    let upload = backend.begin(&path("given-up"), &file(1)).await.unwrap();
+    let upload = backend.begin(&path("given-up"), &file(1), &Attributes::default()).await.unwrap();
     for _ in 0..2 {
         backend.abort(&path("given-up"), &upload).await.unwrap();
         backend.remove(&path("zero")).await.unwrap();

@@ -7,6 +7,7 @@ use std::process::Command;
 use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{File, RelativePath};
+use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::{TransferError, copy, discard};
 use nix::unistd::{Uid, setfsuid};
 use tokio_util::sync::CancellationToken;
@@ -55,7 +56,7 @@ async fn completed_read_only_file_is_not_opened_for_writing_again() {
     let bench = Bench::new();
     let target = local(&bench.path("target")).open_target().unwrap();
     let (path, file) = (path("file"), File { size: 1, mtime_ns: 1, mode: 0o444, digest: None });
-    let upload = target.begin(&path, &file).await.unwrap();
+    let upload = target.begin(&path, &file, &Attributes::default()).await.unwrap();
     let receipt = target.put_part(&path, &upload, 0, 0, Bytes::from_static(b"1")).await.unwrap();
     assert!(target.can_continue(&path, &upload).await.unwrap());
     target.complete(&path, &upload, &file, &[receipt]).await.unwrap();

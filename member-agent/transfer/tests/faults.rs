@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
+use fluvial_transfer::backend::{Attributes, Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::copy::{copy_between, discard_from_shared};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, discard, probe};
@@ -75,8 +75,8 @@ impl StorageBackend for Wrapped {
         (self.after_write)(path, 0);
         Ok(tag)
     }
-    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String> {
-        self.inner.begin(path, file).await
+    async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String> {
+        self.inner.begin(path, file, attributes).await
     }
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool> {
         self.inner.can_continue(path, upload).await

@@ -67,7 +67,7 @@ async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Relativ
         assert_eq!(&backend.stat(path).await.unwrap(), found);
         let (fetched, whole) = backend.fetch(path, data.len() as u64).await.unwrap();
         assert_eq!((&fetched, &whole[..]), (found, &data[..]));
-        let (entry, whole) = backend.read_listed(path, &found.tag, data.len() as u64).await.unwrap();
+        let (entry, _, whole) = backend.read_listed(path, &found.tag, data.len() as u64).await.unwrap();
         assert_eq!((&entry, &whole[..]), (&found.entry, &data[..]));
     }
     // Ranges, including at and past the end.

@@ -15,7 +15,7 @@ use fluvial_base::manifest::{File as FileEntry, RelativePath};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::backend::s3::live::MAX_SERVER_SIDE_COPY_BYTES;
-use fluvial_transfer::backend::{Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Attributes, Found, StorageBackend, Tag};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc;
 use quick_cache::sync::Cache;
@@ -376,7 +376,7 @@ impl Staged {
         let part_bytes =
             content.size.div_ceil(backend.part_limits().most).max(PART_BYTES).next_multiple_of(CHUNK_BYTES);
         let parts = content.size.div_ceil(part_bytes);
-        let upload = self.context.wait(backend.begin(path, entry))?;
+        let upload = self.context.wait(backend.begin(path, entry, &Attributes::default()))?;
         let unfinished = Unfinished { target: self.context.target, path: path.to_string(), upload: upload.clone() };
         let uploaded = self.context.staging.record_upload(&unfinished).and_then(|record| {
             let put = |number: u64| {

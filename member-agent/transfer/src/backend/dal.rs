@@ -8,6 +8,7 @@ use opendal::{Buffer, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Metad
 use opendal_http_transport_reqwest::ReqwestTransport;
 use reqwest::redirect::Policy;
 
+use super::advice::{ARCHIVED, ARCHIVED_CODE};
 use super::calls::Calls;
 use super::http::{COMPLETE_LIMIT, body_limit, changes, client, innermost, retried};
 use crate::TransferError;
@@ -30,6 +31,8 @@ const REFUSED: [&str; 11] = [
     "Invalid Credentials",
     "AuthenticationRequired",
 ];
+/// Error codes for reading an archived object, from OSS and Azure.
+const NOT_RESTORED: [&str; 3] = [ARCHIVED_CODE, "BlobArchived", "BlobBeingRehydrated"];
 /// Error codes for a missing container or bucket.
 const NO_BUCKET: [&str; 3] = ["ContainerNotFound", "NoSuchBucket", "The specified bucket does not exist"];
 
@@ -125,6 +128,9 @@ impl Dal {
         why.truncate(why.floor_char_boundary(MAX_QUOTED_MESSAGE));
         match error.kind() {
             ErrorKind::NotFound => TransferError::NotFound { op, backend, path },
+            _ if NOT_RESTORED.iter().any(|code| error.message().contains(code)) => {
+                TransferError::Refused { op, backend, path, code: ARCHIVED_CODE.to_owned(), advice: ARCHIVED }
+            }
             // A name node of HDFS that is not the active one, or not yet.
             _ if ["StandbyException", "RetriableException"].iter().any(|name| error.message().contains(name)) => {
                 TransferError::Unreachable { op, backend, why }

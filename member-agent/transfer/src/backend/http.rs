@@ -44,6 +44,11 @@ pub(super) fn client(redirect: Policy) -> Result<reqwest::Client, String> {
         .connect_timeout(CONNECT_LIMIT)
         .pool_idle_timeout(Duration::from_secs(20))
         .redirect(redirect)
+        // Objects are read as stored, whichever features other crates enable.
+        .no_gzip()
+        .no_brotli()
+        .no_deflate()
+        .no_zstd()
         .build()
         .map_err(|error| format!("the HTTP client cannot be built: {error}"))
 }

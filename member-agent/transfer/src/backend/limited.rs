@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::file_report::ReportedFile;
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
 use super::StorageBackend;
+use super::attributes::Attributes;
+use super::objects::Objects;
 use super::s3::S3Backend;
-use super::skipped::Skipped;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
@@ -110,7 +112,7 @@ impl StorageBackend for Limited {
         self.backend.list(detail, found).await
     }
 
-    fn take_skipped(&self) -> Skipped {
+    fn take_skipped(&self) -> Vec<ReportedFile> {
         self.backend.take_skipped()
     }
 
@@ -135,7 +137,12 @@ impl StorageBackend for Limited {
         self.backend.source_detail()
     }
 
-    async fn read_listed(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<(Entry, Bytes), TransferError> {
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
         self.limit.take(size).await;
         self.backend.read_listed(path, tag, size).await
     }
@@ -151,6 +158,49 @@ impl StorageBackend for Limited {
         self.backend.read(path, tag, offset, length).await
     }
 
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
+        self.backend.attributes(path).await
+    }
+
+    fn keeps_attributes(&self) -> bool {
+        self.backend.keeps_attributes()
+    }
+
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
+        self.backend.dropped_attributes(attributes)
+    }
+
+    fn refuses_name(&self, path: &RelativePath) -> Option<String> {
+        self.backend.refuses_name(path)
+    }
+
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        self.backend.tag_identifies_contents(tag)
+    }
+
+    async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
+        self.backend.remote_digest(path, tag, size).await
+    }
+
+    async fn rename(
+        &self,
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        self.backend.rename(from, tag, to, file, attributes).await
+    }
+
+    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+        self.backend.adopt(path, tag, file).await
+    }
+
+    async fn remove_leftovers(&self) -> Result<(), TransferError> {
+        self.backend.remove_leftovers().await
+    }
+
     fn verify_detail(&self) -> Detail {
         self.backend.verify_detail()
     }
@@ -163,13 +213,19 @@ impl StorageBackend for Limited {
         self.backend.put(path, file, data).await
     }
 
-    async fn put_checked(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Written, TransferError> {
-        self.backend.put_checked(path, file, data).await
+    async fn put_checked(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+        data: Bytes,
+    ) -> Result<Written, TransferError> {
+        self.backend.put_checked(path, file, attributes, data).await
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
-        // Only S3 copies server-side. Direct access to a local directory would bypass the limit.
-        if self.backend.is::<S3Backend>() { self.backend.as_any() } else { None }
+        // Only object stores copy server-side. Direct access to a local directory would bypass the limit.
+        if self.backend.is::<S3Backend>() || self.backend.is::<Objects>() { self.backend.as_any() } else { None }
     }
 
     async fn copy_server_side(
@@ -183,8 +239,8 @@ impl StorageBackend for Limited {
         self.backend.copy_server_side(path, file, from, below, tag).await
     }
 
-    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError> {
-        self.backend.begin(path, file).await
+    async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError> {
+        self.backend.begin(path, file, attributes).await
     }
 
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError> {

@@ -4,7 +4,9 @@
 //! stays inside. A target is written as `<dir>.partial` and renamed at the end, so that it is never half visible.
 //! Zero bytes are not written, and holes are not read from the disk: a sparse file stays sparse.
 
+mod directory;
 mod files;
+pub(super) mod in_place;
 mod walk;
 mod write;
 
@@ -18,14 +20,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{File, RelativePath};
-use nix::libc::{ELOOP, ENOTDIR};
+use nix::libc::{ELOOP, ENOTDIR, PATH_MAX};
 use tokio::sync::mpsc;
 
-use self::files::{Inner, mtime_of, read_range, tag_of};
-use super::StorageBackend;
+use self::files::{Inner, is_temporary, mtime_of, read_range, tag_of};
+use super::attributes::Attributes;
 use super::calls::{Calls, joined};
 use super::skipped::SkipLog;
-use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
+use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
+use super::{LISTING_QUEUE, StorageBackend};
 use crate::TransferError;
 use crate::location::Access;
 
@@ -90,6 +93,24 @@ impl LocalBackend {
         .await
     }
 
+    /// Sends every entry except temporary files, which it returns.
+    async fn list_visible(&self, visible: mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
+        let (inner, (found, mut all)) = (self.inner.clone(), mpsc::channel::<Found>(LISTING_QUEUE));
+        let forward = async move {
+            let mut temporary = Vec::new();
+            while let Some(found) = all.recv().await {
+                if !found.entry.is_directory() && found.path.name().is_some_and(is_temporary) {
+                    temporary.push(found);
+                } else if visible.send(found).await.is_err() {
+                    break;
+                }
+            }
+            temporary
+        };
+        let (walked, temporary) = tokio::join!(blocking(move || walk::walk(&inner, &found)), forward);
+        walked.map(|()| temporary)
+    }
+
     /// Runs a blocking call.
     async fn run<T: Send + 'static>(
         &self,
@@ -131,8 +152,7 @@ impl StorageBackend for LocalBackend {
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let inner = self.inner.clone();
-        blocking(move || walk::walk(&inner, &found)).await
+        self.list_visible(found).await.map(drop)
     }
 
     fn take_skipped(&self) -> Vec<ReportedFile> {
@@ -172,7 +192,7 @@ impl StorageBackend for LocalBackend {
             // No hard link: removing the old copy would change the ctime, and so the tag, under readers of the new one.
             let out = write::create(&inner.root, full, file.size)?;
             write::copy_contents(&source, &out)?;
-            Ok(Some(Written { tag: write::finish(inner, &out, &file)?, checked: false }))
+            Ok(Some(Written { tag: write::finish(&out, &file, inner.visible.is_some())?, checked: false }))
         })
         .await
     }
@@ -214,6 +234,39 @@ impl StorageBackend for LocalBackend {
         read.ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
     }
 
+    /// Equal tags are names of one inode.
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        !tag.0.is_empty()
+    }
+
+    fn refuses_name(&self, path: &RelativePath) -> Option<String> {
+        let (length, most) = (self.inner.root.join(path.as_str()).as_os_str().len(), PATH_MAX as usize - 1);
+        if length > most {
+            return Some(format!("with the target directory its path has {length} bytes; the system allows {most}"));
+        }
+        path.name().is_some_and(is_temporary).then(|| RESERVED_NAME.to_owned())
+    }
+
+    async fn rename(
+        &self,
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        _attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        let (from, tag, new, file) = (from.clone(), tag.clone(), to.clone(), *file);
+        self.run("rename", to, move |inner, _| directory::rename(&inner.root, &from, &tag, &new, &file)).await
+    }
+
+    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+        let (below, tag, file) = (path.clone(), tag.clone(), *file);
+        let adopted = self.run("set mode", path, move |inner, _| directory::adopt(&inner.root, &below, &tag, &file));
+        adopted
+            .await?
+            .ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
+    }
+
     fn verify_detail(&self) -> Detail {
         Detail::Full
     }
@@ -227,12 +280,12 @@ impl StorageBackend for LocalBackend {
         self.run("write", path, move |inner, full| {
             let out = write::create(&inner.root, full, file.size)?;
             write::write_sparse(&out, 0, &data)?;
-            write::finish(inner, &out, &file)
+            write::finish(&out, &file, inner.visible.is_some())
         })
         .await
     }
 
-    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError> {
+    async fn begin(&self, path: &RelativePath, file: &File, _: &Attributes) -> Result<String, TransferError> {
         let size = file.size;
         // The inode number is the upload id, so a replaced file is not resumed.
         self.run("write", path, move |inner, full| {
@@ -277,7 +330,7 @@ impl StorageBackend for LocalBackend {
         let file = *file;
         self.run("write", path, move |inner, full| {
             let out = write::open_for_writing(&inner.root, full)?;
-            write::finish(inner, &out, &file)
+            write::finish(&out, &file, inner.visible.is_some())
         })
         .await
     }

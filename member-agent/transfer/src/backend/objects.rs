@@ -12,8 +12,10 @@ mod capabilities;
 mod gcs;
 mod open;
 mod oss;
-mod oss_transport;
+mod transport;
+mod wire;
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,16 +26,21 @@ use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use opendal::layers::{RetryEvent, RetryInterceptor, RetryLayer};
-use opendal::{ErrorKind, Lister, Metadata, Operator, Writer};
+use opendal::{ErrorKind, HttpTransporter, Lister, Metadata, Operator, Writer};
 use tokio::sync::mpsc;
 
 use self::capabilities::{StoreCapabilities, Version};
+use self::transport::{ArchivedKeys, Extra, Transport};
 use super::StorageBackend;
+use super::attributes::Attributes;
 use super::dal::{Dal, mtime_of};
-use super::http::{FIRST_PAUSE, MAX_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
+use super::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
 use super::s3::{parse_seconds, show_seconds};
 use super::skipped::SkipLog;
-use super::types::{Detail, Found, PartLimits, Tag, TargetState, check_link, if_present};
+use super::types::{
+    Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, if_present,
+    is_md5_tag, is_probe,
+};
 use crate::TransferError;
 use crate::location::Access;
 
@@ -57,7 +64,9 @@ pub(crate) struct Objects {
     /// The same operator with OpenDAL's retry layer, which retries beneath lister and writer state. Retrying from
     /// outside is unsafe: after an error the lister ends as if complete, and the writer drops its buffered part.
     retrying: Operator,
-    in_parts: Option<oss_transport::Transport>,
+    transport: Transport,
+    /// The endpoint and the bucket, within which the store copies.
+    bucket: String,
     /// Empty, or with a `/` at its end.
     prefix: String,
     /// In-flight multipart uploads, by id.
@@ -74,13 +83,16 @@ struct Upload {
 }
 
 impl Objects {
-    /// Wraps a prefix of `dal`. `in_parts` is the transport that OSS needs to start multipart uploads.
+    /// Wraps a prefix of the bucket of `operator`, with `name` for display.
     fn new(
-        dal: Dal,
+        operator: Operator,
+        transport: Transport,
+        name: String,
+        bucket: String,
         prefix: String,
         capabilities: StoreCapabilities,
-        in_parts: Option<oss_transport::Transport>,
     ) -> Self {
+        let dal = Dal::over(operator, HttpTransporter::new(transport.clone()), name);
         let retrying = RetryLayer::new()
             .with_jitter()
             .with_notify(RetryLogger)
@@ -88,7 +100,16 @@ impl Objects {
             .with_max_delay(MAX_PAUSE)
             .with_max_times(TRIES as usize - 1);
         let retrying = dal.operator.clone().layer(retrying);
-        Self { dal, capabilities, retrying, in_parts, prefix, uploads: Mutex::default(), skipped: SkipLog::default() }
+        Self {
+            dal,
+            capabilities,
+            retrying,
+            transport,
+            bucket,
+            prefix,
+            uploads: Mutex::default(),
+            skipped: SkipLog::default(),
+        }
     }
 
     fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
@@ -124,43 +145,115 @@ impl Objects {
         Ok(page)
     }
 
-    async fn lister(&self) -> Result<Lister, TransferError> {
-        let list = || async {
-            self.retrying.lister_with(self.listed_as()).recursive(true).limit(self.capabilities.page).await
-        };
+    async fn lister(&self, extra: Extra) -> Result<Lister, TransferError> {
+        let operator = self.transport.adding(&self.retrying, extra);
+        let list =
+            || async { operator.lister_with(self.listed_as()).recursive(true).limit(self.capabilities.page).await };
         self.dal.request("list", "", REQUEST_LIMIT, list).await
     }
 
     /// Whether nothing is there.
     async fn is_empty(&self) -> Result<bool, TransferError> {
-        Ok(self.page(&mut self.lister().await?, 1).await?.is_empty())
+        Ok(self.page(&mut self.lister(Extra::None).await?, 1).await?.is_empty())
     }
 
     /// The entry for a listed blob; `None` for the root, and for a blob that is skipped or has vanished.
-    async fn found(&self, detail: Detail, entry: &opendal::Entry) -> Result<Option<Found>, TransferError> {
+    async fn found(
+        &self,
+        detail: Detail,
+        entry: &opendal::Entry,
+        archived: &ArchivedKeys,
+    ) -> Result<Option<Found>, TransferError> {
         let key = entry.path();
+        let is_archived = archived.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
         let below = key.strip_prefix(&self.prefix).unwrap_or(key);
         let name = below.trim_end_matches('/');
-        if name.is_empty() {
+        if name.is_empty() || is_probe(below) {
             return Ok(None);
         }
         let path = match self.dal.path(key, name) {
-            Err(TransferError::BadEntry { name, why, .. }) => {
-                self.skipped.record(name, why);
+            Err(TransferError::BadEntry { why, .. }) => {
+                self.skipped.record(below, why);
                 return Ok(None);
             }
             path => path?,
         };
+        let mtime_ns = mtime_of(entry.metadata());
+        // On OSS, all markers have the ETag of no bytes.
+        let version = self.capabilities.version_of(entry.metadata()).unwrap_or_default().trim_matches('"');
+        let marker = |path| Found { path, entry: Entry::DIRECTORY, tag: Tag(format!("{version}@{mtime_ns}")) };
         if key.ends_with('/') {
-            return Ok(Some(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) }));
+            return Ok(Some(marker(path)));
         }
         let (tag, size) = (self.tag_of(entry.metadata()), entry.metadata().content_length());
+        let mut found =
+            Found { path, entry: Entry::File(File { size, mtime_ns, mode: DEFAULT_MODE, digest: None }), tag };
         let may_be_directory = size == 0 && self.capabilities.directory.is_some();
-        if detail == Detail::Tags && !may_be_directory {
-            let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };
-            return Ok(Some(Found { path, entry: Entry::File(file), tag }));
+        if detail == Detail::Full || may_be_directory {
+            match if_present(self.stat(&found.path).await) {
+                Ok(None) => return Ok(None),
+                Ok(Some(full)) if full.entry.is_directory() => return Ok(Some(marker(full.path))),
+                Ok(Some(full)) if detail == Detail::Full => found = full,
+                Ok(Some(_)) => {}
+                // The target of an archived link cannot be read.
+                Err(TransferError::Refused { .. }) if is_archived => {}
+                Err(error) => return Err(error),
+            }
         }
-        if_present(self.stat(&path).await)
+        if is_archived {
+            self.skipped.record_archived(&found.path);
+        }
+        Ok(Some(found))
+    }
+
+    /// The entry of an object with this metadata. The target of a link is read.
+    async fn entry_of(&self, path: &RelativePath, metadata: &Metadata) -> Result<Found, TransferError> {
+        if self.capabilities.directory.and_then(|key| user_metadata(metadata, key)) == Some("true") {
+            return Ok(Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) });
+        }
+        let tag = self.tag_of(metadata);
+        if user_metadata(metadata, self.capabilities.kind) != Some("symlink") {
+            return Ok(Found { path: path.clone(), entry: Entry::File(self.file_of(metadata)), tag });
+        }
+        let bad = |why: String| self.dal.bad_entry(path.as_str(), why);
+        if metadata.content_length() > LINK_LIMIT {
+            return Err(bad("it is marked as a link but too long to be one".to_owned()));
+        }
+        let body = self.read(path, Some(&tag), 0, LINK_LIMIT).await?;
+        let target =
+            String::from_utf8(body.to_vec()).map_err(|_| bad("the target of the link is not UTF-8".to_owned()))?;
+        check_link(path, &target).map_err(bad)?;
+        Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
+    }
+
+    /// An object's metadata and attributes. Only tags take a second request.
+    async fn describe(&self, path: &RelativePath) -> Result<(Metadata, Attributes), TransferError> {
+        let (key, found) = (self.key(path)?, Arc::<Mutex<Attributes>>::default());
+        let operator = self.transport.adding(&self.dal.operator, Extra::Stat(found.clone()));
+        let metadata = self.dal.request("stat", path.as_str(), REQUEST_LIMIT, || operator.stat(&key)).await?;
+        let attributes = std::mem::take(&mut *found.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok((metadata, attributes))
+    }
+
+    /// Has the store copy the version `tag` of the key `from`. Returns `None` if it cannot or will not.
+    async fn copy_as(
+        &self,
+        from: &str,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        let Some((version, _)) = parts_of(tag).filter(|(_, size)| *size == file.size) else { return Ok(None) };
+        let (key, extra) = (self.new_key(to)?, Extra::Copy(version.to_owned(), self.stored(file, attributes)));
+        let operator = self.transport.adding(&self.dal.operator, extra);
+        // The store may be silent while it copies, at 1 MiB/s or more.
+        let limit = COMPLETE_LIMIT.max(Duration::from_secs(file.size >> 20));
+        let copy = || async { operator.copy(from, &key).await };
+        if if_possible(self.dal.request("copy", to.as_str(), limit, copy).await)?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Written { tag: self.tag_of(&self.head("copy", &key, to).await?), checked: false }))
     }
 
     /// The version token of a written object, from the response or else a stat.
@@ -182,17 +275,10 @@ impl Objects {
         }
     }
 
-    async fn write(
-        &self,
-        path: &RelativePath,
-        metadata: Vec<(String, String)>,
-        data: Bytes,
-    ) -> Result<Tag, TransferError> {
+    async fn write(&self, path: &RelativePath, stored: Attributes, data: Bytes) -> Result<Tag, TransferError> {
         let (key, size) = (self.new_key(path)?, data.len() as u64);
-        let write = || {
-            let write = self.dal.operator.write_with(&key, data.clone()).user_metadata(metadata.clone());
-            async move { write.await }
-        };
+        let operator = self.transport.adding(&self.dal.operator, Extra::Write(stored));
+        let write = || async { operator.write(&key, data.clone()).await };
         let response = self.dal.request("write", path.as_str(), body_limit(size), write).await?;
         self.written(path, &response, size).await
     }
@@ -215,9 +301,12 @@ impl Objects {
         }
     }
 
-    fn metadata_of(&self, file: &File) -> Vec<(String, String)> {
-        let mode = (self.capabilities.mode.to_owned(), format!("{:o}", file.mode));
-        vec![mode, (MTIME.to_owned(), show_seconds(file.mtime_ns))]
+    /// What the store can keep of `attributes`, with the mode and time of `file`.
+    fn stored(&self, file: &File, attributes: &Attributes) -> Attributes {
+        let mut stored = self.transport.support.kept(attributes);
+        stored.metadata.insert(self.capabilities.mode.to_owned(), format!("{:o}", file.mode));
+        stored.metadata.insert(MTIME.to_owned(), show_seconds(file.mtime_ns));
+        stored
     }
 
     fn upload(&self, upload: &str) -> Option<Arc<tokio::sync::Mutex<Upload>>> {
@@ -273,7 +362,7 @@ impl StorageBackend for Objects {
             Access::Write => {
                 // Outside the prefix, so that listings never include the probe.
                 let beside = self.prefix.trim_end_matches('/');
-                let key = format!("{beside}.fluvial-probe-{:016x}", rand::random::<u64>());
+                let key = format!("{beside}{PROBE}{:016x}", rand::random::<u64>());
                 let write = || async { self.dal.operator.write(&key, Bytes::from_static(b"1")).await };
                 self.dal.request("probe", "", REQUEST_LIMIT, write).await?;
                 self.delete(&key).await
@@ -282,7 +371,8 @@ impl StorageBackend for Objects {
     }
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let mut lister = self.lister().await?;
+        let archived = ArchivedKeys::default();
+        let mut lister = self.lister(Extra::List(archived.clone())).await?;
         let mut any = false;
         loop {
             let page = self.page(&mut lister, LIST_BUFFER).await?;
@@ -290,7 +380,7 @@ impl StorageBackend for Objects {
                 break;
             }
             any = true;
-            let looks: Vec<_> = page.iter().map(|entry| self.found(detail, entry)).collect();
+            let looks: Vec<_> = page.iter().map(|entry| self.found(detail, entry, &archived)).collect();
             let mut looks = stream::iter(looks).buffer_unordered(CONCURRENCY);
             while let Some(entry) = looks.try_next().await? {
                 if let Some(entry) = entry
@@ -309,22 +399,7 @@ impl StorageBackend for Objects {
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let metadata = self.head("stat", &self.key(path)?, path).await?;
-        if self.capabilities.directory.and_then(|key| user_metadata(&metadata, key)) == Some("true") {
-            return Ok(Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) });
-        }
-        let tag = self.tag_of(&metadata);
-        if user_metadata(&metadata, self.capabilities.kind) != Some("symlink") {
-            return Ok(Found { path: path.clone(), entry: Entry::File(self.file_of(&metadata)), tag });
-        }
-        let bad = |why: String| self.dal.bad_entry(path.as_str(), why);
-        if metadata.content_length() > LINK_LIMIT {
-            return Err(bad("it is marked as a link but too long to be one".to_owned()));
-        }
-        let body = self.read(path, Some(&tag), 0, LINK_LIMIT).await?;
-        let target =
-            String::from_utf8(body.to_vec()).map_err(|_| bad("the target of the link is not UTF-8".to_owned()))?;
-        check_link(path, &target).map_err(bad)?;
-        Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
+        self.entry_of(path, &metadata).await
     }
 
     /// Mode, mtime and type are fetched with the contents.
@@ -366,6 +441,43 @@ impl StorageBackend for Objects {
         Ok(data)
     }
 
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        let (metadata, attributes) = self.describe(path).await?;
+        let found = self.entry_of(path, &metadata).await?;
+        if found.tag != *tag {
+            return Err(self.dal.changed(path));
+        }
+        Ok((found.entry, attributes, self.read(path, Some(tag), 0, size).await?))
+    }
+
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
+        Ok(self.describe(path).await?.1)
+    }
+
+    fn keeps_attributes(&self) -> bool {
+        true
+    }
+
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
+        self.transport.support.dropped(attributes)
+    }
+
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        self.capabilities.md5_etags && is_md5_tag(tag)
+    }
+
+    fn refuses_name(&self, path: &RelativePath) -> Option<String> {
+        match self.new_key(path) {
+            Err(TransferError::BadEntry { why, .. }) => Some(why),
+            _ => is_probe(path.as_str()).then(|| RESERVED_NAME.to_owned()),
+        }
+    }
+
     /// The listed ETag identifies everything that was written with it.
     fn verify_detail(&self) -> Detail {
         Detail::Tags
@@ -376,20 +488,60 @@ impl StorageBackend for Objects {
     }
 
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
-        self.write(path, self.metadata_of(file), data).await
+        self.write(path, self.stored(file, &Attributes::default()), data).await
     }
 
-    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError> {
+    async fn put_checked(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+        data: Bytes,
+    ) -> Result<Written, TransferError> {
+        Ok(Written { tag: self.write(path, self.stored(file, attributes), data).await?, checked: false })
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
+    }
+
+    async fn copy_server_side(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        from: &dyn StorageBackend,
+        below: &RelativePath,
+        tag: &Tag,
+    ) -> Result<Option<Written>, TransferError> {
+        let Some(from) = from.downcast_ref::<Self>().filter(|from| from.bucket == self.bucket) else { return Ok(None) };
+        let (metadata, attributes) = from.describe(below).await?;
+        let found = from.entry_of(below, &metadata).await?;
+        if found.tag != *tag {
+            return Err(from.dal.changed(below));
+        }
+        // Only a transfer reports attributes that are dropped.
+        if found.entry != Entry::File(File { digest: None, ..*file }) || self.dropped_attributes(&attributes).is_some()
+        {
+            return Ok(None);
+        }
+        self.copy_as(&from.key(below)?, tag, path, file, &attributes).await
+    }
+
+    async fn rename(
+        &self,
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        self.copy_as(&self.key(from)?, tag, to, file, attributes).await
+    }
+
+    async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError> {
         let key = self.new_key(path)?;
-        let metadata = self.metadata_of(file);
-        let operator = match &self.in_parts {
-            Some(transport) => transport.beginning_with(&self.retrying, &metadata),
-            None => self.retrying.clone(),
-        };
-        let begin = || {
-            let writer = operator.writer_with(&key).user_metadata(metadata.clone());
-            async move { writer.await }
-        };
+        let operator = self.transport.adding(&self.retrying, Extra::Write(self.stored(file, attributes)));
+        let begin = || async { operator.writer(&key).await };
         let writer = self.dal.request("write", path.as_str(), REQUEST_LIMIT, begin).await?;
         let upload = format!("{:032x}", rand::random::<u128>());
         let entry = Arc::new(tokio::sync::Mutex::new(Upload { writer, accepted_bytes: Some(0) }));
@@ -470,7 +622,8 @@ impl StorageBackend for Objects {
 
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
         let data = Bytes::copy_from_slice(target.as_bytes());
-        let tag = self.write(path, vec![(self.capabilities.kind.to_owned(), "symlink".to_owned())], data).await?;
+        let metadata = [(self.capabilities.kind.to_owned(), "symlink".to_owned())].into();
+        let tag = self.write(path, Attributes { metadata, ..Attributes::default() }, data).await?;
         // Verify here: the copy does not read these symlinks back.
         if self.read(path, Some(&tag), 0, LINK_LIMIT).await? != target.as_bytes() {
             return Err(TransferError::DigestMismatch { backend: self.dal.name.clone(), path: path.to_string() });
@@ -493,7 +646,7 @@ impl StorageBackend for Objects {
             let why = "a whole bucket is never removed; give the tree a prefix".to_owned();
             return Err(TransferError::BadLocation { uri: self.dal.name.clone(), why });
         }
-        let mut lister = self.lister().await?;
+        let mut lister = self.lister(Extra::None).await?;
         loop {
             let page = self.page(&mut lister, LIST_BUFFER).await?;
             if page.is_empty() {

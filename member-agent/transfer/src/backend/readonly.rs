@@ -2,10 +2,12 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::file_report::ReportedFile;
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
 use super::StorageBackend;
+use super::attributes::Attributes;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState};
 use crate::TransferError;
 use crate::location::Access;
@@ -30,6 +32,48 @@ pub trait Source: Send + Sync + 'static {
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), 0, size).await?;
         Ok((found, data))
+    }
+    /// [`StorageBackend::take_skipped`].
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        Vec::new()
+    }
+    /// [`StorageBackend::source_detail`].
+    fn source_detail(&self) -> Detail {
+        Detail::Full
+    }
+    /// [`StorageBackend::attributes`].
+    async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
+        Ok(Attributes::default())
+    }
+    /// [`StorageBackend::keeps_attributes`].
+    fn keeps_attributes(&self) -> bool {
+        false
+    }
+    /// [`StorageBackend::tag_identifies_contents`].
+    fn tag_identifies_contents(&self, _tag: &Tag) -> bool {
+        false
+    }
+    /// [`StorageBackend::remote_digest`].
+    async fn remote_digest(
+        &self,
+        _path: &RelativePath,
+        _tag: &Tag,
+        _size: u64,
+    ) -> Result<Option<Digest>, TransferError> {
+        Ok(None)
+    }
+    /// [`StorageBackend::read_listed`].
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        let found = self.stat(path).await?;
+        if found.tag != *tag {
+            return Err(TransferError::Changed { backend: self.name().to_owned(), path: path.to_string() });
+        }
+        Ok((found.entry, self.attributes(path).await?, self.read(path, Some(tag), 0, size).await?))
     }
     /// [`StorageBackend::read`].
     async fn read(
@@ -90,6 +134,39 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
         self.0.read(path, tag, offset, length).await
     }
 
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.0.take_skipped()
+    }
+
+    fn source_detail(&self) -> Detail {
+        self.0.source_detail()
+    }
+
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
+        self.0.attributes(path).await
+    }
+
+    fn keeps_attributes(&self) -> bool {
+        self.0.keeps_attributes()
+    }
+
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        self.0.tag_identifies_contents(tag)
+    }
+
+    async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
+        self.0.remote_digest(path, tag, size).await
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        self.0.read_listed(path, tag, size).await
+    }
+
     fn verify_detail(&self) -> Detail {
         Detail::Full
     }
@@ -102,7 +179,7 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
         self.refuse("write", path)
     }
 
-    async fn begin(&self, path: &RelativePath, _: &File) -> Result<String, TransferError> {
+    async fn begin(&self, path: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
         self.refuse("write", path)
     }
 

@@ -10,6 +10,7 @@
 //!
 //! Why this backend does not use OpenDAL: `docs/decisions/0004-resumable-multipart.md`.
 
+mod attributes;
 mod checksum;
 mod client;
 mod copy;
@@ -28,12 +29,17 @@ use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
 
+use self::attributes::{LIMITS, joined};
 use self::checksum::{Header, Receipts, Sum};
 use self::client::{Client, Reply};
 use super::StorageBackend;
+use super::attributes::{AttributeSupport, Attributes};
 use super::local::blocking;
 use super::skipped::SkipLog;
-use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, if_present};
+use super::types::{
+    Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_present, is_md5_tag,
+    is_probe,
+};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
@@ -49,8 +55,8 @@ const DEFAULT_MODE: u32 = 0o644;
 const SUM_INLINE: usize = 8 << 20;
 /// The longest link that is read.
 const LINK_LIMIT: u64 = 4096;
-/// How the names of probe objects begin.
-const PROBE: &str = ".fluvial-probe-";
+/// The longest key, in bytes.
+const MAX_KEY: usize = 1024;
 /// Metadata: decimal seconds since the epoch.
 const MTIME: &str = "x-amz-meta-mtime";
 /// Metadata: octal permission bits.
@@ -73,6 +79,7 @@ pub struct S3Backend {
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
     skipped: SkipLog,
+    support: AttributeSupport,
 }
 
 impl S3Backend {
@@ -107,6 +114,7 @@ impl S3Backend {
             compares: OnceCell::new(),
             single: None,
             skipped: SkipLog::default(),
+            support: AttributeSupport::new(&LIMITS),
         })
     }
 
@@ -151,12 +159,13 @@ impl S3Backend {
         &self,
         path: &RelativePath,
         headers: Vec<Header>,
+        described: &[(String, String)],
         data: Bytes,
     ) -> Result<Written, TransferError> {
         let (key, sum, size) = (self.key(path), sum_of_data(&data).await?, data.len() as u64);
         let reply = self
             .summed(vec![(checksum::HEADER, sum.to_string())], |sums| {
-                let (key, headers, data) = (&key, [headers.clone(), sums].concat(), data.clone());
+                let (key, headers, data) = (&key, joined(&[headers.clone(), sums].concat(), described), data.clone());
                 async move { self.client.put(key, path.as_str(), &headers, data).await }
             })
             .await?;
@@ -392,7 +401,12 @@ impl StorageBackend for S3Backend {
         Detail::Tags
     }
 
-    async fn read_listed(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<(Entry, Bytes), TransferError> {
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
         let changed = || TransferError::Changed { backend: self.name.clone(), path: path.to_string() };
         let etag = etag_of(tag);
         let (reply, body) =
@@ -401,7 +415,7 @@ impl StorageBackend for S3Backend {
             return Err(changed());
         }
         let entry = if is_link(&reply) { self.link(path, &body)? } else { Entry::File(file_of(&reply, size)) };
-        Ok((entry, body))
+        Ok((entry, self.attributes_of(path, &reply).await?, body))
     }
 
     async fn read(
@@ -418,6 +432,42 @@ impl StorageBackend for S3Backend {
         self.client.get(&self.key_to_read(path).await?, path.as_str(), &etag, offset, length).await
     }
 
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
+        let head = self.client.head(&self.key_to_read(path).await?, path.as_str()).await?;
+        self.attributes_of(path, &head).await
+    }
+
+    fn keeps_attributes(&self) -> bool {
+        true
+    }
+
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
+        self.support.dropped(attributes)
+    }
+
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        is_md5_tag(tag)
+    }
+
+    fn refuses_name(&self, path: &RelativePath) -> Option<String> {
+        let length = self.key(path).len();
+        if length > MAX_KEY {
+            return Some(format!("with its prefix its key has {length} bytes; S3 allows 1,024"));
+        }
+        is_probe(path.as_str()).then(|| RESERVED_NAME.to_owned())
+    }
+
+    async fn rename(
+        &self,
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        self.copy_as(from, tag, to, file, attributes).await
+    }
+
     /// The listed ETag identifies everything that was written with it.
     fn verify_detail(&self) -> Detail {
         Detail::Tags
@@ -428,11 +478,21 @@ impl StorageBackend for S3Backend {
     }
 
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
-        Ok(self.put_checked(path, file, data).await?.tag)
+        Ok(self.put_checked(path, file, &Attributes::default(), data).await?.tag)
     }
 
-    async fn put_checked(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Written, TransferError> {
-        self.put_object(path, metadata(file), data).await
+    async fn put_checked(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+        data: Bytes,
+    ) -> Result<Written, TransferError> {
+        let data = &data;
+        self.described(attributes, |described| async move {
+            self.put_object(path, metadata(file), &described, data.clone()).await
+        })
+        .await
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
@@ -453,11 +513,14 @@ impl StorageBackend for S3Backend {
         }
     }
 
-    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError> {
-        let key = self.key(path);
-        self.summed(checksum::upload_headers(), |sums| {
-            let (key, headers) = (&key, [metadata(file), sums].concat());
-            async move { self.client.begin(key, path.as_str(), &headers).await }
+    async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError> {
+        let key = &self.key(path);
+        self.described(attributes, |described| async move {
+            let described = &described;
+            self.summed(checksum::upload_headers(), |sums| async move {
+                self.client.begin(key, path.as_str(), &joined(&[metadata(file), sums].concat(), described)).await
+            })
+            .await
         })
         .await
     }
@@ -537,7 +600,7 @@ impl StorageBackend for S3Backend {
 
     async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         let kind = vec![(KIND, "symlink".to_owned())];
-        self.put_object(path, kind, Bytes::copy_from_slice(target.as_bytes())).await
+        self.put_object(path, kind, &[], Bytes::copy_from_slice(target.as_bytes())).await
     }
 
     async fn sync(&self, _: &[RelativePath]) -> Result<(), TransferError> {
@@ -547,6 +610,10 @@ impl StorageBackend for S3Backend {
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
         let key = self.key(path);
         self.client.delete(&key, path.as_str()).await?;
+        if key.len() == MAX_KEY {
+            // A marker's key would be too long.
+            return Ok(());
+        }
         self.client.delete(&format!("{key}/"), path.as_str()).await
     }
 

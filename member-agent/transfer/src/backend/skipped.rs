@@ -16,6 +16,11 @@ impl SkipLog {
         self.extend([ReportedFile::new(name, Reason::Unsupported, why)]);
     }
 
+    /// Records an object that the store must restore before it can be read.
+    pub(super) fn record_archived(&self, path: impl Display) {
+        self.extend([ReportedFile::new(path, Reason::Archived, super::advice::ARCHIVED)]);
+    }
+
     /// Records entries with any reason.
     pub fn extend(&self, files: impl IntoIterator<Item = ReportedFile>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(files);

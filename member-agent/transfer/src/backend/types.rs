@@ -35,7 +35,8 @@ pub struct Found {
 pub enum Detail {
     /// Everything.
     Full,
-    /// Paths, sizes and version tokens. Type, mode and mtime may be regular-file defaults.
+    /// Paths, sizes and version tokens. Type and mode may be regular-file defaults, and the mtime may be the time at
+    /// which the store last wrote the object.
     Tags,
 }
 
@@ -61,10 +62,53 @@ pub enum TargetState {
     Visible,
 }
 
+/// The mode that a file gets in a directory. Its owner is not kept, so neither are setuid and setgid.
+#[must_use]
+pub const fn written_mode(mode: u32) -> u32 {
+    mode & !0o6000
+}
+
+/// Whether an object's tag has an ETag shaped like an MD5: of the contents, or of the parts, followed by their number.
+#[must_use]
+pub fn is_md5_tag(tag: &Tag) -> bool {
+    let Some((md5, numbers)) = tag.0.split_once('-') else { return false };
+    // Gateways to file systems give every object an ETag of zeros.
+    is_hex(md5, 32) && md5.contains(|c| c != '0') && numbers.splitn(2, '-').all(|number| number.parse::<u64>().is_ok())
+}
+
+pub(super) fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// In the name of a probe, this precedes a random number.
+pub(super) const PROBE: &str = ".fluvial-probe-";
+/// Why a name that listings would leave out is not written.
+pub(super) const RESERVED_NAME: &str = "Fluvial uses this name for its temporary files";
+
+/// Whether a key is that of a probe object.
+pub(super) fn is_probe(key: &str) -> bool {
+    key.rsplit_once(PROBE).is_some_and(|(_, id)| is_hex(id, 16))
+}
+
 /// Turns "not found" into `None`.
 pub(super) fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
     match result {
         Err(TransferError::NotFound { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Turns the failure of a server-side copy into `None`, if transferring the file may still work.
+pub(super) fn if_possible<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+    match result {
+        Err(error) if error.is_throttled() => Err(error),
+        Err(
+            TransferError::NotFound { .. }
+            | TransferError::Changed { .. }
+            | TransferError::Denied { .. }
+            | TransferError::Refused { .. }
+            | TransferError::Server { status: 400..=499 | 501, .. },
+        ) => Ok(None),
         result => result.map(Some),
     }
 }

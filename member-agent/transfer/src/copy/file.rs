@@ -17,7 +17,7 @@ use super::record::Recorder;
 use super::verify::without_digest;
 use crate::backend::local::blocking;
 use crate::backend::s3::S3Backend;
-use crate::backend::{Detail, PartLimits, StorageBackend, Tag, Written};
+use crate::backend::{Attributes, Detail, PartLimits, StorageBackend, Tag, Written};
 use crate::digest::{merge, part_value};
 use crate::journal::{Done, DoneFile, DonePart, Journal, Upload};
 use crate::listing::{Listed, Listing, OpenMount};
@@ -313,7 +313,7 @@ impl Shared {
     async fn small_with_metadata(&self, row: Listed, size: u64) -> Result<(), TransferError> {
         let memory = self.memory(size).await?;
         let answer = self.sources[row.mount].backend.read_listed(&self.below(&row), &row.tag, size).await;
-        let Some((entry, data)) = self.unless_changed(&row, answer)? else { return Ok(()) };
+        let Some((entry, _, data)) = self.unless_changed(&row, answer)? else { return Ok(()) };
         let row = Listed { entry, ..row };
         match &row.entry {
             Entry::File(file) => self.write_small(&row, file, data, memory).await,
@@ -334,7 +334,7 @@ impl Shared {
     ) -> Result<(), TransferError> {
         let digest = hash(data.clone(), Digest::of).await?;
         self.meter.copied(file.size);
-        let Written { tag, checked } = self.target.put_checked(&row.path, file, data).await?;
+        let Written { tag, checked } = self.target.put_checked(&row.path, file, &Attributes::default(), data).await?;
         if !self.trusts(checked) {
             // Read one extra byte to detect trailing data.
             let back = self.target.read(&row.path, Some(&tag), 0, file.size + 1).await?;
@@ -451,7 +451,7 @@ impl Shared {
             }
             self.target.abort(&row.path, &known.upload).await?;
         }
-        let upload = self.target.begin(&row.path, file).await?;
+        let upload = self.target.begin(&row.path, file, &Attributes::default()).await?;
         let (path, source_tag) = (row.path.clone(), row.tag.clone());
         self.journal.begin(&self.job, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
         Ok((upload, Vec::new(), None))

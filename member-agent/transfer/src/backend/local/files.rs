@@ -11,7 +11,10 @@ use nix::unistd::{Whence, lseek64};
 use crate::TransferError;
 use crate::backend::calls::Calls;
 use crate::backend::skipped::SkipLog;
-use crate::backend::types::Tag;
+use crate::backend::types::{PROBE, Tag, is_hex};
+
+/// How the name of a file begins while it is written in place.
+const TEMPORARY: &str = ".fluvial-tmp-";
 
 #[derive(Clone)]
 pub(super) struct Inner {
@@ -47,6 +50,17 @@ impl Inner {
     pub(super) fn failed(&self, op: &'static str, path: &str, error: io::Error) -> TransferError {
         TransferError::io(op, &self.name, path, error)
     }
+}
+
+pub(super) fn temporary_name() -> String {
+    format!("{TEMPORARY}{:032x}", rand::random::<u128>())
+}
+
+/// Whether a name is that of an unfinished file or of a probe.
+pub(super) fn is_temporary(name: &str) -> bool {
+    let probe = name.strip_prefix(PROBE).and_then(|id| id.split_once('-'));
+    probe.is_some_and(|(process, id)| process.parse::<u32>().is_ok() && is_hex(id, 8))
+        || name.strip_prefix(TEMPORARY).is_some_and(|id| is_hex(id, 32))
 }
 
 /// The version of a file: any write changes its ctime, any replacement its inode.

@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use fluvial_base::manifest::File;
 use jiff::Timestamp;
 
-use super::files::{Inner, mtime_of, read_range, tag_of};
-use crate::backend::types::Tag;
+use super::files::{mtime_of, read_range, tag_of};
+use crate::backend::types::{PROBE, Tag, written_mode};
 
 /// Runs of zeros of this size are not written: one block of the common file systems.
 const ZERO_RUN: usize = 4096;
@@ -165,7 +165,8 @@ fn is_zero(run: &[u8]) -> bool {
 
 /// Gives a written file its mode and time. A copy must keep both exactly, which is better found out at its first file
 /// than after its last.
-pub(super) fn finish(inner: &Inner, out: &FsFile, file: &File) -> io::Result<Tag> {
+pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag> {
+    let file = File { mode: written_mode(file.mode), ..*file };
     out.set_permissions(Permissions::from_mode(file.mode))?;
     let distance = Duration::from_nanos(file.mtime_ns.unsigned_abs());
     let time: SystemTime = if file.mtime_ns < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance };
@@ -176,7 +177,6 @@ pub(super) fn finish(inner: &Inner, out: &FsFile, file: &File) -> io::Result<Tag
         let why = format!("the file system stores {what}; a copy needs one that keeps modes and times exactly");
         Err(io::Error::new(io::ErrorKind::Unsupported, why))
     };
-    let is_copy = inner.visible.is_some();
     if is_copy && mode != file.mode {
         return unsupported(format!("mode {mode:o} instead of {:o}", file.mode));
     }
@@ -191,7 +191,7 @@ pub(super) fn finish(inner: &Inner, out: &FsFile, file: &File) -> io::Result<Tag
 pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
     if (1..=SYNC_EACH_LIMIT).contains(&files.len()) {
         for file in files {
-            match OpenOptions::new().read(true).custom_flags(nix::libc::O_NOFOLLOW).open(file) {
+            match OpenOptions::new().read(true).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK).open(file) {
                 Ok(file) => file.sync_all()?,
                 // A symlink or an unreadable file: fall back to `syncfs`.
                 Err(_) => return Ok(nix::unistd::syncfs(FsFile::open(root)?)?),
@@ -226,7 +226,7 @@ pub(super) fn probe(root: &Path) -> io::Result<()> {
     while !at.try_exists()? {
         at = at.parent().ok_or(io::ErrorKind::NotFound)?;
     }
-    let file = at.join(format!(".fluvial-probe-{}-{:08x}", std::process::id(), rand::random::<u32>()));
+    let file = at.join(format!("{PROBE}{}-{:08x}", std::process::id(), rand::random::<u32>()));
     let out = OpenOptions::new().write(true).create_new(true).open(&file)?;
     let written = out.write_all_at(b"1", 0);
     fs::remove_file(file)?;

@@ -7,6 +7,8 @@ use crate::backend::types::PartLimits;
 /// A store's capabilities and conventions.
 pub(super) struct StoreCapabilities {
     pub(super) version: Version,
+    /// Whether an ETag that is shaped like an MD5 is derived from the contents.
+    pub(super) md5_etags: bool,
     /// Metadata: octal permission bits.
     pub(super) mode: &'static str,
     /// Metadata: `symlink` on an object that holds the target of a link.

@@ -5,9 +5,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use http::header::ACCEPT_ENCODING;
-use http::{HeaderValue, Request, Response};
-use opendal::{Buffer, HttpBody, HttpTransport, HttpTransporter, Operator, services};
+use opendal::{Operator, services};
 use reqwest::redirect::Policy;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -16,8 +14,10 @@ use serde_json::Value;
 use super::Objects;
 use super::capabilities::{StoreCapabilities, Version};
 use super::open::{Opened, endpoint_of, known_options, refuses, split};
+use super::transport::{Provider, Transport};
 use crate::TransferError;
-use crate::backend::dal::{Dal, transport};
+use crate::backend::attributes::{HEADER_PUNCTUATION, HeaderNames, Limits};
+use crate::backend::dal::transport;
 use crate::backend::types::PartLimits;
 use crate::location::Location;
 
@@ -27,6 +27,7 @@ const OPTIONS: [&str; 3] = ["endpoint", "credential", "token"];
 const ENDPOINT: &str = "https://storage.googleapis.com";
 const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::Generation,
+    md5_etags: false,
     mode: "fluvial-mode",
     kind: "fluvial-kind",
     directory: None,
@@ -34,19 +35,14 @@ const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     page: 1000,
     refuses,
 };
-
-/// Downloads objects as they are stored. GCS would otherwise decompress those with `Content-Encoding: gzip`, ignoring both
-/// the range and the listed size.
-struct StoredBytes(HttpTransporter);
-
-impl HttpTransport for StoredBytes {
-    async fn fetch(&self, mut request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
-        if request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "alt=media")) {
-            request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
-        }
-        self.0.fetch(request).await
-    }
-}
+const LIMITS: Limits = Limits {
+    headers: HeaderNames { content: "", metadata: "x-goog-meta-", tags: "" },
+    name_punctuation: HEADER_PUNCTUATION,
+    names_begin_with_digits: true,
+    metadata_bytes: 8192,
+    tag_punctuation: None,
+    unicode: false,
+};
 
 impl Objects {
     /// A prefix of a bucket of Google Cloud Storage: `gs://BUCKET/PREFIX`. Options are OpenDAL's: `endpoint` and, among the
@@ -70,9 +66,9 @@ impl Objects {
             (None, None) => builder.skip_signature(),
         };
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        let transport = StoredBytes(transport(Policy::none(), &location.redacted()).map_err(bad)?);
-        let dal = Dal::over(operator, HttpTransporter::new(transport), location.redacted());
-        Ok(Self::new(dal, prefix, CAPABILITIES, None))
+        let inner = transport(Policy::none(), &location.redacted()).map_err(bad)?;
+        let transport = Transport::new(inner, Provider::Gcs, &LIMITS);
+        Ok(Self::new(operator, transport, location.redacted(), format!("{endpoint}/{bucket}"), prefix, CAPABILITIES))
     }
 }
 

@@ -7,7 +7,6 @@
 //!
 //! ETags depend only on content, so rewriting the same bytes with other metadata keeps the version.
 
-use http::header::HeaderMap;
 use opendal::{HttpTransporter, Operator, services};
 use reqsign_aliyun_oss::{Credential, RequestSigner, SigningVersion, StaticCredentialProvider};
 use reqsign_core::{Context, Signer};
@@ -16,9 +15,10 @@ use reqwest::redirect::Policy;
 use super::Objects;
 use super::capabilities::{StoreCapabilities, Version};
 use super::open::{Opened, endpoint_of, known_options, refuses, split};
-use super::oss_transport::Transport;
+use super::transport::{Provider, Transport};
 use crate::TransferError;
-use crate::backend::dal::{Dal, transport};
+use crate::backend::attributes::{HeaderNames, Limits};
+use crate::backend::dal::transport;
 use crate::backend::types::PartLimits;
 use crate::location::Location;
 
@@ -28,12 +28,21 @@ const OPTIONS: [&str; 6] =
 /// Metadata of OSS have letters, digits and `-` in their names.
 const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::ETag,
+    md5_etags: true,
     mode: "fluvial-mode",
     kind: "fluvial-kind",
     directory: None,
     parts: PartLimits { smallest: 1 << 20, most: 10_000, in_order: true },
     page: 1000,
     refuses,
+};
+const LIMITS: Limits = Limits {
+    headers: HeaderNames { content: "", metadata: "x-oss-meta-", tags: "x-oss-tagging" },
+    name_punctuation: "-",
+    names_begin_with_digits: true,
+    metadata_bytes: 8192,
+    tag_punctuation: Some(" +-=._:/"),
+    unicode: false,
 };
 
 impl Objects {
@@ -66,9 +75,8 @@ impl Objects {
         let builder = services::Oss::default().root("/").bucket(bucket).endpoint(&endpoint);
         let builder = builder.addressing_style(style).skip_signature();
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        let transport = Transport { inner, signer, metadata: HeaderMap::new() };
-        let dal = Dal::over(operator, HttpTransporter::new(transport.clone()), location.redacted());
-        Ok(Self::new(dal, prefix, CAPABILITIES, Some(transport)))
+        let transport = Transport::new(inner, Provider::Oss { signer }, &LIMITS);
+        Ok(Self::new(operator, transport, location.redacted(), format!("{endpoint}/{bucket}"), prefix, CAPABILITIES))
     }
 }
 

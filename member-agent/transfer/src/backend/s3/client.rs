@@ -17,6 +17,7 @@ use super::checksum::{self, Header, Part, Sum};
 use super::options;
 use super::response::{advice, element, expected_region, in_s3_namespace};
 use crate::TransferError;
+use crate::backend::advice::POLICY;
 use crate::backend::calls::Calls;
 use crate::backend::http::{
     COMPLETE_LIMIT, REQUEST_LIMIT, Watchdog, body_limit, changes, client, innermost, retried, timed_out,
@@ -56,7 +57,7 @@ const COPY_SOURCE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remov
 
 /// A successful response.
 pub(super) struct Reply {
-    headers: header::HeaderMap,
+    pub(super) headers: header::HeaderMap,
     body: Bytes,
 }
 
@@ -86,7 +87,7 @@ struct Request<'a> {
     /// The path for error messages.
     path: &'a str,
     method: Method,
-    headers: Vec<(&'static str, String)>,
+    headers: Vec<(&'a str, String)>,
     body: Bytes,
     /// How long it may go without progress.
     limit: Duration,
@@ -103,7 +104,7 @@ impl<'a> Request<'a> {
     }
 
     /// Sets the body and the signed headers.
-    fn sending(self, headers: &[Header], body: Bytes) -> Self {
+    fn sending(self, headers: &[(&'a str, String)], body: Bytes) -> Self {
         Self { headers: headers.to_vec(), limit: body_limit(MAX_BUFFERED.min(body.len() as u64)), body, ..self }
     }
 
@@ -116,7 +117,7 @@ impl<'a> Request<'a> {
 /// Signs one try of a request.
 struct Signer<'a> {
     bucket: &'a Bucket,
-    headers: &'a [Header],
+    headers: &'a [(&'a str, String)],
 }
 
 impl<'a> Signer<'a> {
@@ -262,7 +263,7 @@ impl Client {
     async fn transmit(
         &self,
         request: &Request<'_>,
-        headers: &[Header],
+        headers: &[(&str, String)],
         url: Url,
     ) -> Result<(StatusCode, Reply), TransferError> {
         let Request { op, path, limit, most, .. } = *request;
@@ -292,7 +293,7 @@ impl Client {
     }
 
     /// The headers of a request that creates an object.
-    fn creating(&self, headers: &[Header]) -> Vec<Header> {
+    fn creating<'a>(&self, headers: &[(&'a str, String)]) -> Vec<(&'a str, String)> {
         [headers, &self.object_headers].concat()
     }
 
@@ -342,9 +343,7 @@ impl Client {
             }
             (400, _) if is_busy => TransferError::Server { op, backend, path, status: 429, code },
             (403, "" | "AccessDenied") => TransferError::Denied { op, backend, path },
-            (403, _) => {
-                TransferError::Refused { op, backend, path, code, advice: "check the account and the bucket's policy" }
-            }
+            (403, _) => TransferError::Refused { op, backend, path, code, advice: POLICY },
             (404, _) => TransferError::NotFound { op, backend, path },
             (405, _) => TransferError::ReadOnly { op, backend, path },
             (412, _) => TransferError::Changed { backend, path },
@@ -421,7 +420,7 @@ impl Client {
         self.head_with(key, path, &[("x-amz-checksum-mode", "ENABLED".to_owned())]).await
     }
 
-    async fn head_with(&self, key: &str, path: &str, headers: &[Header]) -> Result<Reply, TransferError> {
+    async fn head_with(&self, key: &str, path: &str, headers: &[(&str, String)]) -> Result<Reply, TransferError> {
         let request = || Request::new("stat", path, Method::HEAD).sending(headers, Bytes::new());
         let sign = |signer: &Signer<'_>| signer.sign(signer.bucket.head_object(self.credentials(), key));
         match self.send(request(), sign).await {
@@ -473,7 +472,7 @@ impl Client {
         to: &str,
         path: &str,
         size: u64,
-        metadata: Option<Vec<Header>>,
+        metadata: Option<Vec<(&str, String)>>,
     ) -> Result<(), TransferError> {
         let mut headers = Vec::new();
         if let Some(metadata) = metadata {
@@ -489,7 +488,7 @@ impl Client {
         path: &str,
         source: &str,
         size: u64,
-        mut headers: Vec<Header>,
+        mut headers: Vec<(&str, String)>,
     ) -> Result<(), TransferError> {
         headers.push(("x-amz-copy-source", utf8_percent_encode(source, COPY_SOURCE).to_string()));
         let request = Request::new("copy", path, Method::PUT).sending(&self.creating(&headers), Bytes::new());
@@ -512,6 +511,16 @@ impl Client {
         let mut reply = self.send(request, sign).await?;
         let body = std::mem::take(&mut reply.body);
         Ok((reply, body))
+    }
+
+    /// An object's tags, as XML.
+    pub(super) async fn tagging(&self, key: &str, path: &str) -> Result<Bytes, TransferError> {
+        let sign = |signer: &Signer<'_>| {
+            let mut action = signer.bucket.get_object(self.credentials(), key);
+            action.query_mut().insert("tagging", "");
+            signer.sign(action)
+        };
+        Ok(self.send(Request::new("read tags", path, Method::GET), sign).await?.body)
     }
 
     /// A range of an object; with an ETag, of exactly that version.
@@ -545,7 +554,7 @@ impl Client {
         &self,
         key: &str,
         path: &str,
-        headers: &[Header],
+        headers: &[(&str, String)],
         body: Bytes,
     ) -> Result<Reply, TransferError> {
         let request = Request::new("write", path, Method::PUT).sending(&self.creating(headers), body);
@@ -585,7 +594,12 @@ impl Client {
         }
     }
 
-    pub(super) async fn begin(&self, key: &str, path: &str, headers: &[Header]) -> Result<String, TransferError> {
+    pub(super) async fn begin(
+        &self,
+        key: &str,
+        path: &str,
+        headers: &[(&str, String)],
+    ) -> Result<String, TransferError> {
         let request = Request::new("write", path, Method::POST).sending(&self.creating(headers), Bytes::new());
         let reply = self
             .send(request, |signer| signer.sign(signer.bucket.create_multipart_upload(self.credentials(), key)))
@@ -611,7 +625,7 @@ impl Client {
         path: &str,
         upload: &str,
         number: u32,
-        headers: &[Header],
+        headers: &[(&str, String)],
         body: Bytes,
     ) -> Result<Reply, TransferError> {
         let part = u16::try_from(number + 1).map_err(|_| self.malformed("write", path, "too many parts"))?;

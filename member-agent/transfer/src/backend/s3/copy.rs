@@ -8,9 +8,12 @@ use std::sync::atomic::Ordering;
 
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
-use super::{S3Backend, etag_of, file_of, is_link, sum_of, tag_of};
+use super::attributes::{has_tags, joined};
+use super::client::Reply;
+use super::{S3Backend, checksum, etag_of, file_of, is_link, metadata, sum_of, tag_of};
 use crate::TransferError;
-use crate::backend::types::{Tag, Written};
+use crate::backend::attributes::Attributes;
+use crate::backend::types::{Tag, Written, if_possible};
 
 /// The largest object that one request copies (Amazon S3 API reference, CopyObject).
 pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;
@@ -50,11 +53,49 @@ impl S3Backend {
             }
             Err(error) => return Err(error),
         }
-        let copied = self.client.head_with_sum(&to, path.as_str()).await?;
-        let checked = match sum_of(&head) {
+        self.copied(path, &head, file.size).await.map(Some)
+    }
+
+    /// Copies the version `tag` of `from` to `to`, replacing its metadata and tags.
+    pub(super) async fn copy_as(
+        &self,
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        if file.size > MAX_SERVER_SIDE_COPY_BYTES || self.without_copies.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let (source, target) = (&self.key(from), &self.key(to));
+        let head = if_possible(self.client.head_with_sum(source, from.as_str()).await)?;
+        let Some(head) = head.filter(|head| !is_link(head) && tag_of(head, file.size) == *tag) else { return Ok(None) };
+        let mut own = metadata(file);
+        own.push(("x-amz-copy-source-if-match", etag_of(tag)));
+        if sum_of(&head).is_some() {
+            own.extend(checksum::upload_headers().into_iter().take(1));
+        }
+        if has_tags(&head) || !attributes.tags.is_empty() {
+            own.push(("x-amz-tagging-directive", "REPLACE".to_owned()));
+        }
+        let own = &own;
+        let copy = self.described(attributes, |described| async move {
+            self.client.copy_within(source, target, to.as_str(), file.size, Some(joined(own, &described))).await
+        });
+        match if_possible(copy.await)? {
+            Some(()) => self.copied(to, &head, file.size).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Compares the checksum of a new copy with that of its `source`.
+    async fn copied(&self, path: &RelativePath, source: &Reply, size: u64) -> Result<Written, TransferError> {
+        let copied = self.client.head_with_sum(&self.key(path), path.as_str()).await?;
+        let checked = match sum_of(source) {
             Some(sum) => self.confirmed(path, sum, sum_of(&copied)).await?,
             None => false,
         };
-        Ok(Some(Written { tag: tag_of(&copied, file.size), checked }))
+        Ok(Written { tag: tag_of(&copied, size), checked })
     }
 }

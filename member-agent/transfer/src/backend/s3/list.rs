@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use jiff::Timestamp;
 use rusty_s3::actions::list_objects_v2::ListObjectsContent;
 use tokio::sync::mpsc;
 
-use super::{CONCURRENT_HEADS, DEFAULT_MODE, PROBE, S3Backend, tag};
+use super::{CONCURRENT_HEADS, DEFAULT_MODE, S3Backend, tag};
 use crate::TransferError;
 use crate::backend::StorageBackend as _;
-use crate::backend::types::{Detail, Found, Tag, if_present};
+use crate::backend::types::{Detail, Found, Tag, if_present, is_probe};
 
 impl S3Backend {
     /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.
@@ -85,31 +86,49 @@ impl S3Backend {
         let path = match RelativePath::parse(directory.unwrap_or(below)) {
             Ok(path) => path,
             Err(error) => {
-                self.skipped.record(below.escape_debug(), error);
+                self.skipped.record(below, error);
                 return Ok(None);
             }
         };
+        let modified = object.last_modified.and_then(|time| time.parse::<Timestamp>().ok());
+        let mtime_ns = modified.and_then(|time| i64::try_from(time.as_nanosecond()).ok()).unwrap_or(0);
+        let etag = object.etag.unwrap_or_default();
         if directory.is_some() {
             if size > 0 {
-                self.skipped.record(below.escape_debug(), "its key ends in `/` but it holds data");
+                self.skipped.record(below, "its key ends in `/` but it holds data");
             }
             let mode = if detail == Detail::Full { self.directory_mode(&path).await? } else { None };
             let entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };
-            return Ok(Some(Found { path, entry, tag: Tag(String::new()) }));
+            // All markers have the ETag of no bytes.
+            return Ok(Some(Found { path, entry, tag: Tag(format!("{}@{mtime_ns}", etag.trim_matches('"'))) }));
+        }
+        let is_cold = matches!(object.storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE"));
+        let is_archived = is_cold && !self.is_restored(&path).await?;
+        if is_archived {
+            self.skipped.record_archived(&path);
         }
         // Some servers list no ETags: their objects are inspected one by one.
-        match object.etag.filter(|etag| detail == Detail::Tags && !etag.is_empty()) {
-            Some(etag) => {
-                let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };
-                Ok(Some(Found { path, entry: Entry::File(file), tag: tag(&etag, size) }))
+        if detail == Detail::Full || etag.is_empty() {
+            match self.stat(&path).await {
+                // The target of an archived link cannot be read.
+                Err(TransferError::Refused { .. }) if is_archived => {}
+                found => return if_present(found),
             }
-            None => if_present(self.stat(&path).await),
+        }
+        let file = File { size, mtime_ns, mode: DEFAULT_MODE, digest: None };
+        Ok(Some(Found { path, entry: Entry::File(file), tag: tag(&etag, size) }))
+    }
+
+    /// Whether an object of an archive class has a readable copy for now.
+    async fn is_restored(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        match self.client.head(&self.key(path), path.as_str()).await {
+            Ok(head) => {
+                Ok(head.header("x-amz-restore").is_some_and(|state| state.contains("ongoing-request=\"false\"")))
+            }
+            Err(TransferError::NotFound { .. } | TransferError::Denied { .. } | TransferError::Refused { .. }) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
         }
     }
-}
-
-/// Whether a key is that of a probe object.
-fn is_probe(key: &str) -> bool {
-    let id = key.rsplit('/').next().and_then(|name| name.strip_prefix(PROBE));
-    id.is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

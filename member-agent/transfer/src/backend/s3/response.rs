@@ -1,5 +1,7 @@
 //! Reading the XML of S3 responses, which compatible stores write in their own ways.
 
+use crate::backend::advice::{ARCHIVED, ARCHIVED_CODE, CLOCK, KMS, REGION};
+
 /// The text of the first element of this name.
 pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
@@ -28,14 +30,14 @@ pub(super) fn expected_region<'a>(header: Option<&'a str>, xml: &'a str) -> Opti
 pub(super) fn advice(code: &str, xml: &str) -> Option<&'static str> {
     let message = element(xml, "Message").unwrap_or_default();
     let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
-    if code == "InvalidObjectState" {
-        Some("the object is archived; restore it in the store first")
+    if code == ARCHIVED_CODE {
+        Some(ARCHIVED)
     } else if code == "RequestTimeTooSkewed" || mentions(&["Request has expired", "not yet valid", "not valid yet"]) {
-        Some("the clocks of this machine and the store differ; synchronize them")
+        Some(CLOCK)
     } else if code.starts_with("KMS.") || mentions(&["kms:", "KMS"]) {
-        Some("check that the KMS key is enabled and that the credentials may use it (kms:Decrypt, kms:GenerateDataKey)")
+        Some(KMS)
     } else if matches!(code, "PermanentRedirect" | "IllegalLocationConstraintException") {
-        Some("the bucket is in another region; correct the options `endpoint` and `region`")
+        Some(REGION)
     } else {
         None
     }

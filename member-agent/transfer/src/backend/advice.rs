@@ -1,0 +1,17 @@
+//! The remedies that [`TransferError::Refused`](crate::TransferError::Refused) gives for a store's refusals.
+
+/// The code of the error for reading an archived object, on every store.
+pub const ARCHIVED_CODE: &str = "InvalidObjectState";
+
+pub(super) const ARCHIVED: &str = "the object is archived; restore it in the store first";
+pub(super) const CLOCK: &str = "the clocks of this machine and the store differ; synchronize them";
+pub(super) const KMS: &str =
+    "check that the KMS key is enabled and that the credentials may use it (kms:Decrypt, kms:GenerateDataKey)";
+pub(super) const REGION: &str = "the bucket is in another region; correct the options `endpoint` and `region`";
+pub(super) const POLICY: &str = "check the account and the bucket's policy";
+
+/// The remedy that another agent sent as `text`, or the most general one.
+#[must_use]
+pub fn from_text(text: &str) -> &'static str {
+    [ARCHIVED, CLOCK, KMS, REGION].into_iter().find(|known| *known == text).unwrap_or(POLICY)
+}

@@ -1,0 +1,274 @@
+//! What an object store keeps with an object besides its contents, and how much of that fits into another store.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use http::HeaderMap;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+
+/// The content types that stores report for an object without one. The first is written.
+const UNTYPED: [&str; 2] = ["application/octet-stream", "binary/octet-stream"];
+/// Metadata that describes the entry itself: its time, mode and kind.
+const OWN_KEYS: [&str; 6] = ["mtime", "fluvial-mode", "fluvial_mode", "fluvial-kind", "fluvial_kind", "hdi_isfolder"];
+/// The room that is left for those keys.
+const OWN_BYTES: usize = 64;
+/// The longest content header. S3 allows 8 KiB for all headers of a request.
+const MAX_HEADER_BYTES: usize = 2048;
+/// The limits on tags, which S3, Azure and OSS share.
+const MAX_TAGS: usize = 10;
+const MAX_TAG_KEY: usize = 128;
+const MAX_TAG_VALUE: usize = 256;
+
+/// An object's content headers, user metadata and tags.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Attributes {
+    /// `Content-Type`; `None` also for the stores' defaults, such as `application/octet-stream`.
+    pub content_type: Option<String>,
+    /// `Content-Encoding`. Contents are always read and written as they are stored.
+    pub content_encoding: Option<String>,
+    /// `Cache-Control`.
+    pub cache_control: Option<String>,
+    /// `Content-Disposition`.
+    pub content_disposition: Option<String>,
+    /// `Content-Language`.
+    pub content_language: Option<String>,
+    /// User metadata, without Fluvial's own keys.
+    pub metadata: BTreeMap<String, String>,
+    /// Object tags.
+    pub tags: BTreeMap<String, String>,
+    /// A sentence on what could not be read from the source.
+    pub unread: Option<String>,
+}
+
+impl Attributes {
+    fn fields(&mut self) -> [(&'static str, &mut Option<String>); 5] {
+        [
+            ("content-type", &mut self.content_type),
+            ("content-encoding", &mut self.content_encoding),
+            ("cache-control", &mut self.cache_control),
+            ("content-disposition", &mut self.content_disposition),
+            ("content-language", &mut self.content_language),
+        ]
+    }
+
+    /// Collects the content headers, which `header` looks up by name, and the user's part of `metadata`.
+    pub(super) fn collect(
+        header: impl Fn(&str) -> Option<String>,
+        metadata: impl Iterator<Item = (String, String)>,
+    ) -> Self {
+        let mut found = Self { metadata: metadata.filter(|(name, _)| !is_own(name)).collect(), ..Self::default() };
+        for (name, field) in found.fields() {
+            *field = header(name).filter(|value| !value.is_empty());
+        }
+        found.content_type.take_if(|kind| UNTYPED.contains(&kind.as_str()));
+        found
+    }
+
+    /// Reads a response in which the names of user metadata begin with `prefix`.
+    pub(super) fn from_headers(headers: &HeaderMap, prefix: &str) -> Self {
+        let value = |name: &str| {
+            let values = headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+            values.collect::<Vec<_>>().join(",")
+        };
+        let named = |name: &str| Some((name.strip_prefix(prefix)?.to_owned(), value(name)));
+        Self::collect(|name| Some(value(name)), headers.keys().filter_map(|name| named(name.as_str())))
+    }
+
+    /// The content headers to write. There is always a type, so that no store guesses one.
+    pub(super) fn content_headers(&self) -> Vec<(&'static str, String)> {
+        let mut all = self.clone();
+        all.content_type.get_or_insert_with(|| UNTYPED[0].to_owned());
+        all.fields().into_iter().filter_map(|(name, value)| Some((name, value.take()?))).collect()
+    }
+
+    /// The headers of a request that creates an object.
+    pub(super) fn to_headers(&self, names: &HeaderNames) -> Vec<(String, String)> {
+        let content = self.content_headers().into_iter();
+        let content = content.map(|(name, value)| (format!("{}{name}", names.content), value));
+        let metadata = self.metadata.iter().map(|(name, value)| (format!("{}{name}", names.metadata), value.clone()));
+        let tags = (!self.tags.is_empty()).then(|| (names.tags.to_owned(), self.encoded_tags()));
+        content.chain(metadata).chain(tags).collect()
+    }
+
+    fn encoded_tags(&self) -> String {
+        let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+        let pairs = self.tags.iter().map(|(key, value)| format!("{}={}", encoded(key), encoded(value)));
+        pairs.collect::<Vec<_>>().join("&")
+    }
+
+    /// Takes the tags from a store's XML, or notes why the store did not give them.
+    pub(super) fn read_tags(&mut self, response: Result<&[u8], &str>) {
+        let parse = |xml| quick_xml::de::from_reader::<_, Tagging>(xml).map_err(|_| "the response cannot be parsed");
+        match response.and_then(parse) {
+            Ok(tagging) => self.tags = tagging.tag_set.tag.into_iter().map(|tag| (tag.key, tag.value)).collect(),
+            Err(why) => self.unread = Some(format!("its tags could not be read: {why}")),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tagging {
+    tag_set: TagSet,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TagSet {
+    tag: Vec<ObjectTag>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ObjectTag {
+    key: String,
+    value: String,
+}
+
+fn is_own(name: &str) -> bool {
+    OWN_KEYS.iter().any(|own| own.eq_ignore_ascii_case(name))
+}
+
+/// How a store names attributes in requests.
+pub(super) struct HeaderNames {
+    /// The prefix of content headers.
+    pub(super) content: &'static str,
+    /// The prefix of user metadata.
+    pub(super) metadata: &'static str,
+    /// The header that holds the tags.
+    pub(super) tags: &'static str,
+}
+
+/// The documented limits of a kind of store.
+pub(super) struct Limits {
+    pub(super) headers: HeaderNames,
+    /// What a metadata name may hold besides letters and digits. The first character replaces all others.
+    pub(super) name_punctuation: &'static str,
+    pub(super) names_begin_with_digits: bool,
+    /// For all names and values of user metadata together.
+    pub(super) metadata_bytes: usize,
+    /// What a tag may hold besides letters and digits; `None` if the store has no tags.
+    pub(super) tag_punctuation: Option<&'static str>,
+    /// Whether content headers and tags may hold more than ASCII.
+    pub(super) unicode: bool,
+}
+
+/// The punctuation that HTTP allows in the name of a header.
+pub(super) const HEADER_PUNCTUATION: &str = "-_.!#$%&'*+^`|~";
+
+impl Limits {
+    fn metadata_name(&self, name: &str) -> String {
+        let filler = &self.name_punctuation[..1];
+        let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !self.name_punctuation.contains(c), filler);
+        let begins_well = name.starts_with(|c: char| self.names_begin_with_digits || !c.is_ascii_digit());
+        format!("{}{}", if begins_well { "" } else { filler }, name.to_ascii_lowercase())
+    }
+
+    fn takes_tag(&self, key: &str, value: &str) -> bool {
+        let punctuation = self.tag_punctuation.unwrap_or_default();
+        let allowed = |c: char| (c.is_alphanumeric() && (self.unicode || c.is_ascii())) || punctuation.contains(c);
+        (1..=MAX_TAG_KEY).contains(&key.chars().count())
+            && value.chars().count() <= MAX_TAG_VALUE
+            && !key.starts_with("aws:")
+            && key.chars().chain(value.chars()).all(allowed)
+    }
+
+    fn fit_metadata(&self, given: &BTreeMap<String, String>, notes: &mut Vec<String>) -> BTreeMap<String, String> {
+        let (mut kept, mut room) = (BTreeMap::new(), self.metadata_bytes - OWN_BYTES);
+        for (name, value) in given {
+            let spelled = self.metadata_name(name);
+            let is_plain = value.trim() == value && value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+            let value = if is_plain { value.clone() } else { format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(value)) };
+            if is_own(&spelled) || kept.contains_key(&spelled) || (spelled != *name && given.contains_key(&spelled)) {
+                notes.push(format!("metadata {name:?} is left out, because the name {spelled:?} is taken"));
+                continue;
+            }
+            // MinIO counts the prefix too.
+            let Some(left) = room.checked_sub(self.headers.metadata.len() + spelled.len() + value.len()) else {
+                notes.push(format!("metadata {name:?} is left out: the store allows {} bytes", self.metadata_bytes));
+                continue;
+            };
+            room = left;
+            notes.extend((spelled != *name).then(|| format!("metadata {name:?} is renamed to {spelled:?}")));
+            notes.extend((!is_plain).then(|| format!("the value of metadata {name:?} is encoded as in RFC 2047")));
+            kept.insert(spelled, value);
+        }
+        kept
+    }
+}
+
+/// What one store takes: its documented limits, and the tags that it has refused.
+pub(super) struct AttributeSupport {
+    pub(super) limits: &'static Limits,
+    without_tags: AtomicBool,
+    invalid_tags: Mutex<HashSet<blake3::Hash>>,
+}
+
+impl AttributeSupport {
+    pub(super) fn new(limits: &'static Limits) -> Self {
+        Self { limits, without_tags: AtomicBool::new(false), invalid_tags: Mutex::default() }
+    }
+
+    /// Records that a write of `sent` succeeded only without tags. `error` holds the code of the failed attempt.
+    pub(super) fn tags_refused(&self, sent: &Attributes, error: &str) {
+        if error.contains("InvalidTag") {
+            let tags = blake3::hash(sent.encoded_tags().as_bytes());
+            self.invalid_tags.lock().unwrap_or_else(PoisonError::into_inner).insert(tags);
+        } else {
+            self.without_tags.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn has_refused_tags(&self, kept: &Attributes) -> bool {
+        let tags = blake3::hash(kept.encoded_tags().as_bytes());
+        self.without_tags.load(Ordering::Relaxed)
+            || self.invalid_tags.lock().unwrap_or_else(PoisonError::into_inner).contains(&tags)
+    }
+
+    /// What is written of `given`.
+    pub(super) fn kept(&self, given: &Attributes) -> Attributes {
+        self.fit(given).0
+    }
+
+    /// How that differs from what the source has. Values are not quoted: they may be confidential.
+    pub(super) fn dropped(&self, given: &Attributes) -> Option<String> {
+        Some(self.fit(given).1.join("; ")).filter(|notes| !notes.is_empty())
+    }
+
+    fn fit(&self, given: &Attributes) -> (Attributes, Vec<String>) {
+        let (limits, mut kept) = (self.limits, given.clone());
+        let mut notes: Vec<String> = kept.unread.take().into_iter().collect();
+        let forbidden = |c: char| c.is_control() || !(limits.unicode || c.is_ascii());
+        for (name, field) in kept.fields() {
+            if field.take_if(|value| value.len() > MAX_HEADER_BYTES || value.contains(forbidden)).is_some() {
+                notes.push(format!("{name} is left out: it is too long or has characters that the store forbids"));
+            }
+        }
+        kept.metadata = limits.fit_metadata(&given.metadata, &mut notes);
+        kept.tags.clear();
+        if limits.tag_punctuation.is_none() && !given.tags.is_empty() {
+            notes.push("its tags are left out: the store has none".to_owned());
+            return (kept, notes);
+        }
+        for (key, value) in &given.tags {
+            if kept.tags.len() < MAX_TAGS && limits.takes_tag(key, value) {
+                kept.tags.insert(key.clone(), value.clone());
+            } else {
+                notes.push(format!(
+                    "tag {key:?} is left out: the store limits the number, length and characters of tags"
+                ));
+            }
+        }
+        if !kept.tags.is_empty() && self.has_refused_tags(&kept) {
+            kept.tags.clear();
+            notes.push(
+                "its tags are left out: the store refused them, or the credentials may not write tags".to_owned(),
+            );
+        }
+        (kept, notes)
+    }
+}

@@ -1,0 +1,21 @@
+//! Opens a location as a target that is updated in place.
+
+use std::sync::Arc;
+
+use super::StorageBackend;
+use super::local::in_place::InPlace;
+use crate::TransferError;
+use crate::location::Location;
+
+impl Location {
+    /// Opens the backend as a target that others read and write meanwhile. Every file appears whole, and at once.
+    ///
+    /// # Errors
+    /// As [`Location::open`].
+    pub fn open_in_place(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+        match self.split()? {
+            ("file", rest) => Ok(Arc::new(InPlace::new(self.directory(rest)?))),
+            _ => self.open_target(),
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Changes to a tree that others use meanwhile.
+//!
+//! Every change goes through the descriptor of its directory, opened one component at a time without following links, so
+//! replacing a parent with a symlink cannot redirect it. Only the root may be a link.
+
+use std::fs::{self, File as FsFile, Metadata, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use fluvial_base::manifest::{File, RelativePath};
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, open, openat, renameat};
+use nix::sys::stat::{Mode, mkdirat};
+use nix::unistd::{UnlinkatFlags, geteuid, symlinkat, unlinkat};
+
+use super::files::{mtime_of, tag_of};
+use super::write;
+use crate::backend::types::{Tag, Written, written_mode};
+
+/// Held while a directory's mode is changed, so that a temporary mode is never restored as the real one.
+static MODES: Mutex<()> = Mutex::new(());
+
+/// An open directory of a tree.
+pub(super) struct Directory(FsFile);
+
+/// Turns "there is no such entry in the tree" into `None`. What lies behind a symlink is not in the tree.
+pub(super) fn if_inside<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        Err(error) if error.raw_os_error() == Some(nix::libc::ELOOP) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Runs a call that changes `directories`. Those that are read-only are writable for their owner during the call.
+fn changing<T>(directories: &[&Directory], call: impl Fn() -> nix::Result<T>) -> io::Result<T> {
+    match call() {
+        Err(Errno::EACCES) => {}
+        done => return Ok(done?),
+    }
+    let _modes = MODES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut opened = Vec::new();
+    for Directory(directory) in directories {
+        if let Ok(before) = directory.metadata()
+            && before.mode() & 0o200 == 0
+            && directory.set_permissions(Permissions::from_mode(before.mode() | 0o200)).is_ok()
+        {
+            opened.push((directory, before.permissions()));
+        }
+    }
+    let done = call();
+    opened.into_iter().try_for_each(|(directory, before)| directory.set_permissions(before))?;
+    Ok(done?)
+}
+
+impl Directory {
+    /// Opens a directory of the tree at `root`. With `create`, missing ones are made; nothing is removed for them.
+    pub(super) fn open(root: &Path, path: &RelativePath, create: bool) -> io::Result<Self> {
+        let open_root = || open(root, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
+        let top = match open_root() {
+            Err(Errno::ENOENT) if create => fs::create_dir_all(root).and_then(|()| Ok(open_root()?))?,
+            top => top?,
+        };
+        path.components().try_fold(Self(top.into()), |at, name| match at.entry(name, OFlag::O_DIRECTORY) {
+            Err(error) if create && error.kind() == ErrorKind::NotFound => {
+                match changing(&[&at], || mkdirat(&at.0, name, Mode::from_bits_truncate(0o777))) {
+                    Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+                    _ => at.entry(name, OFlag::O_DIRECTORY).map(Self),
+                }
+            }
+            below => below.map(Self),
+        })
+    }
+
+    /// Opens the directory that holds `path`, and returns the name in it.
+    pub(super) fn holding<'a>(root: &Path, path: &'a RelativePath, create: bool) -> io::Result<(Self, &'a str)> {
+        let (parent, name) = path.parent().zip(path.name()).ok_or(ErrorKind::InvalidInput)?;
+        Ok((Self::open(root, &parent, create)?, name))
+    }
+
+    pub(super) fn entry(&self, name: &str, flags: OFlag) -> io::Result<FsFile> {
+        let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+        Ok(openat(&self.0, name, flags, Mode::empty())?.into())
+    }
+
+    pub(super) fn metadata(&self, name: &str) -> io::Result<Option<Metadata>> {
+        if_inside(self.entry(name, OFlag::O_PATH).and_then(|entry| entry.metadata()))
+    }
+
+    pub(super) fn set_mode(&self, mode: u32) -> io::Result<()> {
+        let _modes = MODES.lock().unwrap_or_else(PoisonError::into_inner);
+        // Only the owner may set a mode, even the same one.
+        if self.0.metadata()?.mode() & 0o7777 == mode {
+            return Ok(());
+        }
+        self.0.set_permissions(Permissions::from_mode(mode))
+    }
+
+    /// Creates a sparse file of `size` bytes that only its owner can open.
+    pub(super) fn create(&self, name: &str, size: u64) -> io::Result<FsFile> {
+        let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+        let file = FsFile::from(changing(&[self], || openat(&self.0, name, flags, Mode::S_IRUSR | Mode::S_IWUSR))?);
+        file.set_len(size)?;
+        Ok(file)
+    }
+
+    pub(super) fn symlink(&self, name: &str, target: &str) -> io::Result<()> {
+        changing(&[self], || symlinkat(target, &self.0, name))
+    }
+
+    /// Removes a file, a link or an empty directory, if it is there.
+    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+        let Some(found) = self.metadata(name)? else { return Ok(()) };
+        let kind = if found.is_dir() { UnlinkatFlags::RemoveDir } else { UnlinkatFlags::NoRemoveDir };
+        if_inside(changing(&[self], || unlinkat(&self.0, name, kind))).map(drop)
+    }
+
+    /// Moves `old` of `from` here. If that replaces a file, the entry is made durable first: through `file`, or for a
+    /// link through its directory.
+    pub(super) fn move_in(&self, from: &Self, old: &str, new: &str, file: Option<&FsFile>) -> io::Result<()> {
+        match self.metadata(new)? {
+            Some(found) if found.is_dir() => self.remove(new)?,
+            Some(_) => file.unwrap_or(&from.0).sync_all()?,
+            None => {}
+        }
+        changing(&[from, self], || renameat(&from.0, old, &self.0, new))
+    }
+}
+
+/// Opens the regular file at `path` if it is the version `tag`.
+fn open_version<'a>(
+    root: &Path,
+    path: &'a RelativePath,
+    tag: &Tag,
+) -> io::Result<Option<(Directory, &'a str, FsFile)>> {
+    let Some((directory, name)) = if_inside(Directory::holding(root, path, false))? else { return Ok(None) };
+    let Some(opened) = if_inside(directory.entry(name, OFlag::O_RDONLY))? else { return Ok(None) };
+    let found = opened.metadata()?;
+    Ok((found.is_file() && tag_of(&found) == *tag).then_some((directory, name, opened)))
+}
+
+fn has_mode_and_time(found: &Metadata, file: &File) -> bool {
+    found.mode() & 0o7777 == written_mode(file.mode) && mtime_of(found) == file.mtime_ns
+}
+
+/// Whether this process can change a file, and would change no other name of it, which may be outside the tree.
+fn is_changeable(found: &Metadata) -> bool {
+    found.nlink() == 1 && (geteuid().is_root() || geteuid().as_raw() == found.uid())
+}
+
+/// Gives the version `tag` of `path` the mode and time of `file`, if possible. `None` if that version is not there.
+pub(super) fn adopt(root: &Path, path: &RelativePath, tag: &Tag, file: &File) -> io::Result<Option<Tag>> {
+    let Some((_, _, opened)) = open_version(root, path, tag)? else { return Ok(None) };
+    let found = opened.metadata()?;
+    if has_mode_and_time(&found, file) || !is_changeable(&found) {
+        return Ok(Some(tag.clone()));
+    }
+    write::finish(&opened, file, true).map(Some)
+}
+
+/// Renames the version `tag` of `from`, and gives it the mode and time of `file`. `None` if that is not possible.
+pub(super) fn rename(
+    root: &Path,
+    from: &RelativePath,
+    tag: &Tag,
+    to: &RelativePath,
+    file: &File,
+) -> io::Result<Option<Written>> {
+    let version = match open_version(root, from, tag) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
+        version => version?,
+    };
+    let Some((source, old, opened)) = version else { return Ok(None) };
+    let found = opened.metadata()?;
+    if found.len() != file.size || !is_changeable(&found) {
+        return Ok(None);
+    }
+    let Some((target, new)) = if_inside(Directory::holding(root, to, true))? else { return Ok(None) };
+    // At neither name may the file allow more than it should there.
+    let narrowed = found.mode() & written_mode(file.mode);
+    if narrowed != found.mode() & 0o7777 {
+        opened.set_permissions(Permissions::from_mode(narrowed))?;
+    }
+    if target.move_in(&source, old, new, Some(&opened)).is_err() {
+        // Another file system, or something in the way. Writing the file either works or gives the reason.
+        if narrowed != found.mode() & 0o7777 {
+            opened.set_permissions(found.permissions())?;
+        }
+        return Ok(None);
+    }
+    let is_same = target.metadata(new)?.is_some_and(|moved| {
+        (moved.ino(), moved.len(), mtime_of(&moved)) == (found.ino(), found.len(), mtime_of(&found))
+    });
+    is_same.then(|| write::finish(&opened, file, true).map(|tag| Written { tag, checked: true })).transpose()
+}

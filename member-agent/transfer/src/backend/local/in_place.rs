@@ -1,0 +1,386 @@
+//! A directory that is updated while others read and write it.
+//!
+//! A file or link is written under a temporary name beside its own, then renamed. That name is also the id of a multipart
+//! upload. Nothing is replaced or removed except at the path that a call names.
+
+use std::any::Any;
+use std::collections::{HashMap, HashSet};
+use std::fs::File as FsFile;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_base::file_report::ReportedFile;
+use fluvial_base::manifest::{Entry, File, RelativePath};
+use nix::fcntl::OFlag;
+use tokio::sync::mpsc;
+
+use super::directory::{Directory, if_inside};
+use super::files::{is_temporary, tag_of, temporary_name};
+use super::{LocalBackend, write};
+use crate::TransferError;
+use crate::backend::StorageBackend;
+use crate::backend::attributes::Attributes;
+use crate::backend::calls::Calls;
+use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
+use crate::location::Access;
+
+/// A directory as a target that is always visible.
+pub(crate) struct InPlace {
+    tree: LocalBackend,
+    temporaries: Mutex<Temporaries>,
+}
+
+#[derive(Default)]
+struct Temporaries {
+    /// The temporary files that listings have seen, as they first saw them.
+    listed: HashMap<RelativePath, Tag>,
+    /// The uploads that were begun or continued here, and have not ended.
+    uploads: HashSet<String>,
+}
+
+impl InPlace {
+    pub(crate) fn new(root: PathBuf) -> Self {
+        let mut tree = LocalBackend::new(root).skipping(true);
+        tree.inner.calls = Calls::of(&tree.inner.name);
+        Self { tree, temporaries: Mutex::default() }
+    }
+
+    fn temporaries(&self) -> MutexGuard<'_, Temporaries> {
+        self.temporaries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs a blocking call with the root and `path`. An entry that is in the way is a refusal of this path only.
+    async fn run<T: Send + 'static>(
+        &self,
+        op: &'static str,
+        path: &RelativePath,
+        call: impl FnOnce(&Path, &RelativePath) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, TransferError> {
+        let below = path.clone();
+        self.tree.run(op, path, move |inner, _| call(&inner.root, &below)).await.map_err(|error| {
+            let TransferError::Io { source, .. } = &error else { return error };
+            let advice = match source.kind() {
+                ErrorKind::NotADirectory => "a file or a symbolic link is where a directory is needed; move it away",
+                ErrorKind::DirectoryNotEmpty => "a directory that holds other files has this name; move it away",
+                _ => return error,
+            };
+            let (backend, code) = (self.name().to_owned(), format!("{:?}", source.kind()));
+            TransferError::Refused { op, backend, path: path.to_string(), code, advice }
+        })
+    }
+
+    /// Removes the listed temporary files in `directory`, or all, unless somebody still writes them.
+    async fn remove_temporaries(&self, directory: Option<&RelativePath>) -> Result<(), TransferError> {
+        let abandoned: Vec<_> = {
+            let Temporaries { listed, uploads } = &mut *self.temporaries();
+            let is_abandoned = |path: &RelativePath| {
+                (directory.is_none() || path.parent().as_ref() == directory)
+                    && path.name().is_some_and(|name| !uploads.contains(name))
+            };
+            listed.extract_if(|path, _| is_abandoned(path)).collect()
+        };
+        for (path, tag) in abandoned {
+            self.run("remove", &path, move |root, path| {
+                let Some((directory, name)) = if_inside(Directory::holding(root, path, false))? else { return Ok(()) };
+                let is_idle = directory.metadata(name)?.is_some_and(|found| tag_of(&found) == tag);
+                if is_idle { directory.remove(name) } else { Ok(()) }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Calls `fill` with the directory of `path`, a new temporary name and the final one. A failure leaves no temporary file.
+fn with_temporary<T>(
+    root: &Path,
+    path: &RelativePath,
+    fill: impl FnOnce(&Directory, &str, &str) -> io::Result<T>,
+) -> io::Result<T> {
+    let ((directory, name), temporary) = (Directory::holding(root, path, true)?, temporary_name());
+    // If the removal fails too, the next pass finds a leftover.
+    fill(&directory, &temporary, name).inspect_err(|_| drop(directory.remove(&temporary)))
+}
+
+/// Gives a written file its mode, time and name.
+fn publish(directory: &Directory, temporary: &str, name: &str, out: &FsFile, file: &File) -> io::Result<Tag> {
+    write::finish(out, file, true)?;
+    directory.move_in(directory, temporary, name, Some(out))?;
+    // The rename changed the ctime.
+    Ok(tag_of(&out.metadata()?))
+}
+
+/// Opens the file of an upload, unless something else has been put in its place.
+fn open_upload(directory: &Directory, upload: &str) -> io::Result<FsFile> {
+    if !is_temporary(upload) {
+        return Err(ErrorKind::NotFound.into());
+    }
+    let out = directory.entry(upload, OFlag::O_WRONLY)?;
+    let found = out.metadata()?;
+    if found.is_file() && found.nlink() == 1 { Ok(out) } else { Err(ErrorKind::NotFound.into()) }
+}
+
+#[async_trait]
+impl StorageBackend for InPlace {
+    fn name(&self) -> &str {
+        self.tree.name()
+    }
+
+    async fn probe(&self, access: Access) -> Result<(), TransferError> {
+        if access == Access::Read {
+            return self.tree.probe(access).await;
+        }
+        self.run("probe", &RelativePath::root(), |root, top| match Directory::open(root, top, false) {
+            Err(error) if error.kind() == ErrorKind::NotFound => write::probe(root),
+            directory => {
+                let (directory, name) = (directory?, temporary_name());
+                let written = directory.create(&name, 0).and_then(|out| write::write_sparse(&out, 0, b"1"));
+                directory.remove(&name).and(written)
+            }
+        })
+        .await
+    }
+
+    async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        for Found { path, tag, .. } in self.tree.list_visible(found).await? {
+            self.temporaries().listed.entry(path).or_insert(tag);
+        }
+        Ok(())
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.tree.take_skipped()
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        self.tree.directory_mode(path).await
+    }
+
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(mode)).await
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        self.tree.as_any()
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        if path.is_root()
+            && let Some(mode) = self.directory_mode(path).await?
+        {
+            return Ok(Found { path: path.clone(), entry: Entry::Directory { mode }, tag: Tag(String::new()) });
+        }
+        self.tree.stat(path).await
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        self.tree.read(path, tag, offset, length).await
+    }
+
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        self.tree.tag_identifies_contents(tag)
+    }
+
+    fn verify_detail(&self) -> Detail {
+        self.tree.verify_detail()
+    }
+
+    fn part_limits(&self) -> PartLimits {
+        self.tree.part_limits()
+    }
+
+    fn refuses_name(&self, path: &RelativePath) -> Option<String> {
+        self.tree.refuses_name(path)
+    }
+
+    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
+        let file = *file;
+        self.run("write", path, move |root, path| {
+            with_temporary(root, path, |directory, temporary, name| {
+                let out = directory.create(temporary, file.size)?;
+                write::write_sparse(&out, 0, &data)?;
+                publish(directory, temporary, name, &out, &file)
+            })
+        })
+        .await
+    }
+
+    async fn copy_server_side(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        from: &dyn StorageBackend,
+        below: &RelativePath,
+        tag: &Tag,
+    ) -> Result<Option<Written>, TransferError> {
+        let Some(from) = from.downcast_ref::<LocalBackend>() else { return Ok(None) };
+        let ((source, _), file, tag) = (from.open_file(below).await?, *file, tag.clone());
+        self.run("copy", path, move |root, path| {
+            let is_listed = || source.metadata().map(|found| tag_of(&found) == tag && found.len() == file.size);
+            if !is_listed()? {
+                return Ok(None);
+            }
+            with_temporary(root, path, |directory, temporary, name| {
+                let out = directory.create(temporary, file.size)?;
+                write::copy_contents(&source, &out)?;
+                if !is_listed()? {
+                    return directory.remove(temporary).map(|()| None);
+                }
+                Ok(Some(Written { tag: publish(directory, temporary, name, &out, &file)?, checked: false }))
+            })
+        })
+        .await
+    }
+
+    async fn rename(
+        &self,
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        self.tree.rename(from, tag, to, file, attributes).await
+    }
+
+    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+        self.tree.adopt(path, tag, file).await
+    }
+
+    async fn begin(&self, path: &RelativePath, file: &File, _: &Attributes) -> Result<String, TransferError> {
+        let size = file.size;
+        let begun = self.run("write", path, move |root, path| {
+            with_temporary(root, path, |directory, temporary, _| {
+                directory.create(temporary, size).map(|_| temporary.to_owned())
+            })
+        });
+        let upload = begun.await?;
+        self.temporaries().uploads.insert(upload.clone());
+        Ok(upload)
+    }
+
+    async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError> {
+        let name = upload.to_owned();
+        let is_open = self.run("write", path, move |root, path| {
+            Ok(Directory::holding(root, path, false).and_then(|(directory, _)| open_upload(&directory, &name)).is_ok())
+        });
+        let is_open = is_open.await?;
+        self.temporaries().uploads.extend(is_open.then(|| upload.to_owned()));
+        Ok(is_open)
+    }
+
+    async fn put_part(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        _number: u32,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<String, TransferError> {
+        let upload = upload.to_owned();
+        self.run("write", path, move |root, path| {
+            let out = open_upload(&Directory::holding(root, path, false)?.0, &upload)?;
+            write::write_sparse(&out, offset, &data)?;
+            // A part must be durable before it is journaled.
+            out.sync_data()?;
+            Ok(String::new())
+        })
+        .await
+    }
+
+    async fn complete(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        file: &File,
+        _receipts: &[String],
+    ) -> Result<Tag, TransferError> {
+        self.temporaries().uploads.remove(upload);
+        let (upload, file) = (upload.to_owned(), *file);
+        self.run("write", path, move |root, path| {
+            let (directory, name) = Directory::holding(root, path, false)?;
+            publish(&directory, &upload, name, &open_upload(&directory, &upload)?, &file)
+        })
+        .await
+    }
+
+    async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
+        self.temporaries().uploads.remove(upload);
+        let upload = upload.to_owned();
+        self.run("abort", path, move |root, path| match if_inside(Directory::holding(root, path, false))? {
+            Some((directory, _)) if is_temporary(&upload) => directory.remove(&upload),
+            _ => Ok(()),
+        })
+        .await
+    }
+
+    async fn make_directory(&self, path: &RelativePath, _empty: bool) -> Result<(), TransferError> {
+        self.run("make directory", path, |root, path| Directory::open(root, path, true).map(drop)).await
+    }
+
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
+        let target = target.to_owned();
+        self.run("make link", path, move |root, path| {
+            with_temporary(root, path, |directory, temporary, name| {
+                directory.symlink(temporary, &target)?;
+                let link = directory.entry(temporary, OFlag::O_PATH)?;
+                directory.move_in(directory, temporary, name, None)?;
+                Ok(tag_of(&link.metadata()?))
+            })
+        })
+        .await
+    }
+
+    async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
+        // A rename is durable once its directory is.
+        let parents: HashSet<_> = paths.iter().filter_map(RelativePath::parent).collect();
+        self.tree.sync(&paths.iter().cloned().chain(parents).collect::<Vec<_>>()).await
+    }
+
+    async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
+        if path.is_root() {
+            return Ok(());
+        }
+        self.remove_temporaries(Some(path)).await?;
+        self.run("remove", path, |root, path| {
+            let Some((directory, name)) = if_inside(Directory::holding(root, path, false))? else { return Ok(()) };
+            match directory.remove(name) {
+                Err(error) if matches!(error.kind(), ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists) => Ok(()),
+                removed => removed,
+            }
+        })
+        .await
+    }
+
+    async fn remove_leftovers(&self) -> Result<(), TransferError> {
+        self.remove_temporaries(None).await
+    }
+
+    async fn remove_all(&self) -> Result<(), TransferError> {
+        self.tree.remove_all().await
+    }
+
+    async fn target_state(&self) -> Result<TargetState, TransferError> {
+        self.tree.inner.calls.ended(self.name()).await?;
+        self.run("stat", &RelativePath::root(), |root, _| match std::fs::read_dir(root) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(TargetState::Absent),
+            entries => Ok(if entries?.next().is_some() { TargetState::Partial } else { TargetState::Absent }),
+        })
+        .await
+    }
+
+    async fn commit(&self) -> Result<(), TransferError> {
+        self.make_directory(&RelativePath::root(), true).await?;
+        self.tree.commit().await
+    }
+}
