@@ -1,20 +1,24 @@
 //! The client side of a relay: a source read through another agent.
 
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_model::file_report::ReportedFile;
+use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, RelativePath};
 use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::Source;
-use fluvial_transfer::backend::{Detail, Found, Tag};
+use fluvial_transfer::backend::skipped::SkipLog;
+use fluvial_transfer::backend::{Attributes, Detail, Found, Tag, is_md5_tag};
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
-use super::wire::from_wire;
+use super::wire::{attributes_from_wire, error_of, from_wire, skipped_from_wire};
 
 /// Timeout for one response: a stat, or a 1 MiB chunk from a slow disk over a slow link.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -28,26 +32,81 @@ pub struct RelayBackend {
     client: RelayServiceClient,
     operation: String,
     source: u32,
+    /// The scheme of the source's URI; empty if it is not known.
+    scheme: String,
+    skipped: SkipLog,
+    /// An older agent gives the modes of an object store's directories only in listings: those other than the default.
+    listed_modes: Arc<Mutex<HashMap<RelativePath, u32>>>,
 }
 
 impl RelayBackend {
     /// Source number `source` of `operation`, with `name` for display.
     #[must_use]
     pub fn new(channel: Channel, name: String, operation: &str, source: u32) -> Self {
-        Self { name, client: RelayServiceClient::new(channel), operation: operation.to_owned(), source }
+        Self {
+            name,
+            client: RelayServiceClient::new(channel),
+            operation: operation.to_owned(),
+            source,
+            scheme: String::new(),
+            skipped: SkipLog::default(),
+            listed_modes: Arc::default(),
+        }
+    }
+
+    /// Names the scheme of the source's URI, which decides what its tags prove and whether it has attributes.
+    #[must_use]
+    pub fn with_scheme(self, scheme: &str) -> Self {
+        Self { scheme: scheme.to_owned(), ..self }
+    }
+
+    /// Records what listings skip in `skipped`.
+    pub(super) fn with_skip_log(self, skipped: SkipLog) -> Self {
+        Self { skipped, ..self }
+    }
+
+    fn is_object_store(&self) -> bool {
+        matches!(self.scheme.as_str(), "s3" | "oss" | "gs" | "azblob")
+    }
+
+    /// The attributes of a response. An older agent sends none.
+    fn attributes_of(&self, sent: Option<v1::RelayAttributes>) -> Attributes {
+        const UNREAD: &str =
+            "its content headers, user metadata and tags could not be read: upgrade the source's agent";
+        let unread =
+            || Attributes { unread: self.is_object_store().then(|| UNREAD.to_owned()), ..Attributes::default() };
+        sent.map_or_else(unread, attributes_from_wire)
+    }
+
+    fn stat_request(&self, path: &RelativePath, directory: bool) -> v1::RelayStatRequest {
+        v1::RelayStatRequest {
+            operation: self.operation.clone(),
+            source: self.source,
+            path: path.to_string(),
+            directory,
+        }
+    }
+
+    fn read_request(&self, path: &RelativePath, tag: Option<&Tag>, length: u64) -> v1::RelayReadRequest {
+        v1::RelayReadRequest {
+            operation: self.operation.clone(),
+            source: self.source,
+            path: path.to_string(),
+            tag: tag.map(|tag| tag.0.clone()).unwrap_or_default(),
+            length,
+            ..v1::RelayReadRequest::default()
+        }
+    }
+
+    async fn stat_entry(&self, path: &RelativePath, directory: bool) -> Result<Found, TransferError> {
+        const OP: &str = "stat";
+        let mut client = self.client.clone();
+        let entry = self.call(OP, path, client.stat(self.stat_request(path, directory))).await?;
+        from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))
     }
 
     fn failed(&self, op: &'static str, path: &RelativePath, status: &Status) -> TransferError {
-        let (backend, path) = (self.name.clone(), path.to_string());
-        match status.code() {
-            Code::NotFound => TransferError::NotFound { op, backend, path },
-            Code::Aborted => TransferError::Changed { backend, path },
-            Code::PermissionDenied | Code::Unauthenticated => TransferError::Denied { op, backend, path },
-            Code::FailedPrecondition | Code::InvalidArgument | Code::Unimplemented => {
-                TransferError::Server { op, backend, path, status: 400, code: status.message().to_owned() }
-            }
-            _ => TransferError::Unreachable { op, backend, why: status.message().to_owned() },
-        }
+        error_of(op, self.name.clone(), path.to_string(), status)
     }
 
     fn timeout_error(&self, op: &'static str, within: Duration) -> TransferError {
@@ -86,7 +145,7 @@ impl RelayBackend {
         &self,
         path: &RelativePath,
         request: v1::RelayReadRequest,
-    ) -> Result<(Option<Found>, Bytes), TransferError> {
+    ) -> Result<(Option<(Found, Attributes)>, Bytes), TransferError> {
         const OP: &str = "read";
         let length = usize::try_from(request.length).unwrap_or(usize::MAX);
         let mut client = self.client.clone();
@@ -94,7 +153,8 @@ impl RelayBackend {
         let (mut found, mut data) = (None, BytesMut::new());
         while let Some(chunk) = self.next(OP, path, &mut answers, ANSWER).await? {
             if let Some(entry) = chunk.found {
-                found = Some(from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?);
+                let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?;
+                found = Some((entry, self.attributes_of(chunk.attributes)));
             }
             if data.is_empty() && chunk.data.len() == length {
                 return Ok((found, chunk.data));
@@ -111,6 +171,14 @@ impl RelayBackend {
     }
 }
 
+/// Turns the answer of an older agent that lacks a call into `None`.
+fn if_implemented<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+    match result {
+        Err(TransferError::Server { status: 501, .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 #[async_trait]
 impl Source for RelayBackend {
     fn name(&self) -> &str {
@@ -124,13 +192,27 @@ impl Source for RelayBackend {
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         const OP: &str = "list";
         let root = RelativePath::root();
-        let tags_only = detail == Detail::Tags;
-        let request = v1::RelayListRequest { operation: self.operation.clone(), source: self.source, tags_only };
+        let prefer_tags = detail == Detail::Tags;
+        self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        let request = v1::RelayListRequest {
+            operation: self.operation.clone(),
+            source: self.source,
+            tags_only: prefer_tags && !self.is_object_store(),
+            prefer_tags,
+            with_skipped: true,
+        };
         let mut client = self.client.clone();
         let mut pages = self.call(OP, &root, client.list(request)).await?;
         while let Some(page) = self.next(OP, &root, &mut pages, NEXT_PAGE).await? {
+            self.skipped.extend(page.skipped.into_iter().map(skipped_from_wire));
             for entry in page.entries {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, &root))?;
+                if let Entry::Directory { mode } = entry.entry
+                    && mode != DIRECTORY_MODE
+                    && self.is_object_store()
+                {
+                    self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.path.clone(), mode);
+                }
                 if found.send(entry).await.is_err() {
                     return Ok(());
                 }
@@ -140,34 +222,88 @@ impl Source for RelayBackend {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        const OP: &str = "stat";
-        let request =
-            v1::RelayStatRequest { operation: self.operation.clone(), source: self.source, path: path.to_string() };
-        let mut client = self.client.clone();
-        let entry = self.call(OP, path, client.stat(request)).await?;
-        from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))
+        self.stat_entry(path, false).await
     }
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
-        match self.stat(path).await {
+        match self.stat_entry(path, true).await {
             Ok(Found { entry: Entry::Directory { mode }, .. }) => Ok(Some(mode)),
             Err(error) if error.is_transient() => Err(error),
             // Not every source has directories. One that cannot be read at all fails its listing.
-            _ => Ok(None),
+            _ => Ok(self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).get(path).copied()),
         }
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
-        let request = v1::RelayReadRequest {
+        let request = v1::RelayReadRequest { look: true, ..self.read_request(path, None, size) };
+        let (found, data) = self.read_all(path, request).await?;
+        Ok((found.ok_or_else(|| self.invalid_entry("read", path))?.0, data))
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.skipped.take()
+    }
+
+    fn source_detail(&self) -> Detail {
+        if self.is_object_store() { Detail::Tags } else { Detail::Full }
+    }
+
+    fn keeps_attributes(&self) -> bool {
+        self.is_object_store()
+    }
+
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        match self.scheme.as_str() {
+            "file" | "pvc" => !tag.0.is_empty(),
+            "s3" | "oss" => is_md5_tag(tag),
+            _ => false,
+        }
+    }
+
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
+        if !self.is_object_store() {
+            return Ok(Attributes::default());
+        }
+        let mut client = self.client.clone();
+        let sent = self.call("stat", path, client.get_attributes(self.stat_request(path, false))).await;
+        Ok(self.attributes_of(if_implemented(sent)?))
+    }
+
+    async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
+        const OP: &str = "hash";
+        let request = v1::RelayDigestRequest {
             operation: self.operation.clone(),
             source: self.source,
             path: path.to_string(),
-            length: size,
-            look: true,
-            ..v1::RelayReadRequest::default()
+            tag: tag.0.clone(),
+            size,
         };
+        let mut client = self.client.clone();
+        let Some(mut answers) = if_implemented(self.call(OP, path, client.digest(request)).await)? else {
+            return Ok(None);
+        };
+        while let Some(answer) = self.next(OP, path, &mut answers, ANSWER).await? {
+            if let Ok(digest) = answer.blake3[..].try_into() {
+                return Ok(Some(Digest::from_bytes(digest)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        let request = v1::RelayReadRequest { look: true, listed: true, ..self.read_request(path, Some(tag), size) };
         let (found, data) = self.read_all(path, request).await?;
-        Ok((found.ok_or_else(|| self.invalid_entry("read", path))?, data))
+        let (found, attributes) = found.ok_or_else(|| self.invalid_entry("read", path))?;
+        // An older agent reads whichever version it finds.
+        if found.tag != *tag {
+            return Err(TransferError::Changed { backend: self.name.clone(), path: path.to_string() });
+        }
+        Ok((found.entry, attributes, data))
     }
 
     async fn read(
@@ -177,15 +313,7 @@ impl Source for RelayBackend {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
-        let request = v1::RelayReadRequest {
-            operation: self.operation.clone(),
-            source: self.source,
-            path: path.to_string(),
-            tag: tag.map(|tag| tag.0.clone()).unwrap_or_default(),
-            offset,
-            length,
-            look: false,
-        };
+        let request = v1::RelayReadRequest { offset, ..self.read_request(path, tag, length) };
         self.read_all(path, request).await.map(|(_, data)| data)
     }
 }

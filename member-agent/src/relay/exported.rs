@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::RelativePath;
+use fluvial_model::file_report::ReportedFile;
+use fluvial_model::manifest::{Digest, Entry, RelativePath};
 use fluvial_model::uri::Uri;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::Source;
-use fluvial_transfer::backend::{Detail, Found, Tag};
+use fluvial_transfer::backend::skipped::SkipLog;
+use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -31,6 +33,7 @@ pub struct ExportedBackend {
     /// The PVC's namespace; `None` for a host directory.
     namespace: Option<String>,
     sharing: Arc<Sharing>,
+    skipped: SkipLog,
 }
 
 impl ExportedBackend {
@@ -38,13 +41,25 @@ impl ExportedBackend {
     #[must_use]
     pub fn claim(sharing: Arc<Sharing>, namespace: &str, uri: &Uri) -> Self {
         let path = format!("{}{}", uri.authority(), uri.path());
-        Self { name: format!("{uri} in namespace {namespace}"), path, namespace: Some(namespace.to_owned()), sharing }
+        Self {
+            name: format!("{uri} in namespace {namespace}"),
+            path,
+            namespace: Some(namespace.to_owned()),
+            sharing,
+            skipped: SkipLog::default(),
+        }
     }
 
     /// A folder that all machines of the cluster have.
     #[must_use]
     pub fn folder(sharing: Arc<Sharing>, uri: &Uri) -> Self {
-        Self { name: format!("{uri} of the cluster's machines"), path: uri.path().to_owned(), namespace: None, sharing }
+        Self {
+            name: format!("{uri} of the cluster's machines"),
+            path: uri.path().to_owned(),
+            namespace: None,
+            sharing,
+            skipped: SkipLog::default(),
+        }
     }
 
     /// The mount of a dataset's external engine.
@@ -55,6 +70,7 @@ impl ExportedBackend {
             path: format!("{ENGINE_EXPORT}{uid}"),
             namespace: None,
             sharing,
+            skipped: SkipLog::default(),
         }
     }
 
@@ -76,7 +92,7 @@ impl ExportedBackend {
             backend: self.name.clone(),
             why: none.to_owned(),
         })?;
-        Ok((exporter, RelayBackend::new(channel, self.name.clone(), &self.path, 0)))
+        Ok((exporter, RelayBackend::new(channel, self.name.clone(), &self.path, 0).with_skip_log(self.skipped.clone())))
     }
 
     /// Retries a request while no exporter is reachable, up to the timeout.
@@ -122,6 +138,27 @@ impl Source for ExportedBackend {
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         self.ask(|relay| async move { relay.fetch(path, size).await }).await
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.skipped.take()
+    }
+
+    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        !tag.0.is_empty() && !self.path.starts_with(ENGINE_EXPORT)
+    }
+
+    async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
+        self.ask(|relay| async move { relay.remote_digest(path, tag, size).await }).await
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        self.ask(|relay| async move { relay.read_listed(path, tag, size).await }).await
     }
 
     async fn read(

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_model::causes::chain;
+use fluvial_model::file_report::Reason;
 use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
@@ -16,12 +16,13 @@ use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use futures::TryStreamExt as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
-use super::wire::to_wire;
+use super::wire::{attributes_to_wire, skipped_to_wire, status, to_wire};
 use crate::engines::{EngineBackend, Engines};
 use crate::locate::is_below;
 use crate::memory::{CHUNK, MemoryLimit};
@@ -30,6 +31,8 @@ use crate::memory::{CHUNK, MemoryLimit};
 pub(super) const ENGINE_EXPORT: &str = "engine:";
 /// Entries per listing page, at about 200 bytes each.
 const PAGE: usize = 1000;
+/// Skipped entries per page. Their paths and messages can take several KiB each.
+const SKIPPED_PAGE: usize = 100;
 
 /// What is served for one migration.
 struct Serving {
@@ -177,24 +180,36 @@ impl Source {
         }
     }
 
-    async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, Status> {
+    /// Runs a call that reads at most one chunk, within the limit on concurrent reads.
+    async fn reading<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
         let Ok(_permit) = self.reads.acquire().await else {
             return Err(Status::unavailable("the agent is shutting down"));
         };
-        self.during(self.backend.read(path, tag, offset, length)).await
+        self.during(call).await
+    }
+
+    async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, Status> {
+        self.reading(self.backend.read(path, tag, offset, length)).await
+    }
+
+    /// The pages for what a listing has skipped meanwhile, and for `found`.
+    fn pages(&self, found: Vec<Found>, with_skipped: bool) -> Result<Vec<v1::RelayEntries>, Status> {
+        let skipped = self.backend.take_skipped();
+        // Such a caller would take an unreadable directory for an empty one.
+        if !with_skipped && let Some(file) = skipped.iter().find(|file| file.reason == Reason::Unreadable) {
+            return Err(Status::permission_denied(format!("{:?} cannot be read: {}", file.path, file.message)));
+        }
+        let skipped = skipped.chunks(SKIPPED_PAGE).map(|files| v1::RelayEntries {
+            entries: Vec::new(),
+            skipped: files.iter().map(skipped_to_wire).collect(),
+        });
+        let found = v1::RelayEntries { entries: found.into_iter().map(to_wire).collect(), skipped: Vec::new() };
+        Ok(skipped.chain([found]).collect())
     }
 }
 
-/// Maps a backend error to a gRPC status, which the client maps back.
-fn status(error: &TransferError) -> Status {
-    let message = chain(error);
-    match error {
-        TransferError::NotFound { .. } => Status::not_found(message),
-        TransferError::Changed { .. } => Status::aborted(message),
-        TransferError::Denied { .. } | TransferError::CredentialsRefused { .. } => Status::permission_denied(message),
-        error if error.is_transient() => Status::unavailable(message),
-        _ => Status::failed_precondition(message),
-    }
+fn changed(path: &RelativePath) -> Status {
+    Status::aborted(format!("{:?} changed since it was listed", path.as_str()))
 }
 
 fn path(text: &str) -> Result<RelativePath, Status> {
@@ -210,15 +225,16 @@ struct Reading {
     path: RelativePath,
     tag: Option<Tag>,
     found: Option<v1::RelayEntry>,
+    attributes: Option<v1::RelayAttributes>,
     at: u64,
     left: u64,
 }
 
 impl Reading {
     async fn next(mut self) -> Result<Option<(v1::RelayChunk, Self)>, Status> {
-        let found = self.found.take();
+        let (found, attributes) = (self.found.take(), self.attributes.take());
         if self.left == 0 {
-            return Ok(found.map(|found| (v1::RelayChunk { data: Bytes::new(), found: Some(found) }, self)));
+            return Ok(found.map(|found| (v1::RelayChunk { data: Bytes::new(), found: Some(found), attributes }, self)));
         }
         let wanted = self.left.min(CHUNK);
         let data = self.source.read(&self.path, self.tag.as_ref(), self.at, wanted).await?;
@@ -229,7 +245,25 @@ impl Reading {
         if data.is_empty() && found.is_none() {
             return Ok(None);
         }
-        Ok(Some((v1::RelayChunk { data, found }, self)))
+        Ok(Some((v1::RelayChunk { data, found, attributes }, self)))
+    }
+
+    /// Hashes the next chunk. After the last one, the response has the digest and no state follows.
+    async fn hash_next(
+        mut self,
+        mut hasher: Box<blake3::Hasher>,
+    ) -> Result<(v1::RelayDigest, Option<(Self, Box<blake3::Hasher>)>), Status> {
+        let wanted = self.left.min(CHUNK);
+        let data = self.source.read(&self.path, self.tag.as_ref(), self.at, wanted).await?;
+        if data.len() as u64 != wanted {
+            return Err(changed(&self.path));
+        }
+        hasher.update(&data);
+        (self.at, self.left) = (self.at + wanted, self.left - wanted);
+        if self.left > 0 {
+            return Ok((v1::RelayDigest::default(), Some((self, hasher))));
+        }
+        Ok((v1::RelayDigest { blake3: hasher.finalize().as_bytes().iter().copied().collect() }, None))
     }
 }
 
@@ -237,38 +271,47 @@ impl Reading {
 impl RelayService for Relays {
     type ListStream = ResponseStream<v1::RelayEntries>;
     type ReadStream = ResponseStream<v1::RelayChunk>;
+    type DigestStream = ResponseStream<v1::RelayDigest>;
 
     async fn list(&self, request: Request<v1::RelayListRequest>) -> Result<Response<Self::ListStream>, Status> {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
-        let detail = if asked.tags_only { Detail::Tags } else { Detail::Full };
+        let detail = if asked.tags_only || asked.prefer_tags { Detail::Tags } else { Detail::Full };
+        let with_skipped = asked.with_skipped;
+        // What an interrupted listing left behind may no longer be true.
+        source.backend.take_skipped();
         let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
         let backend = source.backend.clone();
         let listing = AbortOnDropHandle::new(fluvial_seams::spawn(async move { backend.list(detail, sender).await }));
-        let pages = futures::stream::try_unfold(Some((source, receiver, listing)), |state| async move {
+        let pages = futures::stream::try_unfold(Some((source, receiver, listing)), move |state| async move {
             let Some((source, mut receiver, listing)) = state else { return Ok(None) };
             let mut page = Vec::with_capacity(PAGE);
             let received = source.during(async { Ok(receiver.recv_many(&mut page, PAGE).await) }).await?;
+            let pages = futures::stream::iter(source.pages(page, with_skipped)?.into_iter().map(Ok::<_, Status>));
             if received > 0 {
-                let entries = page.into_iter().map(to_wire).collect();
-                return Ok(Some((v1::RelayEntries { entries }, Some((source, receiver, listing)))));
+                return Ok(Some((pages, Some((source, receiver, listing)))));
             }
             match listing.await {
-                Ok(Ok(())) => Ok(None),
+                Ok(Ok(())) => Ok(Some((pages, None))),
                 Ok(Err(error)) => Err(status(&error)),
                 Err(_) => Err(Status::unavailable("the agent is shutting down")),
             }
         });
-        Ok(Response::new(Box::pin(pages)))
+        Ok(Response::new(Box::pin(pages.try_flatten())))
     }
 
     async fn stat(&self, request: Request<v1::RelayStatRequest>) -> Result<Response<v1::RelayEntry>, Status> {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
         let path = path(&asked.path)?;
-        let top_mode = if path.is_root() { source.during(source.backend.directory_mode(&path)).await? } else { None };
-        let found = match top_mode {
+        let mode = if path.is_root() || asked.directory {
+            source.during(source.backend.directory_mode(&path)).await?
+        } else {
+            None
+        };
+        let found = match mode {
             Some(mode) => Found { path, entry: Entry::Directory { mode }, tag: Tag(String::new()) },
+            None if asked.directory => return Err(Status::not_found("the source records no mode for it")),
             None => source.during(source.backend.stat(&path)).await?,
         };
         Ok(Response::new(to_wire(found)))
@@ -279,14 +322,52 @@ impl RelayService for Relays {
         let source = self.source(&request, &asked.operation, asked.source)?;
         let path = path(&asked.path)?;
         let mut tag = Some(Tag(asked.tag.clone())).filter(|tag| !tag.0.is_empty());
-        let mut found = None;
+        if let Some(tag) = tag.clone().filter(|_| asked.listed && asked.length <= CHUNK) {
+            let (entry, attributes, data) =
+                source.reading(source.backend.read_listed(&path, &tag, asked.length)).await?;
+            let (found, attributes) = (Some(to_wire(Found { path, entry, tag })), Some(attributes_to_wire(attributes)));
+            return Ok(Response::new(Box::pin(futures::stream::iter([Ok(v1::RelayChunk {
+                data,
+                found,
+                attributes,
+            })]))));
+        }
+        let (mut found, mut attributes) = (None, None);
         if asked.look {
             let seen = source.during(source.backend.stat(&path)).await?;
+            if asked.listed {
+                if tag.as_ref() != Some(&seen.tag) {
+                    return Err(changed(&path));
+                }
+                attributes = Some(attributes_to_wire(source.during(source.backend.attributes(&path)).await?));
+            }
             tag = Some(seen.tag.clone());
             found = Some(to_wire(seen));
         }
         let (at, left) = (asked.offset, asked.length);
-        let reading = Reading { source, path, tag, found, at, left };
+        let reading = Reading { source, path, tag, found, attributes, at, left };
         Ok(Response::new(Box::pin(futures::stream::try_unfold(reading, Reading::next))))
+    }
+
+    async fn get_attributes(
+        &self,
+        request: Request<v1::RelayStatRequest>,
+    ) -> Result<Response<v1::RelayAttributes>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let attributes = source.during(source.backend.attributes(&path(&asked.path)?)).await?;
+        Ok(Response::new(attributes_to_wire(attributes)))
+    }
+
+    async fn digest(&self, request: Request<v1::RelayDigestRequest>) -> Result<Response<Self::DigestStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let (path, tag) = (path(&asked.path)?, Some(Tag(asked.tag.clone())));
+        let reading = Reading { source, path, tag, found: None, attributes: None, at: 0, left: asked.size };
+        let progress = futures::stream::try_unfold(Some((reading, Box::default())), |state| async move {
+            let Some((reading, hasher)) = state else { return Ok(None) };
+            reading.hash_next(hasher).await.map(Some)
+        });
+        Ok(Response::new(Box::pin(progress)))
     }
 }

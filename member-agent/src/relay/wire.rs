@@ -1,8 +1,13 @@
-//! ⑤ Converts listing entries to and from their wire format.
+//! ⑤ Converts listing entries, attributes and errors to and from their wire format.
 
+use fluvial_model::causes::chain;
+use fluvial_model::file_report::{Reason, ReportedFile};
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_proto::v1;
-use fluvial_transfer::backend::{Found, Tag};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::{Attributes, Found, Tag, advice};
+use serde::{Deserialize, Serialize};
+use tonic::{Code, Status};
 
 pub(super) fn to_wire(found: Found) -> v1::RelayEntry {
     let entry = match found.entry {
@@ -29,4 +34,103 @@ pub(super) fn from_wire(entry: v1::RelayEntry) -> Option<Found> {
         }
     };
     Some(Found { path, entry, tag })
+}
+
+pub(super) fn attributes_to_wire(given: Attributes) -> v1::RelayAttributes {
+    v1::RelayAttributes {
+        content_type: given.content_type,
+        content_encoding: given.content_encoding,
+        cache_control: given.cache_control,
+        content_disposition: given.content_disposition,
+        content_language: given.content_language,
+        metadata: given.metadata.into_iter().collect(),
+        tags: given.tags.into_iter().collect(),
+        unread: given.unread,
+    }
+}
+
+pub(super) fn attributes_from_wire(given: v1::RelayAttributes) -> Attributes {
+    Attributes {
+        content_type: given.content_type,
+        content_encoding: given.content_encoding,
+        cache_control: given.cache_control,
+        content_disposition: given.content_disposition,
+        content_language: given.content_language,
+        metadata: given.metadata.into_iter().collect(),
+        tags: given.tags.into_iter().collect(),
+        unread: given.unread,
+    }
+}
+
+pub(super) fn skipped_to_wire(file: &ReportedFile) -> v1::RelaySkipped {
+    v1::RelaySkipped { path: file.path.clone(), reason: format!("{:?}", file.reason), message: file.message.clone() }
+}
+
+/// A reason of a later release counts as a failure.
+pub(super) fn skipped_from_wire(file: v1::RelaySkipped) -> ReportedFile {
+    let reason = serde_json::from_value(file.reason.into()).unwrap_or(Reason::Unreadable);
+    ReportedFile { path: file.path, reason, message: file.message }
+}
+
+/// An error of the source that a gRPC code cannot express. It travels as JSON in the details of the status.
+#[derive(Serialize, Deserialize)]
+enum SourceError {
+    Denied,
+    CredentialsRefused { code: String },
+    Refused { code: String, advice: String },
+    BadEntry { name: String, why: String },
+    Io { why: String },
+}
+
+/// Maps a backend error to a gRPC status, which [`error_of`] maps back.
+pub(super) fn status(error: &TransferError) -> Status {
+    let message = chain(error);
+    let (code, details) = match error {
+        TransferError::NotFound { .. } => return Status::not_found(message),
+        TransferError::Changed { .. } => return Status::aborted(message),
+        error if error.is_transient() => return Status::unavailable(message),
+        TransferError::Denied { .. } => (Code::PermissionDenied, SourceError::Denied),
+        TransferError::CredentialsRefused { code, .. } => {
+            (Code::PermissionDenied, SourceError::CredentialsRefused { code: code.clone() })
+        }
+        TransferError::Refused { code, advice, .. } => {
+            (Code::FailedPrecondition, SourceError::Refused { code: code.clone(), advice: (*advice).to_owned() })
+        }
+        TransferError::BadEntry { name, why, .. } => {
+            (Code::FailedPrecondition, SourceError::BadEntry { name: name.clone(), why: why.clone() })
+        }
+        TransferError::Io { source, .. } => (Code::FailedPrecondition, SourceError::Io { why: source.to_string() }),
+        _ => return Status::failed_precondition(message),
+    };
+    Status::with_details(code, message, serde_json::to_vec(&details).unwrap_or_default().into())
+}
+
+/// The error of a relayed call. A refusal of the relay itself is one of credentials, so that no file is blamed for it.
+pub(super) fn error_of(op: &'static str, backend: String, path: String, status: &Status) -> TransferError {
+    let message = status.message().to_owned();
+    match serde_json::from_slice(status.details()) {
+        Ok(SourceError::Denied) => TransferError::Denied { op, backend, path },
+        Ok(SourceError::CredentialsRefused { code }) => TransferError::CredentialsRefused { op, backend, code },
+        Ok(SourceError::Refused { code, advice }) => {
+            TransferError::Refused { op, backend, path, code, advice: advice::from_text(&advice) }
+        }
+        Ok(SourceError::BadEntry { name, why }) => TransferError::BadEntry { backend, name, why },
+        Ok(SourceError::Io { why }) => TransferError::Io { op, backend, path, source: std::io::Error::other(why) },
+        Err(_) => match status.code() {
+            Code::NotFound => TransferError::NotFound { op, backend, path },
+            Code::Aborted => TransferError::Changed { backend, path },
+            // An older agent sends only the text of the source's error.
+            Code::PermissionDenied if message.ends_with(&format!("access to {path:?} is denied")) => {
+                TransferError::Denied { op, backend, path }
+            }
+            Code::PermissionDenied | Code::Unauthenticated => {
+                TransferError::CredentialsRefused { op, backend, code: message }
+            }
+            Code::FailedPrecondition | Code::InvalidArgument => {
+                TransferError::Server { op, backend, path, status: 400, code: message }
+            }
+            Code::Unimplemented => TransferError::Server { op, backend, path, status: 501, code: message },
+            _ => TransferError::Unreachable { op, backend, why: message },
+        },
+    }
 }

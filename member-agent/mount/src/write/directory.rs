@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::backend::written_mode;
 use nix::fcntl::{AtFlags, FallocateFlags, OFlag, OpenHow, RenameFlags, ResolveFlag, fallocate, openat2, renameat2};
 use nix::libc;
 use nix::sys::stat::{FileStat, Mode, UtimensatFlags, fchmod, fstat, fstatat, futimens, mkdirat, utimensat};
@@ -223,7 +224,9 @@ impl WritableBackend for Directory {
         };
         let (user, group, _) = owner(&parent, attrs)?;
         ignore_unprivileged(fchown(&file, user, group), || fstat(&file))?;
-        fchmod(&file, Mode::from_bits_truncate(attrs.mode))?;
+        let made = fstat(&file)?;
+        let has_owner = (user, group) == (Some(Uid::from_raw(made.st_uid)), Some(Gid::from_raw(made.st_gid)));
+        fchmod(&file, Mode::from_bits_truncate(if has_owner { attrs.mode } else { written_mode(attrs.mode) }))?;
         self.opened(file, how)
     }
 

@@ -90,7 +90,9 @@ impl WorkContext {
             let path =
                 locate::path(&endpoint.path).map_err(|source| locate::Error::Path { uri: uri.clone(), source })?;
             let name = format!("{uri} through the agent of {cluster}");
-            let backend = ReadOnly(RelayBackend::new(channel.clone(), name, &work.operation, number));
+            let backend = ReadOnly(
+                RelayBackend::new(channel.clone(), name, &work.operation, number).with_scheme(endpoint.uri.scheme()),
+            );
             let backend: Arc<dyn StorageBackend> = Arc::new(backend);
             open.push(OpenMount { path: path.clone(), backend });
             mounts.push(SourceMount { path, location: Location::new(uri) });
