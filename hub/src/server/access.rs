@@ -67,6 +67,8 @@ const RULES: &[(&str, Rule)] = &[
     // Agents and nodes serve these to each other; a hub does not.
     ("/fluvial.v1.RelayService/List", Rule::Nobody),
     ("/fluvial.v1.RelayService/Stat", Rule::Nobody),
+    ("/fluvial.v1.RelayService/GetAttributes", Rule::Nobody),
+    ("/fluvial.v1.RelayService/Digest", Rule::Nobody),
     ("/fluvial.v1.RelayService/Read", Rule::Nobody),
     ("/fluvial.v1.ShareService/ReadShared", Rule::Nobody),
 ];

@@ -53,6 +53,8 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("PeerService/ChangeMembers", HUBS, Code::InvalidArgument),
     ("RelayService/List", NONE, Code::Unimplemented),
     ("RelayService/Stat", NONE, Code::Unimplemented),
+    ("RelayService/GetAttributes", NONE, Code::Unimplemented),
+    ("RelayService/Digest", NONE, Code::Unimplemented),
     ("RelayService/Read", NONE, Code::Unimplemented),
     ("ShareService/ReadShared", NONE, Code::Unimplemented),
     // Nonexistent methods.
