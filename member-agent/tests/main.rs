@@ -3,5 +3,6 @@
 
 mod agent;
 mod peers;
+mod relayed;
 mod reverse;
 mod support;

@@ -25,24 +25,24 @@ use tonic::transport::Channel;
 
 /// Generous: the machine may have other work.
 const DEADLINE: Duration = Duration::from_secs(60);
-const OPERATION: &str = "op-1";
+pub const OPERATION: &str = "op-1";
 
-fn domain() -> TrustDomain {
+pub fn domain() -> TrustDomain {
     TrustDomain::new("test.example").unwrap()
 }
 
 /// The relay components of a cluster agent.
-struct Agent {
+pub struct Agent {
     cluster: String,
     denied: Denials,
-    dialler: Dialler,
-    relays: Relays,
-    handler: AgentHandler,
+    pub dialler: Dialler,
+    pub relays: Relays,
+    pub handler: AgentHandler,
     disk: TempDir,
 }
 
 impl Agent {
-    fn new(authority: &Authority, cluster: &str) -> Self {
+    pub fn new(authority: &Authority, cluster: &str) -> Self {
         let disk = tempfile::tempdir().unwrap();
         let key = KeyPair::generate().unwrap();
         let identity = Identity::Cluster { name: cluster.to_owned() };
@@ -67,7 +67,7 @@ impl Agent {
         Self { cluster: cluster.to_owned(), denied, dialler, relays, handler, disk }
     }
 
-    async fn listen(&self) -> (RunningServer, String) {
+    pub async fn listen(&self) -> (RunningServer, String) {
         let port = Port::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();
         let address = port.address.clone();
         (port.serve(self.handler.clone()).unwrap(), address)

@@ -15,15 +15,15 @@ use crate::support::gcs::Gcs;
 use crate::support::oss::Oss;
 use crate::support::*;
 
-fn path(text: &str) -> RelativePath {
+pub fn path(text: &str) -> RelativePath {
     RelativePath::parse(text).unwrap()
 }
 
-fn file(size: u64) -> File {
+pub fn file(size: u64) -> File {
     File { size, mtime_ns: 1_600_000_000_987_654_321, mode: 0o750, digest: None }
 }
 
-async fn listed(backend: &dyn StorageBackend, detail: Detail) -> BTreeMap<RelativePath, Found> {
+pub async fn listed(backend: &dyn StorageBackend, detail: Detail) -> BTreeMap<RelativePath, Found> {
     let (sender, mut receiver) = mpsc::channel(10_000);
     backend.list(detail, sender).await.unwrap();
     let mut all = BTreeMap::new();
@@ -167,6 +167,13 @@ async fn holds_behind(
 async fn local_backend_meets_the_contract() {
     let bench = Bench::new();
     holds(local(&bench.path("place")), ODD).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_place_directory_meets_the_contract() {
+    let bench = Bench::new();
+    let location = local(&bench.path("place"));
+    holds_behind(location.clone(), ODD, |_| location.open_in_place().unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,8 @@ mod contract;
 mod copies;
 mod directories;
 mod faults;
+mod in_place;
+mod object_stores;
 mod quirks;
 mod resume;
 mod server_side_copy;

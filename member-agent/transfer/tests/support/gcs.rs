@@ -1,12 +1,13 @@
 //! A fake Google Cloud Storage, following the JSON API reference and, for multipart uploads, the XML API reference.
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use fluvial_transfer::Location;
 use serde_json::{Value, json};
 
-use super::recorded::{Answer, BUCKET, Contents, MultipartDialect, Object, Request, lock, serve};
+use super::recorded::{
+    Answer, BUCKET, CONTENT_HEADERS, Contents, Metadata, MultipartDialect, Object, Request, lock, serve,
+};
 
 /// The accepted bearer token.
 pub const TOKEN: &str = "ya29.hidden-token";
@@ -58,7 +59,7 @@ fn xml_error(status: &str, code: &str) -> Answer {
 }
 
 fn resource(key: &str, object: &Object) -> Value {
-    json!({
+    let mut resource = json!({
         "kind": "storage#object",
         "name": key,
         "bucket": BUCKET,
@@ -69,8 +70,33 @@ fn resource(key: &str, object: &Object) -> Value {
         "md5Hash": "",
         "contentType": "application/octet-stream",
         "updated": "2023-11-14T22:13:20.123Z",
-        "metadata": object.metadata,
-    })
+        "metadata": object.metadata.user,
+    });
+    for (header, field) in CONTENT_HEADERS {
+        if let Some(value) = object.metadata.content.get(header) {
+            resource[field] = value.as_str().into();
+        }
+    }
+    resource
+}
+
+fn metadata_of(resource: &[u8]) -> Metadata {
+    let resource: Value = serde_json::from_slice(resource).unwrap();
+    let user = resource["metadata"].as_object().into_iter().flatten();
+    let user = user.map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned()));
+    let content =
+        CONTENT_HEADERS.iter().filter_map(|(name, field)| Some((*name, resource[field].as_str()?.to_owned())));
+    Metadata { user: user.collect(), content: content.collect(), ..Metadata::default() }
+}
+
+fn rewrite(contents: &mut Contents, from: &str, to: &str, request: &Request) -> Answer {
+    let Some(source) = contents.objects.get(from).cloned() else { return no_object(from) };
+    if request.parameter("ifSourceGenerationMatch").is_some_and(|wanted| wanted != source.generation.to_string()) {
+        return json_error("412 Precondition Failed", "conditionNotMet", "The source has another generation.");
+    }
+    let metadata = if request.body.is_empty() { source.metadata } else { metadata_of(&request.body) };
+    let new = resource(to, contents.put(to, source.data, metadata));
+    Answer::new("200 OK", json!({ "done": true, "totalBytesRewritten": new["size"], "resource": new }).to_string())
 }
 
 fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
@@ -94,6 +120,9 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
     let key = super::recorded::decoded(key.trim_start_matches('/'));
     match request.method.as_str() {
         "POST" if path.starts_with("/upload/") => insert(&mut contents, request),
+        "POST" if let Some((from, to)) = key.split_once(&format!("/rewriteTo/b/{BUCKET}/o/")) => {
+            rewrite(&mut contents, from, to, request)
+        }
         "GET" if key.is_empty() => list(&contents, request),
         "DELETE" => match contents.objects.remove(&key) {
             Some(_) => Answer::new("204 No Content", ""),
@@ -138,7 +167,7 @@ fn insert(contents: &mut Contents, request: &Request) -> Answer {
         return json_error("400 Bad Request", "invalid", "The name is not allowed.");
     }
     let (metadata, data) = match request.parameter("uploadType") {
-        Some("media") => (BTreeMap::new(), request.body.clone()),
+        Some("media") => (Metadata::default(), request.body.clone()),
         Some("multipart") => related(request),
         _ => return json_error("501 Not Implemented", "notImplemented", "not known here"),
     };
@@ -147,7 +176,7 @@ fn insert(contents: &mut Contents, request: &Request) -> Answer {
 }
 
 /// The two parts of a body of `multipart/related`: a description and the data.
-fn related(request: &Request) -> (BTreeMap<String, String>, Vec<u8>) {
+fn related(request: &Request) -> (Metadata, Vec<u8>) {
     let kind = request.header("content-type");
     assert!(kind.starts_with("multipart/related"), "{kind}");
     let boundary = format!("--{}", kind.split_once("boundary=").unwrap().1.trim_matches('"'));
@@ -161,10 +190,7 @@ fn related(request: &Request) -> (BTreeMap<String, String>, Vec<u8>) {
     let end = request.body.len() - format!("\r\n{boundary}--\r\n").len();
     assert!(request.body[end..].starts_with(format!("\r\n{boundary}--").as_bytes()));
     let data = data.min(end);
-    let described: Value = serde_json::from_slice(&request.body[description..second - 2]).unwrap();
-    let metadata = described["metadata"].as_object().into_iter().flatten();
-    let metadata = metadata.map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned()));
-    (metadata.collect(), request.body[data..end].to_vec())
+    (metadata_of(&request.body[description..second - 2]), request.body[data..end].to_vec())
 }
 
 fn list(contents: &Contents, request: &Request) -> Answer {

@@ -27,7 +27,7 @@ const IN_PARTS: MultipartDialect = MultipartDialect {
     },
 };
 /// The query parameters in use that Signature V1 covers.
-const SUBRESOURCES: [&str; 4] = ["continuation-token", "partNumber", "uploadId", "uploads"];
+const SUBRESOURCES: [&str; 5] = ["continuation-token", "partNumber", "tagging", "uploadId", "uploads"];
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATHS: &AsciiSet = &UNRESERVED.remove(b'/');
 
@@ -168,7 +168,12 @@ fn hex(bytes: &[u8]) -> String {
 fn with_object_headers(object: &Object, answer: Answer) -> Answer {
     let answer =
         answer.with("etag", format!("\"{}\"", object.etag)).with("last-modified", "Tue, 14 Nov 2023 22:13:20 GMT");
-    object.metadata.iter().fold(answer, |answer, (name, value)| answer.with(&format!("{METADATA}{name}"), value))
+    let answer = object.metadata.content.iter().fold(answer, |answer, (name, value)| answer.with(name, value));
+    let answer = match object.metadata.tags.len() {
+        0 => answer,
+        count => answer.with("x-oss-tagging-count", count.to_string()),
+    };
+    object.metadata.user.iter().fold(answer, |answer, (name, value)| answer.with(&format!("{METADATA}{name}"), value))
 }
 
 fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
@@ -190,6 +195,7 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
     let (upload, number) = (request.parameter("uploadId"), request.parameter("partNumber"));
     match (request.method.as_str(), upload, number) {
         ("GET", ..) if key.is_empty() && request.parameter("list-type") == Some("2") => list(&contents, request),
+        ("PUT", None, None) if request.headers.contains_key("x-oss-copy-source") => copy(&mut contents, key, request),
         ("PUT", None, None) => {
             let object = contents.put(key, request.body.clone(), request.metadata(METADATA));
             Answer::new("200 OK", "").with("etag", format!("\"{}\"", object.etag))
@@ -200,6 +206,11 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
         }
         ("GET" | "HEAD", None, None) => match contents.objects.get(key) {
             None => error("404 Not Found", "NoSuchKey"),
+            Some(object) if request.parameter("tagging").is_some() => {
+                let tag = |(key, value)| format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>");
+                let tags: String = object.metadata.tags.iter().map(tag).collect();
+                Answer::new("200 OK", format!("<Tagging><TagSet>{tags}</TagSet></Tagging>"))
+            }
             Some(object) => {
                 let wanted = request.header("if-match").trim_matches('"');
                 if !wanted.is_empty() && wanted != object.etag {
@@ -215,6 +226,24 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
     }
 }
 
+fn copy(contents: &mut Contents, key: &str, request: &Request) -> Answer {
+    let source = super::recorded::decoded(request.header("x-oss-copy-source"));
+    let source = contents.objects.get(source.strip_prefix(&format!("/{BUCKET}/")).unwrap());
+    let Some(source) = source.cloned() else { return error("404 Not Found", "NoSuchKey") };
+    if !["", source.etag.as_str()].contains(&request.header("x-oss-copy-source-if-match").trim_matches('"')) {
+        return error("412 Precondition Failed", "PreconditionFailed");
+    }
+    let (given, mut metadata) = (request.metadata(METADATA), source.metadata);
+    if request.header("x-oss-metadata-directive") == "REPLACE" {
+        (metadata.user, metadata.content) = (given.user, given.content);
+    }
+    if request.header("x-oss-tagging-directive") == "Replace" {
+        metadata.tags = given.tags;
+    }
+    let etag = &contents.put(key, source.data, metadata).etag;
+    Answer::new("200 OK", format!("<CopyObjectResult><ETag>\"{etag}\"</ETag></CopyObjectResult>"))
+}
+
 fn list(contents: &Contents, request: &Request) -> Answer {
     let parameter = |name| request.parameter(name).unwrap_or_default();
     let (page, next) = contents.page(parameter("prefix"), parameter("continuation-token"));
@@ -222,9 +251,10 @@ fn list(contents: &Contents, request: &Request) -> Answer {
         .iter()
         .map(|(key, object)| {
             format!(
-                "<Contents><Key>{}</Key><LastModified>2023-11-14T22:13:20.000Z</LastModified><ETag>\"{}\"</ETag>\
+                "<Contents><Key>{}</Key><LastModified>2023-11-14T22:13:20.{:03}Z</LastModified><ETag>\"{}\"</ETag>\
                  <Size>{}</Size></Contents>",
                 escaped(key),
+                object.generation % 1000,
                 object.etag,
                 object.data.len()
             )

@@ -41,10 +41,15 @@ impl Request {
         decoded(&self.raw_path)
     }
 
-    /// User metadata from the headers with the prefix `before`.
-    pub fn metadata(&self, before: &str) -> BTreeMap<String, String> {
+    /// What the headers say about a new object. User metadata has the prefix `before`.
+    pub fn metadata(&self, before: &str) -> Metadata {
         let named = self.headers.iter().filter_map(|(name, value)| Some((name.strip_prefix(before)?, value)));
-        named.map(|(name, value)| (name.to_owned(), value.clone())).collect()
+        let content = CONTENT_HEADERS.iter().filter_map(|(name, _)| Some((*name, self.headers.get(*name)?.clone())));
+        Metadata {
+            user: named.map(|(name, value)| (name.to_owned(), value.clone())).collect(),
+            content: content.collect(),
+            tags: url::form_urlencoded::parse(self.header("x-oss-tagging").as_bytes()).into_owned().collect(),
+        }
     }
 
     /// Parses the `Range` header for an object of `length` bytes. `Err` means unsatisfiable.
@@ -85,10 +90,26 @@ impl Answer {
     }
 }
 
+/// The content headers, with their names in the JSON API of GCS.
+pub const CONTENT_HEADERS: [(&str, &str); 5] = [
+    ("content-type", "contentType"),
+    ("content-encoding", "contentEncoding"),
+    ("cache-control", "cacheControl"),
+    ("content-disposition", "contentDisposition"),
+    ("content-language", "contentLanguage"),
+];
+
+#[derive(Clone, Default)]
+pub struct Metadata {
+    pub user: BTreeMap<String, String>,
+    pub content: BTreeMap<&'static str, String>,
+    pub tags: BTreeMap<String, String>,
+}
+
 #[derive(Clone)]
 pub struct Object {
     pub data: Vec<u8>,
-    pub metadata: BTreeMap<String, String>,
+    pub metadata: Metadata,
     /// Derived from the contents only.
     pub etag: String,
     pub generation: u64,
@@ -97,7 +118,7 @@ pub struct Object {
 /// An in-flight multipart upload.
 struct Upload {
     key: String,
-    metadata: BTreeMap<String, String>,
+    metadata: Metadata,
     parts: BTreeMap<u32, Vec<u8>>,
 }
 
@@ -139,12 +160,12 @@ pub fn etag(data: &[u8]) -> String {
 }
 
 impl Contents {
-    pub fn put(&mut self, key: &str, data: Vec<u8>, metadata: BTreeMap<String, String>) -> &Object {
+    pub fn put(&mut self, key: &str, data: Vec<u8>, metadata: Metadata) -> &Object {
         let etag = etag(&data);
         self.store(key, data, metadata, etag)
     }
 
-    fn store(&mut self, key: &str, data: Vec<u8>, metadata: BTreeMap<String, String>, etag: String) -> &Object {
+    fn store(&mut self, key: &str, data: Vec<u8>, metadata: Metadata, etag: String) -> &Object {
         self.written += 1;
         let object = Object { data, metadata, etag, generation: 1_700_000_000_000_000 + self.written };
         self.objects.insert(key.to_owned(), object);
@@ -152,7 +173,7 @@ impl Contents {
     }
 
     /// Starts a multipart upload and returns its id.
-    fn begin(&mut self, key: &str, metadata: BTreeMap<String, String>) -> String {
+    fn begin(&mut self, key: &str, metadata: Metadata) -> String {
         self.written += 1;
         let id = format!("upload+{}/=", self.written);
         self.uploads.insert(id.clone(), Upload { key: key.to_owned(), metadata, parts: BTreeMap::new() });

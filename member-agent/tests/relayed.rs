@@ -1,0 +1,154 @@
+//! What a relay forwards of its source, also when the serving agent lacks the newer calls.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_certs::Authority;
+use fluvial_member_agent::relay::{RelayBackend, Relays, StaticExports};
+use fluvial_model::file_report::{Reason, ReportedFile};
+use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_proto::v1::relay_service_server::RelayServiceServer;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::readonly::{ReadOnly, Source};
+use fluvial_transfer::backend::skipped::SkipLog;
+use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
+use jiff::Timestamp;
+use tokio::sync::mpsc;
+use tonic::service::Routes;
+
+use crate::reverse::{Agent, OPERATION, domain};
+
+const ADVICE: &str = "the object is archived; restore it in the store first";
+
+/// A bucket in which an object's name is its size. `cold` is archived, and all other names are denied.
+#[derive(Default)]
+struct Bucket(SkipLog);
+
+fn path(text: &str) -> RelativePath {
+    RelativePath::parse(text).unwrap()
+}
+
+fn archived() -> Vec<ReportedFile> {
+    (0..250).map(|number| ReportedFile::new(format!("cold\n{number}"), Reason::Archived, ADVICE)).collect()
+}
+
+fn labelled() -> Attributes {
+    Attributes {
+        content_type: Some("text/csv".into()),
+        tags: [("a".into(), "b".into())].into(),
+        ..Attributes::default()
+    }
+}
+
+#[async_trait]
+impl Source for Bucket {
+    fn name(&self) -> &str {
+        "bucket"
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        assert_eq!(detail, Detail::Tags);
+        found.send(self.stat(&path("3")).await?).await.unwrap();
+        self.0.extend(archived());
+        Ok(())
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.0.take()
+    }
+
+    async fn directory_mode(&self, _: &RelativePath) -> Result<Option<u32>, TransferError> {
+        Ok(Some(0o750))
+    }
+
+    async fn attributes(&self, _: &RelativePath) -> Result<Attributes, TransferError> {
+        Ok(labelled())
+    }
+
+    async fn stat(&self, at: &RelativePath) -> Result<Found, TransferError> {
+        let (op, backend, path) = ("stat", String::new(), at.to_string());
+        let size = match path.parse() {
+            Ok(size) => size,
+            _ if path != "cold" => return Err(TransferError::Denied { op, backend, path }),
+            _ => {
+                return Err(TransferError::Refused {
+                    op,
+                    backend,
+                    path,
+                    code: "InvalidObjectState".into(),
+                    advice: ADVICE,
+                });
+            }
+        };
+        let entry = Entry::File(File { size, mtime_ns: 1, mode: 0o600, digest: None });
+        Ok(Found { path: at.clone(), entry, tag: Tag("v1".into()) })
+    }
+
+    async fn read(&self, _: &RelativePath, _: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        Ok((offset..offset + length).map(|at| (at % 251) as u8).collect())
+    }
+}
+
+/// Runs `check` with a relay to an agent that serves a [`Bucket`], or that has other `routes`.
+async fn relayed(routes: Option<Routes>, check: impl AsyncFnOnce(RelayBackend)) {
+    let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
+    let (mut source, target) = (Agent::new(&authority, "source"), Agent::new(&authority, "target"));
+    if let Some(routes) = routes {
+        source.handler.services = routes.prepare().into_axum_router();
+    }
+    let _served = source.relays.serve(OPERATION, "target", vec![Arc::new(ReadOnly(Bucket::default()))]);
+    let (_server, address) = source.listen().await;
+    let channel = target.handler.awaited.channel(&target.dialler, "source", &address, OPERATION).unwrap();
+    check(RelayBackend::new(channel, "the source".to_owned(), OPERATION, 0).with_scheme("s3")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn relay_forwards_skipped_files_attributes_digests_and_errors() {
+    relayed(None, async |relay| {
+        let (sender, mut receiver) = mpsc::channel(9);
+        relay.list(relay.source_detail(), sender).await.unwrap();
+        let tag = receiver.recv().await.unwrap().tag;
+        assert_eq!(relay.take_skipped(), archived());
+        assert_eq!(relay.directory_mode(&path("d")).await.unwrap(), Some(0o750));
+        assert_eq!(relay.attributes(&path("3")).await.unwrap(), labelled());
+        for size in [0, 3, 2_500_000] {
+            let name = path(&size.to_string());
+            let direct = Bucket::default().read_listed(&name, &tag, size).await.unwrap();
+            assert!(relay.read_listed(&name, &tag, size).await.unwrap() == direct, "{size}");
+            assert_eq!(relay.remote_digest(&name, &tag, size).await.unwrap(), Some(Digest::of(&direct.2)));
+            let stale = relay.read_listed(&name, &Tag("v0".into()), size).await;
+            assert!(matches!(stale, Err(TransferError::Changed { .. })));
+        }
+        assert!(matches!(relay.stat(&path("closed")).await, Err(TransferError::Denied { .. })));
+        let cold = relay.read_listed(&path("cold"), &tag, 1).await;
+        assert!(
+            matches!(cold, Err(TransferError::Refused { code, advice: ADVICE, .. }) if code == "InvalidObjectState")
+        );
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusal_of_the_relay_is_not_that_of_a_file() {
+    let nothing = fluvial_member_agent::relay::Claims { folder: "claims".into(), given: [].into() };
+    let routes = Routes::new(RelayServiceServer::new(Relays::new(1, StaticExports::Claims(nothing))));
+    relayed(Some(routes), async |relay| {
+        let refused = relay.stat(&path("3")).await;
+        assert!(matches!(refused, Err(TransferError::CredentialsRefused { .. })), "{refused:?}");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_an_older_agent_lacks_do_not_fail() {
+    relayed(Some(Routes::default()), async |relay| {
+        assert_eq!(relay.remote_digest(&path("3"), &Tag("v1".into()), 3).await.unwrap(), None);
+        assert!(relay.attributes(&path("3")).await.unwrap().unread.unwrap().contains("upgrade"));
+    })
+    .await;
+}
