@@ -76,6 +76,13 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool, re
         assert_eq!(backend.rename(from, &plain, &to, &other, &given).await.unwrap(), None);
     }
 
+    let refusing = Proxy::start(port, |asked| match asked.method.as_str() {
+        "PUT" | "POST" => Act::Reply(400, "<Error><Code>EntityTooLarge</Code></Error>".into()),
+        _ => Act::Pass,
+    });
+    let refused = at(refusing.port, "x").open().unwrap().rename(&small, &tag, &to, &other, &given).await;
+    assert_eq!(refused.unwrap(), None);
+
     // What does not fit is named, and does not fail the write.
     let long = "v".repeat(9000);
     let metadata = map(&[("1 a-b", "kept"), ("city", "Köln"), ("long", &long), ("mtime", "1")]);

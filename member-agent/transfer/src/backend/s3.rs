@@ -29,11 +29,10 @@ use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
 
-use self::attributes::{LIMITS, joined};
 use self::checksum::{Header, Receipts, Sum};
 use self::client::{Client, Reply};
 use super::StorageBackend;
-use super::attributes::{AttributeSupport, Attributes};
+use super::attributes::{AttributeSupport, Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
 use super::local::blocking;
 use super::skipped::SkipLog;
 use super::types::{
@@ -63,6 +62,15 @@ const MTIME: &str = "x-amz-meta-mtime";
 const MODE: &str = "x-amz-meta-fluvial-mode";
 /// Metadata: `symlink` on an object that holds the target of a link.
 const KIND: &str = "x-amz-meta-fluvial-kind";
+
+const LIMITS: Limits = Limits {
+    headers: HeaderNames { content: "", metadata: "x-amz-meta-", tags: "x-amz-tagging" },
+    name_punctuation: HEADER_PUNCTUATION,
+    names_begin_with_digits: true,
+    metadata_bytes: 2048,
+    tag_punctuation: Some(" +-=._:/@"),
+    unicode: true,
+};
 
 /// A prefix of a bucket.
 pub struct S3Backend {
@@ -315,6 +323,11 @@ pub(super) fn show_seconds(mtime_ns: i64) -> String {
 
 fn metadata(file: &File) -> Vec<Header> {
     vec![(MODE, format!("{:o}", file.mode)), (MTIME, show_seconds(file.mtime_ns))]
+}
+
+/// Fluvial's `own` headers, followed by those of the attributes.
+fn joined<'a>(own: &[(&'a str, String)], described: &'a [(String, String)]) -> Vec<(&'a str, String)> {
+    own.iter().cloned().chain(described.iter().map(|(name, value)| (name.as_str(), value.clone()))).collect()
 }
 
 #[async_trait]

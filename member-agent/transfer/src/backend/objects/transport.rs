@@ -142,7 +142,6 @@ impl Transport {
     /// Copy Blob may finish after its response, and keeps the source's content headers. The caller has the deadline.
     async fn finish_azure_copy(&self, mut target: Parts, attributes: &Attributes) -> Result<()> {
         let names = &self.support.limits.headers;
-        let failed = || Error::new(ErrorKind::Unexpected, "the store did not finish the copy");
         let mut head = target.clone();
         head.method = Method::HEAD;
         let copied = loop {
@@ -150,7 +149,7 @@ impl Transport {
             match response.headers().get("x-ms-copy-status").and_then(|status| status.to_str().ok()) {
                 Some("pending") => tokio::time::sleep(COPY_POLL).await,
                 Some("success") => break Attributes::from_headers(response.headers(), names.metadata),
-                _ => return Err(failed()),
+                _ => return Err(not_copied()),
             }
         };
         if copied.content_headers() == attributes.content_headers() {
@@ -160,7 +159,7 @@ impl Transport {
         for (name, value) in attributes.content_headers() {
             set_header(&mut target, &format!("{}{name}", names.content), &value)?;
         }
-        self.send(target, Buffer::new()).await?.status().is_success().then_some(()).ok_or_else(failed)
+        self.send(target, Buffer::new()).await?.status().is_success().then_some(()).ok_or_else(not_copied)
     }
 
     async fn stat(&self, mut request: Parts, found: &Mutex<Attributes>) -> Result<Response<HttpBody>> {
@@ -193,6 +192,12 @@ impl Transport {
     }
 }
 
+/// The store did not make a copy: the source is another version, too large or archived. OpenDAL reports unexpected
+/// errors of a copy like outages, hence this kind.
+fn not_copied() -> Error {
+    Error::new(ErrorKind::ConditionNotMatch, "the store did not copy this version")
+}
+
 /// Whether a store may mean that it has no tags, or none for these credentials.
 fn is_refusal(status: StatusCode) -> bool {
     matches!(status.as_u16(), 400 | 401 | 403 | 501)
@@ -207,7 +212,13 @@ impl HttpTransport for Transport {
         }
         match &*self.extra {
             Extra::Write(attributes) => self.write(request, body, attributes).await,
-            Extra::Copy(version, attributes) => self.copy(request, body, version, attributes).await,
+            Extra::Copy(version, attributes) => {
+                let response = self.copy(request, body, version, attributes).await?;
+                if matches!(response.status().as_u16(), 400 | 405 | 409 | 412 | 501) {
+                    return Err(not_copied());
+                }
+                Ok(response)
+            }
             // A POST is the exchange of a service account's key for a token.
             Extra::Stat(found) if request.method != Method::POST => self.stat(request, found).await,
             // GCS reads objects of every storage class without a restore.

@@ -2,27 +2,13 @@
 
 use fluvial_base::manifest::RelativePath;
 
-use super::S3Backend;
 use super::client::Reply;
+use super::{LIMITS, S3Backend};
 use crate::TransferError;
-use crate::backend::attributes::{Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
-
-pub(super) const LIMITS: Limits = Limits {
-    headers: HeaderNames { content: "", metadata: "x-amz-meta-", tags: "x-amz-tagging" },
-    name_punctuation: HEADER_PUNCTUATION,
-    names_begin_with_digits: true,
-    metadata_bytes: 2048,
-    tag_punctuation: Some(" +-=._:/@"),
-    unicode: true,
-};
+use crate::backend::attributes::Attributes;
 
 pub(super) fn has_tags(reply: &Reply) -> bool {
     reply.header("x-amz-tagging-count").is_some_and(|count| count != "0")
-}
-
-/// Fluvial's `own` headers, followed by those of the attributes.
-pub(super) fn joined<'a>(own: &[(&'a str, String)], described: &'a [(String, String)]) -> Vec<(&'a str, String)> {
-    own.iter().cloned().chain(described.iter().map(|(name, value)| (name.as_str(), value.clone()))).collect()
 }
 
 impl S3Backend {

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
-use super::attributes::{has_tags, joined};
+use super::attributes::has_tags;
 use super::client::Reply;
-use super::{S3Backend, checksum, etag_of, file_of, is_link, metadata, sum_of, tag_of};
+use super::{S3Backend, checksum, etag_of, file_of, is_link, joined, metadata, sum_of, tag_of};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::types::{Tag, Written, if_possible};
