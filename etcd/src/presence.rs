@@ -143,9 +143,10 @@ async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: I
     inner.write(request, deadline).await.map(|_| ())
 }
 
-/// Publishes the leadership locally. This hub counts as leader only while it holds `lease`.
+/// Publishes the leadership locally. This hub counts as leader only while it holds `lease`. Without a lease it
+/// knows no leader, since it would not hear of a change.
 fn publish(inner: &Inner, lease: Option<i64>) {
-    let leader = inner.meta.borrow().leader;
+    let leader = inner.meta.borrow().leader.filter(|_| lease.is_some());
     let now = Leadership {
         leader: leader.map(|leader| leader.id),
         is_self: leader.is_some_and(|leader| leader.id == inner.id && Some(leader.lease) == lease),

@@ -523,6 +523,16 @@ impl Store for RaftStore {
         self.inner.leadership.subscribe()
     }
 
+    /// Raft remembers a leader until the next term, which never begins without a majority. Heartbeats prove nothing
+    /// either: a leader in a minority keeps sending them.
+    async fn confirmed_leadership(&self) -> Leadership {
+        let known = *self.inner.leadership.borrow();
+        if known.leader.is_some() && read::has_quorum(&self.inner).await {
+            return *self.inner.leadership.borrow();
+        }
+        Leadership { leader: None, is_self: false, ..known }
+    }
+
     fn failure(&self) -> Option<Failure> {
         self.inner.shared.health.failure()
     }

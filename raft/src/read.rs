@@ -47,6 +47,21 @@ pub async fn confirm_here(raft: &Raft) -> Result<Option<u64>, String> {
 /// Waits until this replica has applied everything that was acknowledged before the call.
 pub async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     let deadline = Instant::now() + inner.timings.request;
+    let index = read_index(inner, deadline).await?;
+    if known_bug!(ReadWithoutWaiting) {
+        return Ok(());
+    }
+    applied(inner, index, deadline).await
+}
+
+/// Whether a majority confirms a leader, within twice the time that it takes to replace one.
+pub async fn has_quorum(inner: &Inner) -> bool {
+    let deadline = Instant::now() + inner.timings.election_max * 4;
+    matches!(tokio::time::timeout_at(deadline, read_index(inner, deadline)).await, Ok(Ok(_)))
+}
+
+/// The leader's commit index, confirmed by a majority after the call began.
+async fn read_index(inner: &Inner, deadline: Instant) -> Result<u64, StoreError> {
     let (answer, wait) = oneshot::channel();
     let closed = || StoreError::unavailable("the store is closed");
     match tokio::time::timeout_at(deadline, inner.reads.send(Waiting { deadline, answer })).await {
@@ -54,11 +69,7 @@ pub async fn barrier(inner: &Inner) -> Result<(), StoreError> {
         Ok(Err(_)) => return Err(closed()),
         Err(_) => return Err(StoreError::unavailable("too many reads are waiting for the leader")),
     }
-    let index = wait.await.unwrap_or_else(|_| Err(closed()))?;
-    if known_bug!(ReadWithoutWaiting) {
-        return Ok(());
-    }
-    applied(inner, index, deadline).await
+    wait.await.unwrap_or_else(|_| Err(closed()))
 }
 
 /// Waits until the log entry at `index` is applied here.

@@ -176,6 +176,11 @@ pub trait Store: Send + Sync + 'static {
     fn revision(&self) -> Revision;
     /// Subscribes to this node's view of the leadership.
     fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership>;
+    /// The leadership for health reports: it names no leader while this node cannot reach one that has a majority. The
+    /// default suits a store whose [`Self::leadership`] expires by itself.
+    async fn confirmed_leadership(&self) -> Leadership {
+        *self.leadership().borrow()
+    }
     /// The failure that stopped this node, if any. A stopped node serves no requests.
     fn failure(&self) -> Option<Failure> {
         None

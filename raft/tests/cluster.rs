@@ -88,6 +88,28 @@ async fn a_stopped_leader_loses_no_acknowledged_write() {
     }
 }
 
+/// The follower still gets the leader's heartbeats.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_in_a_minority_is_confirmed_neither_to_itself_nor_to_its_follower() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = cluster(4, dir.path(), |_| {}).await;
+    let leader = within("a leader", || async { nodes[0].store.confirmed_leadership().await.leader }).await;
+    nodes.sort_by_key(|node| node.id != leader);
+    nodes.remove(3).stop().await;
+    let config = nodes.remove(2).stop().await;
+    for node in &nodes {
+        let leadership = node.store.confirmed_leadership().await;
+        assert_eq!((leadership.leader, leadership.is_self), (None, false), "node {}", node.id);
+    }
+    nodes.push(Node::restart(config).await);
+    for node in &nodes {
+        within("a leader", || async { node.store.confirmed_leadership().await.leader }).await;
+    }
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
 fn small(config: &mut Config) {
     config.snapshot_after = 200;
     config.keep_log = 50;

@@ -9,9 +9,10 @@
 
 use std::time::{Duration, Instant};
 
-use fluvial_tests::faults::{answers, follows, more, next_write, other_than, under_fault, wait_for_new_leader};
-use fluvial_tests::federation::Federation;
+use fluvial_tests::faults::{answers, follows, more, next_write, other_than, ready, under_fault, wait_for_new_leader};
+use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::random::{Random, number, seed};
+use fluvial_tests::wait::wait_for;
 
 #[test]
 fn leaders_that_are_killed_lose_nothing() {
@@ -58,6 +59,33 @@ fn partitioned_leader_serves_neither_writes_nor_reads() {
         follows(federation, old);
         "another hub took over, and the old leader served nothing".into()
     });
+}
+
+#[test]
+fn hub_without_a_majority_is_not_ready_and_has_no_leader() {
+    let mut federation = Federation::start_in_namespaces(3);
+    for leader_survives in [false, true] {
+        let leader = federation.leader();
+        let survivor = if leader_survives { leader } else { other_than(leader) };
+        let others = || (1..=3).filter(|hub| *hub != survivor);
+        others().for_each(|hub| federation.kill_hub(hub));
+
+        let get = |path| federation.on(survivor, &["get", "--raw", path]);
+        let reason = get("/readyz").unwrap_err();
+        assert!(reason.contains("no leader"), "{reason}");
+        let metrics = get("/metrics").unwrap();
+        for sample in ["fluvial_hub_has_leader 0", "fluvial_hub_is_leader 0"] {
+            assert!(metrics.lines().any(|line| line == sample), "{sample}: {metrics}");
+        }
+        let hubs = get("/apis/fluvial.io/v1alpha1/hubs").unwrap();
+        assert_eq!(hubs.matches(r#""leader":false"#).count(), 3, "{hubs}");
+
+        others().for_each(|hub| federation.run_hub(hub));
+        for hub in 1..=3 {
+            wait_for(DEADLINE, "the hub to be ready", || ready(&federation, hub));
+            follows(&federation, hub);
+        }
+    }
 }
 
 #[test]

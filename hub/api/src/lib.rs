@@ -101,8 +101,10 @@ pub async fn not_found(request: Request) -> Response {
 async fn ready(State(state): State<ApiState>) -> Response {
     let message = match state.objects.store.failure() {
         Some(failure) => format!("this hub has stopped: {failure}"),
-        None if state.objects.store.leadership().borrow().leader.is_some() => return "ok".into_response(),
-        None => "no leader is known".to_owned(),
+        None if state.objects.store.confirmed_leadership().await.leader.is_some() => return "ok".into_response(),
+        None => {
+            "no leader is known: this hub cannot reach a majority of the store, or an election is under way".to_owned()
+        }
     };
     let mut response = ApiError::Unavailable { message, retry_after_seconds: 1 }.into_response();
     // With this header, kubectl retries ten times before it shows the reason.

@@ -206,4 +206,8 @@ impl Store for AuditedStore {
     fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership> {
         self.inner.leadership()
     }
+
+    async fn confirmed_leadership(&self) -> Leadership {
+        self.inner.confirmed_leadership().await
+    }
 }

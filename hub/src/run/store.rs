@@ -261,6 +261,10 @@ impl Store for HubStore {
         self.store().leadership()
     }
 
+    async fn confirmed_leadership(&self) -> Leadership {
+        self.store().confirmed_leadership().await
+    }
+
     fn failure(&self) -> Option<Failure> {
         self.store().failure()
     }

@@ -21,13 +21,14 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `GET hubs`. `changing` means that a change of voters is in progress.
 pub(super) async fn list(State(state): State<ViewsState>) -> Response {
+    let leader = state.objects.store.confirmed_leadership().await.leader;
     let hub = |hub: crate::peers::Hub| {
         json!({
             "id": hub.id,
             "name": format!("hub-{}", hub.id),
             "address": hub.address,
             "role": if hub.voter { "voter" } else { "learner" },
-            "leader": hub.leader,
+            "leader": leader == Some(hub.id),
         })
     };
     let items: Vec<_> = state.peers.hubs().into_iter().map(hub).collect();

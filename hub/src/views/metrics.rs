@@ -29,7 +29,7 @@ pub(super) async fn scrape(State(state): State<ViewsState>) -> Response {
     let leaf = sources.credentials.current().bundle.verified(state.issuer.keys.trust_domain());
     let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
     let mut scrape = Scrape::of_process(sources.started, leaf.ok().map(|leaf| leaf.not_after), &status);
-    own(&state, &mut scrape);
+    own(&state, &mut scrape).await;
     sources.requests.write(&mut scrape);
     let read = fleet(&sources.catalog, &mut scrape).await;
     if let Err(error) = &read {
@@ -39,15 +39,14 @@ pub(super) async fn scrape(State(state): State<ViewsState>) -> Response {
     ([(http::header::CONTENT_TYPE, CONTENT_TYPE)], scrape.into_text()).into_response()
 }
 
-fn own(state: &ViewsState, scrape: &mut Scrape) {
+async fn own(state: &ViewsState, scrape: &mut Scrape) {
     let hubs = state.peers.hubs();
     for (role, voter) in [("voter", true), ("learner", false)] {
         scrape.sample(&families::HUBS, &[role], hubs.iter().filter(|hub| hub.voter == voter).count());
     }
     scrape.sample(&families::SESSIONS, &[], state.registry.sessions());
     scrape.sample(&families::REVISION, &[], state.objects.store.revision());
-    let leadership = state.objects.store.leadership();
-    let leadership = leadership.borrow();
+    let leadership = state.objects.store.confirmed_leadership().await;
     scrape.sample(&families::HAS_LEADER, &[], u8::from(leadership.leader.is_some()));
     scrape.sample(&families::IS_LEADER, &[], u8::from(leadership.is_self));
     scrape.sample(&families::TERM, &[], leadership.term);

@@ -28,7 +28,7 @@ families! {
 families! {
     HUB =
     HAS_LEADER: Gauge "fluvial_hub_has_leader" []
-        "1 if this hub knows a leader."
+        "1 if this hub reaches a leader that has a majority."
     IS_LEADER: Gauge "fluvial_hub_is_leader" []
         "1 if this hub is the leader."
     TERM: Gauge "fluvial_hub_term" []
