@@ -83,7 +83,7 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
 
     let current = inner.link.connection(inner.deadline()).await?;
     let followed = watch(inner, &current, &source, newest).await;
-    inner.link.failed(&current).await;
+    inner.link.failed(&current);
     followed
 }
 

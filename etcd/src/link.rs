@@ -3,10 +3,12 @@
 //! Reads, writes and the watch use the same member, to keep watch lag low. If etcd requires authentication, a token is
 //! fetched for each connection and again when it is rejected.
 //!
-//! Invariants: every call has a deadline; a write is resent only if it was certainly not applied.
+//! Invariants: every call has a deadline; a write is resent only if it was certainly not applied; a connection
+//! carries calls only after the member has answered on it, and is not too old. The kernel also accepts connections for a
+//! member that is hung or dying, and a write sent on one would have an unknown outcome.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Error, KvClient, LeaseClient, WatchClient};
@@ -17,7 +19,6 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use secrecy::ExposeSecret as _;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
@@ -42,6 +43,9 @@ const REQUEST_BYTES: usize = 1536 << 10;
 const REQUEST_OPS: usize = 128;
 /// The retry delay after a refusal that needs an administrator's action.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
+/// The oldest supported etcd. Earlier ones report a watch's progress ahead of its events, which are then lost, or not at
+/// all.
+const MIN_VERSION: [u64; 3] = [3, 5, 13];
 
 /// A connection to one member.
 pub(crate) struct Current {
@@ -64,6 +68,8 @@ pub(crate) struct Link {
     settings: Settings,
     targets: Vec<Target>,
     state: Mutex<State>,
+    /// Held while connecting, so that concurrent calls share one attempt.
+    connecting: tokio::sync::Mutex<()>,
 }
 
 /// What is known about the outcome of a failed call.
@@ -94,32 +100,54 @@ impl Link {
         let targets = settings.targets()?;
         settings.tls()?;
         let at = usize::try_from(hub).unwrap_or(0) % targets.len();
-        Ok(Self { settings, targets, state: Mutex::new(State { at, number: 0, current: None }) })
+        let state = Mutex::new(State { at, number: 0, current: None });
+        Ok(Self { settings, targets, state, connecting: tokio::sync::Mutex::new(()) })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The current connection; connects if there is none.
     async fn current(&self, deadline: Instant) -> Result<Arc<Current>, Fault> {
         let late = |_| Fault::NotDone("another call has not reached etcd yet".to_owned());
-        let mut state = timeout_at(deadline, self.state.lock()).await.map_err(late)?;
-        if let Some(current) = &state.current {
+        let _connecting = timeout_at(deadline, self.connecting.lock()).await.map_err(late)?;
+        if let Some(current) = &self.state().current {
             return Ok(current.clone());
         }
-        let target = &self.targets[state.at];
-        let unusable = |error: SettingsError| Fault::Refused(StoreError::unavailable(error.to_string()));
-        let channel = channel(target, self.settings.tls().map_err(unusable)?)
-            .map_err(|error| Fault::NotDone(error.to_string()))?;
-        let client = match self.client(&channel, ConnectOptions::new(), deadline).await {
-            Ok(client) => client,
-            Err(fault) => {
-                state.at = (state.at + 1) % self.targets.len();
-                return Err(fault);
-            }
-        };
+        let target = &self.targets[self.state().at];
+        let connected = self.connect(target, deadline).await;
+        let mut state = self.state();
+        let (channel, client) = connected.inspect_err(|_| state.at = (state.at + 1) % self.targets.len())?;
         state.number += 1;
         let kv = client.kv_client().max_decoding_message_size(MAX_ANSWER);
         let current = Arc::new(Current { number: state.number, channel, kv, leases: client.lease_client() });
         state.current = Some(current.clone());
         Ok(current)
+    }
+
+    /// Connects to a member and checks its version.
+    async fn connect(&self, target: &Target, deadline: Instant) -> Result<(Channel, Client), Fault> {
+        let unusable = |error: SettingsError| Fault::Refused(StoreError::unavailable(error.to_string()));
+        let channel = channel(target, self.settings.tls().map_err(unusable)?)
+            .map_err(|error| Fault::NotDone(error.to_string()))?;
+        let mut client = self.client(&channel, ConnectOptions::new(), deadline).await?;
+        let member = target.authority();
+        let late = |_| Fault::NotDone(format!("member {member} did not answer in time"));
+        let answer = timeout_at(deadline.min(Instant::now() + READ), Box::pin(client.status())).await.map_err(late)?;
+        match answer.map_err(status) {
+            // Not final: during an upgrade, the next member may be new enough.
+            Ok(answer) if is_too_old(answer.version()) => {
+                let (version, [major, minor, patch]) = (answer.version(), MIN_VERSION);
+                Err(Fault::NotDone(format!(
+                    "member {member} runs etcd {version}, whose watches are unreliable: upgrade it to \
+                     {major}.{minor}.{patch} or newer"
+                )))
+            }
+            // etcd 3.6 may show its status only to root. The versions that are too old show it to every user.
+            Err(status) if status.code() != Code::PermissionDenied => Err(connect_fault(&status)),
+            _ => Ok((channel, client)),
+        }
     }
 
     /// A client on this channel, authenticated if there is a user.
@@ -138,10 +166,7 @@ impl Link {
             }
             client => client,
         };
-        client.map_err(|error| match fault(&status(error), RequestKind::Read) {
-            Fault::Refused(error) => Fault::Refused(error),
-            Fault::Unknown(why) | Fault::Token(why) | Fault::NotDone(why) => Fault::NotDone(why),
-        })
+        client.map_err(|error| connect_fault(&status(error)))
     }
 
     /// A client whose watches end, instead of going silent, when the member has no leader.
@@ -154,8 +179,8 @@ impl Link {
     }
 
     /// Drops a connection, and moves to the next member if `next` is true.
-    async fn leave(&self, number: u64, next: bool) {
-        let mut state = self.state.lock().await;
+    fn leave(&self, number: u64, next: bool) {
+        let mut state = self.state();
         if state.current.as_ref().is_some_and(|current| current.number == number) {
             state.current = None;
             if next {
@@ -165,8 +190,8 @@ impl Link {
     }
 
     /// Reports a failed connection, for example after a watch went silent.
-    pub async fn failed(&self, current: &Current) {
-        self.leave(current.number, true).await;
+    pub fn failed(&self, current: &Current) {
+        self.leave(current.number, true);
     }
 
     /// A connection for a long-lived stream.
@@ -180,6 +205,7 @@ impl Link {
         F: Fn(Arc<Current>) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
+        let mut previous = None;
         loop {
             let fault = match Box::pin(self.current(deadline)).await {
                 Err(fault) => fault,
@@ -195,8 +221,8 @@ impl Link {
                         Err(_) => Fault::Unknown("etcd did not answer in time".to_owned()),
                     };
                     match &fault {
-                        Fault::NotDone(_) | Fault::Unknown(_) => self.leave(number, true).await,
-                        Fault::Token(_) => self.leave(number, false).await,
+                        Fault::NotDone(_) | Fault::Unknown(_) => self.leave(number, true),
+                        Fault::Token(_) => self.leave(number, false),
                         Fault::Refused(_) => {}
                     }
                     fault
@@ -210,14 +236,23 @@ impl Link {
                 (Fault::NotDone(reason) | Fault::Unknown(reason) | Fault::Token(reason), _) => reason,
             };
             if Instant::now() + PAUSE > deadline {
+                // An attempt that the deadline cut short says less than the one before it.
+                let reason = previous.filter(|_| Instant::now() >= deadline).unwrap_or(reason);
                 return Err(StoreError::unavailable(format!("etcd: {reason}")));
             }
+            previous = Some(reason);
             tokio::time::sleep(PAUSE).await;
         }
     }
 }
 
-/// A channel that connects lazily and reconnects.
+/// Whether a version such as `3.6.0-rc.1` is before [`MIN_VERSION`]. One of another form is not an old etcd's.
+fn is_too_old(version: &str) -> bool {
+    let numbers: Vec<u64> = version.split(['.', '-', '+']).take(3).map_while(|part| part.parse().ok()).collect();
+    <[u64; 3]>::try_from(numbers).is_ok_and(|version| version < MIN_VERSION)
+}
+
+/// A channel that connects lazily, and only once: reconnecting would bypass [`Link::connect`].
 fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, tonic::transport::Error> {
     let scheme = if target.tls { "https" } else { "http" };
     let authority = target.authority();
@@ -231,15 +266,18 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
         endpoint = endpoint.origin(origin);
     }
     let (host, port) = (target.host.clone(), target.port);
+    let mut unused = Some(host);
+    let mut host_once = move || unused.take().ok_or_else(|| std::io::Error::other("the connection was closed"));
     let Some(tls) = tls.filter(|_| target.tls) else {
         return Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let host = host.clone();
-            async move { limited(connect(&host, port)).await.map(TokioIo::new) }
+            let host = host_once();
+            async move { limited(connect(&host?, port)).await.map(TokioIo::new) }
         })));
     };
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-        let (host, tls) = (host.clone(), Arc::clone(&tls));
+        let (host, tls) = (host_once(), Arc::clone(&tls));
         async move {
+            let host = host?;
             let secured = async {
                 let name = ServerName::try_from(host.clone()).map_err(std::io::Error::other)?;
                 TlsConnector::from(tls).connect(name, connect(&host, port).await?).await
@@ -264,6 +302,14 @@ pub(crate) fn status(error: Error) -> Status {
     match error {
         Error::GRpcStatus(status) => status,
         other => Status::unknown(other.to_string()),
+    }
+}
+
+/// Classifies an error while connecting, when the caller's request has not been sent.
+fn connect_fault(status: &Status) -> Fault {
+    match fault(status, RequestKind::Read) {
+        Fault::Refused(error) => Fault::Refused(error),
+        Fault::Unknown(why) | Fault::Token(why) | Fault::NotDone(why) => Fault::NotDone(why),
     }
 }
 
@@ -314,6 +360,16 @@ mod tests {
     use super::*;
 
     const WRITE: RequestKind = RequestKind::Write { ops: 200, bytes: 2_000_000 };
+
+    #[test]
+    fn versions_are_compared_as_numbers() {
+        for version in ["3.4.37", "3.5.0-rc.1", "3.5.9", "3.5.12", "3.5.12+vendor"] {
+            assert!(is_too_old(version), "{version}");
+        }
+        for version in ["3.5.13", "3.5.100", "3.6.0-rc.1", "3.10.0", "4.0.0", ""] {
+            assert!(!is_too_old(version), "{version}");
+        }
+    }
 
     #[test]
     fn only_definite_failures_are_classified_as_not_applied() {

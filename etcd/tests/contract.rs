@@ -64,20 +64,14 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
         user: Some((name.to_owned(), password.to_owned().into())),
         ..settings(&etcd)
     };
-    for (wrong, expected) in [
-        (user("hub", "guessed"), "authentication failed"),
-        (user("stranger", "stranger-password"), "permission denied"),
-        (settings(&etcd), "user name is empty"),
+    for (wrong, seconds, expected) in [
+        (user("hub", "guessed"), 20, "authentication failed"),
+        (user("stranger", "stranger-password"), 20, "permission denied"),
+        // This looks like an expired token, so the hub tries until its deadline.
+        (settings(&etcd), 5, "user name is empty"),
     ] {
-        // On a busy machine the request may time out before etcd refuses it.
-        let mut text = String::new();
-        for _ in 0..10 {
-            let error = EtcdStore::open(common_with(wrong.clone(), dir.path(), 3)).await.err().unwrap();
-            text = fluvial_base::causes::chain(&error).to_string();
-            if !text.contains("in time") {
-                break;
-            }
-        }
+        let error = EtcdStore::open(common_with(wrong, dir.path(), seconds)).await.err().unwrap();
+        let text = fluvial_base::causes::chain(&error).to_string();
         assert!(text.contains(expected) && !text.contains("guessed"), "{text}");
     }
     let store = EtcdStore::open(common_with(user("hub", "hub-password"), dir.path(), 20)).await.unwrap();

@@ -8,6 +8,8 @@ use fluvial_etcd::{EtcdStore, OpenError, Settings};
 use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::common::{LIMIT, config, led_by, open, put, settings, value};
 
@@ -68,6 +70,7 @@ async fn a_hub_that_cannot_reach_etcd_stops_leading_before_its_lease_ends() {
     tokio::time::timeout(LIMIT, leadership.wait_for(|leadership| !leadership.is_self)).await.unwrap().unwrap();
     // The 5 s lease, less the 1 s margin.
     assert!(killed.elapsed() < Duration::from_secs(6), "{:?}", killed.elapsed());
+    assert_eq!(store.confirmed_leadership().await.leader, None);
     // Only stale reads are still served.
     assert_eq!(store.get("a", Consistency::Stale).await.unwrap(), None);
     etcd.run(0);
@@ -77,6 +80,79 @@ async fn a_hub_that_cannot_reach_etcd_stops_leading_before_its_lease_ends() {
     })
     .await;
     store.shutdown().await;
+}
+
+/// Stops the first member with SIGSTOP. The kernel still accepts connections for it.
+async fn pause(etcd: &Etcd) {
+    let id = etcd.process(0).to_string();
+    assert!(std::process::Command::new("kill").args(["-STOP", &id]).status().unwrap().success());
+    wait_for_async(LIMIT, "all etcd threads to stop", async || {
+        let threads = std::fs::read_dir(format!("/proc/{id}/task")).unwrap();
+        let stats = threads.map(|thread| std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap());
+        // The state follows the name, which is in brackets.
+        let running: Vec<String> = stats.filter(|stat| !stat.contains(") T ")).collect();
+        if running.is_empty() { Ok(()) } else { Err(running) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_is_not_sent_on_a_connection_that_etcd_never_answered() {
+    let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    etcd.wait();
+    let mut config = config(settings(&etcd), 1, dir.path());
+    config.request = Duration::from_secs(5);
+    let store = EtcdStore::open(config).await.unwrap();
+    led_by(&store, 1).await;
+    pause(&etcd).await;
+    // The failed read ends the connection that etcd had answered on.
+    store.barrier().await.unwrap_err();
+    let refused = store.txn(Txn::create("unsent", b"1".to_vec())).await;
+    assert!(matches!(refused, Err(StoreError::Unavailable { .. })), "{refused:?}");
+    etcd.kill(0);
+    store.shutdown().await;
+}
+
+/// A proxy through which the first member reports version 3.4.x. Returns its address and that version.
+async fn as_old_member(etcd: &Etcd) -> (String, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (member, real) = (etcd.address(0), etcd.version());
+    let shown = (listener.local_addr().unwrap().to_string(), format!("3.4{}", &real[3..]));
+    tokio::spawn(async move {
+        loop {
+            let (mut from_hub, mut to_hub) = listener.accept().await.unwrap().0.into_split();
+            let (mut from_etcd, mut to_etcd) = TcpStream::connect(&member).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut from_hub, &mut to_etcd).await });
+            let (real, mut data) = (real.clone(), vec![0; 1 << 16]);
+            tokio::spawn(async move {
+                while let Ok(count @ 1..) = from_etcd.read(&mut data).await {
+                    if let Some(at) = data[..count].windows(real.len()).position(|text| text == real.as_bytes()) {
+                        data[at..at + 3].copy_from_slice(b"3.4");
+                    }
+                    // The hub may have hung up.
+                    let _ = to_hub.write_all(&data[..count]).await;
+                }
+            });
+        }
+    });
+    shown
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_member_is_refused_by_name_and_a_newer_one_is_used() {
+    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    etcd.wait();
+    let (address, version) = as_old_member(&etcd).await;
+    let old = Settings { endpoints: vec![format!("http://{address}")], ..settings(&etcd) };
+    let mut config = config(old, 1, dir.path());
+    config.request = Duration::from_secs(5);
+    let error = EtcdStore::open(config.clone()).await.err().unwrap();
+    let text = fluvial_base::causes::chain(&error).to_string();
+    assert!(text.contains(&format!("{address} runs etcd {version}")) && text.contains("3.5.13"), "{text}");
+    assert_eq!(etcd.ctl(&["get", "--prefix", "/fluvial/"]).unwrap().trim(), "");
+    // Hub 1 tries the second endpoint first.
+    config.settings.endpoints.insert(0, etcd.endpoints().remove(0));
+    EtcdStore::open(config).await.unwrap().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,16 +170,7 @@ async fn a_write_with_a_lost_response_is_unknown_and_not_retried() {
     led_by(&store, 1).await;
     put(&store, "before", "1").await;
     // etcd has the request and cannot answer: stopped, then killed.
-    let id = etcd.process(0).to_string();
-    assert!(std::process::Command::new("kill").args(["-STOP", &id]).status().unwrap().success());
-    wait_for_async(LIMIT, "all etcd threads to stop", async || {
-        let threads = std::fs::read_dir(format!("/proc/{id}/task")).unwrap();
-        let stats = threads.map(|thread| std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap());
-        // The state follows the name, which is in brackets.
-        let running: Vec<String> = stats.filter(|stat| !stat.contains(") T ")).collect();
-        if running.is_empty() { Ok(()) } else { Err(running) }
-    })
-    .await;
+    pause(&etcd).await;
     let writing = tokio::spawn({
         let store = Arc::clone(&store);
         async move { store.txn(Txn::create("lost", b"1".to_vec())).await }

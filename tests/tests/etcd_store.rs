@@ -60,6 +60,8 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     // Kill and restart the etcd members one at a time.
     for member in 0..3 {
         etcd.kill(member);
+        // A write that etcd forwards to its dead leader has an unknown outcome.
+        etcd.wait();
         scanned(&one, &format!("without-{member}"), &folder);
         etcd.run(member);
         etcd.wait();
@@ -91,9 +93,16 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     }
     let refused = survivor.kubectl(&["--request-timeout=3s", "create", "namespace", "meanwhile"]);
     assert!(refused.is_err(), "a write must fail while etcd is down: {refused:?}");
+    wait_for(DEADLINE, "the hub to report that it is not ready", || {
+        match survivor.kubectl(&["get", "--raw", "/readyz"]) {
+            Err(reason) if reason.contains("no leader") => Ok(()),
+            answer => Err(answer),
+        }
+    });
     for member in 0..3 {
         etcd.run(member);
     }
+    etcd.wait();
     wait_for(DEADLINE, "the hubs to respond again", || survivor.kubectl(&["get", "namespace", "default"]).map(|_| ()));
     scanned(&survivor, "last", &folder);
 
