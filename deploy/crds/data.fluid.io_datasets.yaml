@@ -273,6 +273,11 @@ spec:
               root:
                 type: string
                 description: The manifest root of the current version.
+              earlierRoots:
+                type: array
+                items:
+                  type: string
+                description: The roots of up to 100 earlier versions, the newest first. They do not keep manifests from being deleted.
               digested:
                 type: boolean
                 description: Whether every file's digest is part of `root`, or only sizes and times as listed.

@@ -62,7 +62,7 @@ pub fn make_current(status: &mut DatasetStatus, version: &Version) {
         // Otherwise a scan of unchanged sources would keep this version.
         scanned.clone_from(root);
     }
-    status.root = Some(root.clone());
+    status.set_root(root);
     status.digested = *digested;
     status.files = totals.files;
     status.directories = totals.directories;
@@ -183,6 +183,18 @@ mod tests {
         let mut storage = Storage::new("", "st", spec);
         storage.metadata.uid = uid.into();
         BTreeMap::from([("st".to_owned(), storage)])
+    }
+
+    #[test]
+    fn the_newest_earlier_roots_are_remembered_once_each() {
+        let mut status = status(&["one"]);
+        for number in (0..=101).chain([100, 100]) {
+            let version = Version { root: number.to_string(), totals: Default::default(), digested: true };
+            make_current(&mut status, &version);
+        }
+        assert_eq!(status.earlier_roots[..2], ["101", "99"]);
+        assert!(status.has_root("100") && status.has_root("1") && !status.has_root("0"));
+        assert!(status.has_root("r"), "a home still has it");
     }
 
     #[test]

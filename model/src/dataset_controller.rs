@@ -130,7 +130,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 // If the sources are unchanged, keep the version and everything learned about it since.
                 let same = known && status.scanned_root.as_ref() == Some(&version.root);
                 if !same {
-                    status.root = Some(version.root.clone());
+                    status.set_root(&version.root);
                     status.digested = version.digested;
                     status.files = version.totals.files;
                     status.directories = version.totals.directories;

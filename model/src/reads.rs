@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
 use crate::desired::DatasetKey;
-use crate::kinds::{Cluster, ClusterState, Dataset, Storage};
+use crate::kinds::{Cluster, ClusterState, Dataset, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
 use crate::route::{self, Source};
 
@@ -90,6 +90,14 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Ro
     let mut sources = route::sources(&as_of, storages);
     sources.retain(|source| in_mounts || source.root.is_some());
     sources
+}
+
+/// Whether a snapshot is of this dataset, and not of a deleted one that had its name.
+#[must_use]
+pub fn is_snapshot_of(snapshot: &SnapshotInfo, dataset: &Dataset) -> bool {
+    let meta = &dataset.metadata;
+    snapshot.dataset.split_once('/') == Some((&meta.namespace, &meta.name))
+        && meta.creation_timestamp.is_none_or(|created| created <= snapshot.time)
 }
 
 /// Every agent with every source that it can read, best first: the preferred cluster, Ready ones, the client's machine, the

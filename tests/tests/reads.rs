@@ -185,9 +185,9 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     write(&source, "file", b"content");
     federation.member_arguments = vec![format!("--local={}", folder.join("allowed").display())];
     federation.add_member("a");
-    for name in ["shared", "private"] {
-        api.path_dataset(name, &source);
-    }
+    write(&folder, "allowed/private/file", b"secret");
+    let roots = [("shared", source), ("private", folder.join("allowed/private"))]
+        .map(|(name, source)| api.path_dataset(name, &source)["status"]["root"].as_str().unwrap().to_owned());
     assert!(api.fluvial(&["dataset", "s3", "shared"]).unwrap_err().contains("--s3-listen"));
     let outside = api.fluvial(&["storage", "create", "s", "--cluster=a", "--uri", &file_uri(&folder.join("outside"))]);
     assert!(outside.unwrap_err().contains("is not below"));
@@ -213,6 +213,7 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     assert_eq!(contents(ann.open("shared/file", false)), b"content");
     assert_eq!(ann.list("", "", 10), ["shared/file"]);
     assert_eq!(ann.open("shared/../source/file", false).err(), Some(404));
+    assert_eq!(roots.map(|root| ann.head_version("shared/file", &root)), [200, 404]);
     let [wrong_id, wrong_secret] = ["accessKeyId", "secretAccessKey"].map(|field| ann.with(field, "wrong"));
     for (s3, key) in [(&ann, "private/file"), (&wrong_id, "shared/file"), (&wrong_secret, "shared/file")] {
         assert_eq!((s3.get(key).err(), s3.open(key, false).err()), (Some(403), Some(403)));

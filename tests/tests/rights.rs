@@ -211,3 +211,50 @@ fn revocation_denies_new_requests_and_ends_open_watches() {
         other => Err(format!("{other:?}")),
     });
 }
+
+#[test]
+fn a_root_opens_only_versions_of_its_own_dataset() {
+    let up = Up::start(1, &["a"]);
+    let admin = &up.api;
+    let [first, foreign] = [("open", "readme"), ("closed", "salaries")].map(|(name, file)| {
+        let source = up.folder().join(name);
+        std::fs::create_dir(&source).unwrap();
+        // The hub serves an empty file without asking an agent.
+        std::fs::write(source.join(file), "").unwrap();
+        admin.path_dataset(name, &source)["status"]["root"].as_str().unwrap().to_owned()
+    });
+    std::fs::write(up.folder().join("open/new"), "").unwrap();
+    admin.fluvial(&["dataset", "rescan", "open"]).unwrap();
+    let guest = user(admin, up.folder(), &["guest"]);
+    let grant = |name: &str| {
+        let rule = format!(
+            "{{verbs: [get], apiGroups: [data.fluid.io], resourceNames: [{name}], \
+             resources: [datasets, datasets/tree, datasets/diff, datasets/file]}}"
+        );
+        let kind = "apiVersion: rbac.authorization.k8s.io/v1\nkind: Role";
+        admin.apply(&format!("{kind}\nmetadata: {{name: {name}}}\nrules: [{rule}]\n")).unwrap();
+        admin.kubectl(&["create", "rolebinding", name, "--role", name, "--user=guest"]).unwrap();
+        wait_for(DEADLINE, "the role to take effect", || guest.fluvial(&["dataset", "ls", name]));
+    };
+    grant("open");
+
+    for route in
+        ["tree?root=", "tree?stat=true&path=FILE&root=", "file?path=FILE&root=", "diff?from=", "diff?from=&to="]
+    {
+        let get = |file, root: &str| {
+            let dataset = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets/open";
+            guest.kubectl(&["get", "--raw", &format!("{dataset}/{}{root}", route.replace("FILE", file))])
+        };
+        get("readme", &first).expect(route);
+        // A root that exists elsewhere looks like one that does not exist.
+        for root in [&foreign, &"0".repeat(64)] {
+            let error = get("salaries", root).expect_err(route);
+            assert!(error.contains("NotFound") && error.contains("has no version"), "{route}: {error}");
+        }
+    }
+
+    grant("closed");
+    assert!(guest.fluvial(&["dataset", "diff", "open", "closed"]).unwrap().contains("+ salaries"));
+    let error = guest.fluvial(&["dataset", "ls", "open", "--root", &foreign]).unwrap_err();
+    assert!(error.contains("has no version"), "{error}");
+}

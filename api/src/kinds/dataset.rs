@@ -239,6 +239,9 @@ pub struct DatasetStatus {
     /// The manifest root of the current version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
+    /// The roots of up to 100 earlier versions, the newest first. They do not keep manifests from being deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_roots: Vec<String>,
     /// Whether every file's digest is part of `root`, or only sizes and times as listed.
     pub digested: bool,
     pub total_bytes: u64,
@@ -304,6 +307,25 @@ pub struct DatasetStatus {
 }
 
 impl DatasetStatus {
+    /// Keeps the list below 7 KB.
+    const MAX_EARLIER_ROOTS: usize = 100;
+
+    /// Sets the current root, and remembers the one that it replaces.
+    pub fn set_root(&mut self, root: &str) {
+        if let Some(previous) = self.root.replace(root.to_owned()) {
+            self.earlier_roots.insert(0, previous);
+        }
+        self.earlier_roots.retain(|earlier| earlier != root);
+        self.earlier_roots.truncate(Self::MAX_EARLIER_ROOTS);
+    }
+
+    /// Whether `root` is the current version, an earlier one, or that of the last scan or of a home.
+    #[must_use]
+    pub fn has_root(&self, root: &str) -> bool {
+        let homes = self.homes.iter().map(|home| &home.root);
+        self.root.iter().chain(&self.scanned_root).chain(&self.earlier_roots).chain(homes).any(|own| own == root)
+    }
+
     /// Whether a home is Ready and holds the current version.
     #[must_use]
     pub fn is_current(&self, home: &Home) -> bool {

@@ -65,6 +65,8 @@ pub enum ApiError {
     Forbidden { subject: Option<Subject>, message: String },
     #[error("the server could not find the requested resource: {path}")]
     NoSuchPath { path: String },
+    #[error("dataset \"{dataset}\" has no version {root}: see `root` and `earlierRoots` in its status")]
+    NoSuchVersion { dataset: String, root: String },
     #[error("{} \"{}\" not found", .0.resource(), .0.name)]
     NotFound(Subject),
     #[error("{message}")]
@@ -133,7 +135,9 @@ impl ApiError {
                 (StatusCode::UNAUTHORIZED, "Unauthorized")
             }
             Self::Forbidden { .. } => (StatusCode::FORBIDDEN, "Forbidden"),
-            Self::NoSuchPath { .. } | Self::NotFound(_) => (StatusCode::NOT_FOUND, "NotFound"),
+            Self::NoSuchPath { .. } | Self::NoSuchVersion { .. } | Self::NotFound(_) => {
+                (StatusCode::NOT_FOUND, "NotFound")
+            }
             Self::MethodNotAllowed { .. } => (StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"),
             Self::NotAcceptable { .. } => (StatusCode::NOT_ACCEPTABLE, "NotAcceptable"),
             Self::AlreadyExists(_) => (StatusCode::CONFLICT, "AlreadyExists"),

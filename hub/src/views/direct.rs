@@ -48,7 +48,7 @@ pub(super) async fn create(
         return Err(ApiError::BadRequest(format!("ttlSeconds is {ttl}; it must be from 1 to {MAX_TTL}")));
     }
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let root = version(&dataset, None)?;
+    let root = version(&state.objects, &dataset, None).await?;
     let mut agents =
         candidates(&state.objects, &dataset, root, Client { cluster: &cluster, machine: &machine }).await?;
     let mut seen = BTreeSet::new();

@@ -73,7 +73,8 @@ pub(super) async fn read(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let (root, path) = (version(&dataset, query.root.as_deref())?, path(Some(&query.path))?);
+    let root = version(&state.objects, &dataset, query.root.as_deref()).await?;
+    let path = path(Some(&query.path))?;
     let Item::File(file) = tree::look_up(&state, root, &path).await? else {
         return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));
     };

@@ -1,12 +1,20 @@
 //! ① Resolves the dataset, version and path that a request names.
+//!
+//! Invariant: knowing a root grants nothing. All datasets share one block store, so a root is resolved only through a
+//! dataset that has that version.
 
-use fluvial_model::kinds::Dataset;
+use axum::http::Extensions;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::{DATA_GROUP, Dataset};
 use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_model::names::printable;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 
-use crate::objects::Objects;
+use crate::access::Verb;
+use crate::api::allowed;
+use crate::objects::{Objects, visit_all};
+use crate::reads::has_version;
 use crate::status::{ApiError, Subject};
 
 pub(super) fn subject(name: &str) -> Subject {
@@ -19,7 +27,40 @@ pub(super) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> R
 }
 
 /// The version that was asked for, or the dataset's current one.
-pub(super) fn version(dataset: &Dataset, asked: Option<&str>) -> Result<Root, ApiError> {
+pub(super) async fn version(objects: &Objects, dataset: &Dataset, asked: Option<&str>) -> Result<Root, ApiError> {
+    let root = parse_root(dataset, asked)?;
+    if has_version(objects, dataset, root).await? {
+        return Ok(root);
+    }
+    Err(ApiError::NoSuchVersion { dataset: dataset.metadata.name.clone(), root: root.to_string() })
+}
+
+/// One side of a diff: a [`version`] of the dataset, or of another in its namespace that the caller may compare too.
+pub(super) async fn comparable_version(
+    objects: &Objects,
+    dataset: &Dataset,
+    asked: Option<&str>,
+    caller: &Extensions,
+) -> Result<Root, ApiError> {
+    let own = version(objects, dataset, asked).await;
+    let Err(ApiError::NoSuchVersion { root, .. }) = &own else { return own };
+    let namespace = dataset.metadata.namespace.as_str();
+    let may_compare = |name: &str| {
+        let on =
+            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "diff", namespace, name };
+        allowed(caller, Verb::Get, on, None).is_ok()
+    };
+    let (prefix, mut found) = (Dataset::INFO.key(namespace, ""), false);
+    visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
+        let permitted = page.iter().filter(|kv| kv.key.strip_prefix(&prefix).is_some_and(may_compare));
+        let mut statuses = permitted.filter_map(|kv| objects.decode::<Dataset>(kv).ok()?.object.status);
+        found = found || statuses.any(|status| status.has_root(root));
+    })
+    .await?;
+    if found { parse_root(dataset, asked) } else { own }
+}
+
+fn parse_root(dataset: &Dataset, asked: Option<&str>) -> Result<Root, ApiError> {
     let current = || dataset.status.as_ref().and_then(|status| status.root.as_deref());
     match asked.filter(|text| !text.is_empty()).or_else(current) {
         Some(text) => {

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::manifest::{
@@ -17,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::lookup::{dataset, path, version};
+use super::lookup::{comparable_version, dataset, path, version};
 use super::state::{TREE_PERMIT_TIMEOUT, ViewsState};
 use crate::status::ApiError;
 
@@ -92,7 +93,8 @@ pub(super) async fn list(
     Query(query): Query<TreeQuery>,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let (root, directory) = (version(&dataset, query.root.as_deref())?, path(query.path.as_deref())?);
+    let root = version(&state.objects, &dataset, query.root.as_deref()).await?;
+    let directory = path(query.path.as_deref())?;
     if query.stat {
         let mut item = look_up(&state, root, &directory).await?;
         let top_mode = dataset.status.as_ref().and_then(|status| status.top_mode).filter(|_| directory.is_root());
@@ -144,9 +146,11 @@ pub(super) async fn diff(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
     Query(query): Query<DiffQuery>,
+    extensions: Extensions,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let (from, to) = (version(&dataset, Some(&query.from))?, version(&dataset, query.to.as_deref())?);
+    let from = comparable_version(&state.objects, &dataset, Some(&query.from), &extensions).await?;
+    let to = comparable_version(&state.objects, &dataset, query.to.as_deref(), &extensions).await?;
     let permit = permit(&state).await?;
     let (lines, reader) = mpsc::channel(BUFFERED_LINES);
     let get = state.blocks.getter();

@@ -56,6 +56,14 @@ impl Settings {
         }
     }
 
+    /// The status of a `HEAD` of one version of an object.
+    pub fn head_version(&self, key: &str, root: &str) -> u16 {
+        let (bucket, keys) = self.bucket();
+        let mut action = bucket.head_object(Some(&keys), key);
+        action.query_mut().insert("versionId", root);
+        request("HEAD", action.sign(VALID).as_str(), &[]).unwrap().status().as_u16()
+    }
+
     /// The object, or the status.
     pub fn get(&self, key: &str) -> Result<Vec<u8>, u16> {
         let response = request("GET", &self.url("GET", key), &[]).unwrap();

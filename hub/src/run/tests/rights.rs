@@ -2,9 +2,13 @@
 
 use axum::http::StatusCode;
 use fluvial_certs::Identity;
+use fluvial_model::kinds::{BackupRepository, CacheLocation, Dataset};
+use fluvial_model::manifest::Root;
+use fluvial_model::resource::Resource as _;
 use serde_json::{Value, json};
 
 use super::fixture::*;
+use crate::reads::has_version;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificate_without_a_role_allows_only_discovery() {
@@ -36,5 +40,31 @@ async fn certificate_without_a_role_allows_only_discovery() {
         (status == StatusCode::OK).then_some(())
     })
     .await;
+    hub.hub.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dataset_has_the_versions_of_its_own_caches_and_snapshots() {
+    let hub = TestHub::start().await;
+    let root = |name: &str| Root::of(name.as_bytes());
+    let mut dataset = Dataset::new("default", "d", Default::default());
+    dataset.metadata.creation_timestamp = "2025-01-01T00:00:00Z".parse().ok();
+
+    for (version, of) in [("cached", "d"), ("cached by another", "d.e")] {
+        let mut cache = CacheLocation::new("default", &format!("{of}.a"), Default::default());
+        (cache.spec.dataset, cache.spec.cluster) = (of.into(), "a".into());
+        cache.status.get_or_insert_default().root = Some(root(version).to_string());
+        hub.put(&cache.key(), cache.to_bytes().unwrap()).await;
+    }
+    let snapshots = [("saved", "default/d", 2026), ("saved by another", "hr/d", 2026), ("of a namesake", "default/d", 2024)]
+        .map(|(version, of, year)| json!({ "root": root(version), "dataset": of, "time": format!("{year}-01-01T00:00:00Z") }));
+    let mut repository = BackupRepository::new("", "r", Default::default());
+    repository.status = serde_json::from_value(json!({ "snapshots": snapshots })).unwrap();
+    hub.put(&repository.key(), repository.to_bytes().unwrap()).await;
+
+    for version in ["cached", "cached by another", "saved", "saved by another", "of a namesake"] {
+        let found = has_version(hub.hub.objects(), &dataset, root(version)).await.unwrap();
+        assert_eq!(found, matches!(version, "cached" | "saved"), "{version}");
+    }
     hub.hub.shutdown().await;
 }
