@@ -179,6 +179,7 @@ fn duplicate_or_removed_nodes_are_rejected() {
 
     // A removed node is disconnected, and can rejoin with a new token.
     api.fluvial(&["node", "remove", "a", "n1"]).unwrap();
+    assert_eq!(api.kubectl(&["get", "cluster", "a", "-o", "jsonpath={.spec.revokedNodes}"]).unwrap(), "");
     wait_for(DEADLINE, "the node to be disconnected", || {
         let log = federation.log("node-n1");
         if log.contains("was revoked") { Ok(()) } else { Err(log) }

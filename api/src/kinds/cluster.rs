@@ -23,7 +23,7 @@ pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The finalizer that a cluster keeps until its work has been unassigned.
 pub const CLUSTER_FINALIZER: &str = "fluvial.io/leave";
 
-/// Maximum revoked nodes per Cluster. Each costs a store read whenever the cluster changes.
+/// Maximum nodes per Cluster that wait for their revocation.
 const MAX_REVOKED_NODES: usize = 256;
 
 object!(
@@ -45,7 +45,8 @@ pub struct ClusterSpec {
     /// Maximum concurrent operations in the cluster; others are queued. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_operations: Option<u32>,
-    /// Revokes each listed node's certificates issued up to the given time. Later certificates are accepted.
+    /// The hub revokes all certificates issued to each listed node so far, and removes the entry. The time only identifies
+    /// the request: repeating a node's last one has no effect.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, crate::schema::Time>")]
     pub revoked_nodes: BTreeMap<String, Timestamp>,
@@ -152,7 +153,10 @@ impl Resource for Cluster {
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let field = Path::root("spec").key("revokedNodes");
         if self.spec.revoked_nodes.len() > MAX_REVOKED_NODES {
-            errors.push(&field, format!("must have at most {MAX_REVOKED_NODES} entries: leave out old ones"));
+            errors.push(
+                &field,
+                format!("must have at most {MAX_REVOKED_NODES} entries: add more once the hub has removed these"),
+            );
         }
         if self.spec.max_operations == Some(0) {
             let field = Path::root("spec").key("maxOperations");

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
@@ -158,12 +159,19 @@ async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output
     output::print(&output::table(&headings, rows, &[4, 5]))
 }
 
-/// Revokes a node's certificates.
+/// How long the hub may take to revoke a node. A new leader of a large fleet reads all datasets first.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Asks the hub to revoke a node's certificates, and waits until it has.
 async fn remove(kubeconfig: Option<PathBuf>, cluster: &str, node: &str) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let path = objects::path(&Cluster::INFO, "", Some(in_path("cluster", cluster)?));
     let patch = json!({ "spec": { "revokedNodes": { node: Timestamp::now() } } });
     client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    let revoked = |found: Option<Cluster>| {
+        Ok(found.is_none_or(|found| !found.spec.revoked_nodes.contains_key(node)).then_some(()))
+    };
+    objects::until(&client, "", cluster, REVOKE_TIMEOUT, &format!("revoking node \"{node}\""), revoked).await?;
     output::print(&format!(
         "node \"{node}\" of cluster \"{cluster}\" is removed: its certificates are revoked; with another token it may join again"
     ))

@@ -2,6 +2,7 @@
 //!
 //! `/revocations/cluster/NAME` (or `…/user/NAME`, `…/hub/ID`) holds `{"before": TIME}`: every certificate issued to
 //! that identity up to then is refused. The planner writes it in the transaction that finally removes a Cluster.
+//! `/revocations/cluster/NAME/node/NODE` also holds `"requested"`: see [`NodeRevocation`].
 //! `/revocations/hubs` holds `{"below": NUMBER}`: hubs with a smaller number were replaced by a restore; they hold the
 //! authority's key and could issue certificates of any date, so a cutoff time would not exclude them.
 //! `/revocations/authority/PIN` holds `{"before": TIME}` too, and denies every certificate of that CA, which was
@@ -24,14 +25,16 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
 
+use crate::objects::visit_all;
+
 /// Key prefix of all revocations.
 pub const REVOCATIONS: &str = "/revocations/";
 /// Store key that revokes the hubs replaced by a restore.
 pub const HUBS_BELOW: &str = "/revocations/hubs";
 /// Key prefix of retired CAs.
 const AUTHORITIES: &str = "/revocations/authority/";
-/// Key prefix of the date of each user's latest certificate, in the form of the revocation that would cover it.
-const LAST_ISSUED: &str = "/last-issued/user/";
+/// Key prefix of the date of an identity's latest certificate, in the form of the revocation that would cover it.
+const LAST_ISSUED: &str = "/last-issued/";
 /// Maximum attempts to record that date. Each conflict means that another certificate was issued.
 const MAX_ATTEMPTS: usize = 64;
 /// Delay before retrying after a store error.
@@ -72,6 +75,29 @@ impl Revocation {
     }
 }
 
+/// A node's [`Revocation`], with the entry of `spec.revokedNodes` that asked for it. The same entry, applied again, must
+/// not revoke a node that has rejoined since.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub struct NodeRevocation {
+    pub before: Timestamp,
+    /// Absent if an earlier version wrote the revocation: it used the entry's time as `before`.
+    pub requested: Option<Timestamp>,
+}
+
+impl NodeRevocation {
+    /// Whether a stored revocation was written for the entry with this time.
+    #[must_use]
+    pub fn fulfils(value: &[u8], requested: Timestamp) -> bool {
+        serde_json::from_slice::<Self>(value).is_ok_and(|stored| stored.requested.unwrap_or(stored.before) == requested)
+    }
+
+    /// The value to store.
+    #[must_use]
+    pub fn to_bytes(self) -> Vec<u8> {
+        serde_json::json!({ "before": self.before, "requested": self.requested }).to_string().into_bytes()
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct HubsBelow {
     below: u64,
@@ -87,6 +113,13 @@ pub fn hubs_below(below: u64) -> Vec<u8> {
 #[must_use]
 pub fn revocation_key(identity: &Identity) -> String {
     format!("{REVOCATIONS}{}", identity.path())
+}
+
+/// The keys of the revocations that apply to an identity: its own, and its cluster's.
+#[must_use]
+pub fn keys_covering(identity: &Identity) -> BTreeSet<String> {
+    let cluster = identity.cluster().map(|name| Identity::Cluster { name: name.to_owned() });
+    cluster.iter().chain([identity]).map(revocation_key).collect()
 }
 
 /// Key and value that revoke a cluster's certificates issued up to `before`.
@@ -107,10 +140,11 @@ fn date_of(stored: &KeyValue) -> Option<Timestamp> {
     Revocation::read(&stored.key, &stored.value).ok().map(|revocation| revocation.before)
 }
 
-/// Records the date of a user's new certificate, for [`revoke_user`].
-pub async fn record_issue(store: &dyn Store, user: &str, date: Timestamp) -> Result<(), StoreError> {
+/// Records the date of a new certificate, for [`cutoff`].
+pub async fn record_issue(store: &dyn Store, identity: &Identity, date: Timestamp) -> Result<(), StoreError> {
+    let path = identity.path();
     for _ in 0..MAX_ATTEMPTS {
-        let (key, value) = (format!("{LAST_ISSUED}{user}"), Revocation { before: date }.to_bytes());
+        let (key, value) = (format!("{LAST_ISSUED}{path}"), Revocation { before: date }.to_bytes());
         let txn = match store.get(&key, Consistency::Linearizable).await? {
             Some(last) if date_of(&last) >= Some(date) => return Ok(()),
             Some(last) => Txn::replace(key, last.mod_revision, value),
@@ -120,18 +154,40 @@ pub async fn record_issue(store: &dyn Store, user: &str, date: Timestamp) -> Res
             return Ok(());
         }
     }
-    Err(StoreError::unavailable(format!("too many certificates are being issued to {user} at once")))
+    Err(StoreError::unavailable(format!("too many certificates are being issued to {path} at once")))
 }
 
-/// The write that revokes all of a user's certificates, even if this hub's clock is behind that of a hub that issued or
-/// revoked one.
-pub async fn revoke_user(store: &dyn Store, user: &str, now: Timestamp) -> Result<Op, StoreError> {
-    let mut before = now;
-    for key in [format!("{LAST_ISSUED}{user}"), user_revocation(user, now).0] {
+/// The date for a new revocation.
+pub struct Cutoff {
+    pub before: Timestamp,
+    /// The keys that the date depends on, with their revisions. A write that is conditional on them misses no certificate
+    /// that the identity gets meanwhile.
+    pub based_on: Vec<(String, Option<Revision>)>,
+}
+
+/// The date that covers all of an identity's certificates, and those of a cluster's nodes, even if this hub's clock is
+/// behind that of a hub that issued or revoked one.
+pub async fn cutoff(store: &dyn Store, identity: &Identity, now: Timestamp) -> Result<Cutoff, StoreError> {
+    let last_issued = format!("{LAST_ISSUED}{}", identity.path());
+    let (mut before, mut based_on) = (now, Vec::new());
+    if matches!(identity, Identity::Cluster { .. }) {
+        visit_all(store, &format!("{last_issued}/"), Consistency::Linearizable, |page| {
+            before = page.iter().filter_map(date_of).fold(before, Timestamp::max);
+        })
+        .await?;
+    }
+    for key in [last_issued, revocation_key(identity)] {
         let stored = store.get(&key, Consistency::Linearizable).await?;
         before = before.max(stored.as_ref().and_then(date_of).unwrap_or(now));
+        based_on.push((key, stored.map(|kv| kv.mod_revision)));
     }
-    let (key, value) = user_revocation(user, before);
+    Ok(Cutoff { before, based_on })
+}
+
+/// The write that revokes all of a user's certificates.
+pub async fn revoke_user(store: &dyn Store, user: &str, now: Timestamp) -> Result<Op, StoreError> {
+    let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
+    let (key, value) = user_revocation(user, cutoff(store, &identity, now).await?.before);
     Ok(Op::Put { key, value })
 }
 
@@ -186,8 +242,7 @@ fn deny_list(stored: &[KeyValue]) -> Denied {
 /// The revocations that concern the certificate of an agent or a node, by linearizable reads. The list in force on a
 /// hub that has just come back may be weeks old.
 pub async fn for_certificate(store: &dyn Store, leaf: &Verified) -> Result<Denied, StoreError> {
-    let mut keys = BTreeSet::from([revocation_key(&leaf.identity)]);
-    keys.extend(leaf.identity.cluster().map(|name| revocation_key(&Identity::Cluster { name: name.to_owned() })));
+    let mut keys = keys_covering(&leaf.identity);
     keys.extend(leaf.authority.map(|pin| format!("{AUTHORITIES}{}", pin.to_hex())));
     let mut stored = Vec::new();
     for key in keys {

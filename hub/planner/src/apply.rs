@@ -17,7 +17,7 @@ use super::informer::{self, InformerCache, Revisioned};
 
 /// Assignments that one step of an operation removes, each with its report, so that the step fits into a transaction of
 /// any store. Their removal queues the owner again for the rest.
-const UNASSIGN_BATCH: usize = 50;
+pub(super) const UNASSIGN_BATCH: usize = 50;
 
 /// A transaction builder.
 #[derive(Default)]

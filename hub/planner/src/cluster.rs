@@ -11,20 +11,19 @@ use fluvial_certs::Identity;
 use fluvial_hub_core::audit::AuditAction;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::registrations::Registrar;
-use fluvial_hub_core::revocations;
-use fluvial_hub_core::revocations::Revocation;
+use fluvial_hub_core::revocations::{self, NodeRevocation, Revocation};
 use fluvial_model::desired::{DatasetKey, LeaveWork, Work};
 use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_model::kinds::{Cluster, ClusterState};
 use fluvial_model::liveness;
 use fluvial_model::report::Report;
 use fluvial_model::resource::Resource;
-use fluvial_model::store::Revision;
+use fluvial_model::store::{Op, Revision};
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 use tracing::{info, warn};
 
-use super::apply::Change;
+use super::apply::{Change, UNASSIGN_BATCH};
 use super::context::PlannerContext;
 use super::failures::Failures;
 use super::informer::{InformerCache, NamespacedName, QueueItem, Revisioned};
@@ -41,8 +40,8 @@ const KUBERNETES: &str = "kubernetes";
 const STATUS_BATCH: usize = 100;
 /// Attempts per batch; each retry drops the cluster that conflicted.
 const STATUS_ATTEMPTS: usize = 5;
-/// Assignments and reports deleted per transaction when a cluster is removed.
-const UNASSIGN_BATCH: usize = 100;
+/// Nodes revoked per transaction, within the limits of any store. The write queues the cluster again for the rest.
+const REVOKE_BATCH: usize = 25;
 
 /// Updates every cluster's liveness state. `leading` is how long this hub has been the leader.
 pub(super) async fn update_liveness(
@@ -133,7 +132,7 @@ async fn write(
     change.commit_or_conflict(context).await
 }
 
-/// Finalizes a cluster that is being deleted.
+/// Revokes a cluster's removed nodes, and finalizes a cluster that is being deleted.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
@@ -142,9 +141,10 @@ pub(super) async fn reconcile(
     let (Some(cluster), Some(revision)) = (informer.clusters.get(name), informer.cluster_revisions.get(name)) else {
         return Ok(());
     };
-    let Some(since) = cluster.metadata.deletion_timestamp else {
+    if !cluster.spec.revoked_nodes.is_empty() {
         return revoke_nodes(context, cluster, *revision).await;
-    };
+    }
+    let Some(since) = cluster.metadata.deletion_timestamp else { return Ok(()) };
     let waited = context.clock.now().duration_since(since).unsigned_abs();
     // Request cleanup immediately: an agent whose caches are still in use finishes it after being cut off.
     let has_left = has_left(context, informer, cluster).await?;
@@ -180,39 +180,52 @@ pub(super) async fn reconcile(
     let mut change = Change::default();
     change.delete(key, revision);
     change.record(context, &AuditAction::of_fleet("delete", Cluster::INFO.plural, name));
-    let revoked = Identity::Cluster { name: name.to_owned() }.path();
-    change.record(context, &AuditAction::of_fleet("revoke", "certificates", &revoked));
-    let (revocation, value) = revocations::revocation(name, context.clock.now());
-    let known = context
-        .objects
-        .store
-        .get(&revocation, Consistency::Linearizable)
-        .await
-        .map_err(|source| ObjectError::Store { key: revocation.clone(), source })?;
-    change.put_bytes(revocation, known.map(|kv| kv.mod_revision), value);
+    let identity = Identity::Cluster { name: name.to_owned() };
+    revoke(context, &mut change, &identity, |before| Revocation { before }.to_bytes()).await?;
     if change.commit(context).await? {
         info!(cluster = name, "cluster removed, its certificates are revoked");
     }
     Ok(())
 }
 
-/// Writes revocations for the cluster's revoked nodes.
+/// Adds the revocation of all certificates issued to `identity` so far. `encode` makes the stored value from its date.
+async fn revoke(
+    context: &PlannerContext,
+    change: &mut Change,
+    identity: &Identity,
+    encode: impl FnOnce(Timestamp) -> Vec<u8>,
+) -> Result<(), ObjectError> {
+    let key = revocations::revocation_key(identity);
+    let cutoff = revocations::cutoff(&*context.objects.store, identity, context.clock.now()).await;
+    let cutoff = cutoff.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
+    for (key, revision) in cutoff.based_on {
+        change.require_revision(key, revision);
+    }
+    change.record(context, &AuditAction::of_fleet("revoke", "certificates", &identity.path()));
+    change.txn.ops.push(Op::Put { key, value: encode(cutoff.before) });
+    Ok(())
+}
+
+/// Replaces entries of `spec.revokedNodes` with revocations, in one transaction.
 async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Revision) -> Result<(), ObjectError> {
-    for (node, until) in &cluster.spec.revoked_nodes {
+    let (mut change, mut next, mut nodes) = (Change::default(), cluster.clone(), Vec::new());
+    for (node, &requested) in cluster.spec.revoked_nodes.iter().take(REVOKE_BATCH) {
+        next.spec.revoked_nodes.remove(node);
         let identity = Identity::Node { cluster: cluster.metadata.name.clone(), name: node.clone() };
         let key = revocations::revocation_key(&identity);
-        let failed = |source| ObjectError::Store { key: key.clone(), source };
-        let known = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)?;
-        let in_force = known.as_ref().and_then(|kv| Revocation::read(&kv.key, &kv.value).ok());
-        if in_force.is_some_and(|revocation| revocation.before >= *until) {
+        let known = context.objects.store.get(&key, Consistency::Linearizable).await;
+        let known = known.map_err(|source| ObjectError::Store { key, source })?;
+        if known.is_some_and(|kv| NodeRevocation::fulfils(&kv.value, requested)) {
             continue;
         }
-        let mut change = Change::default();
-        change.require_revision(cluster.key(), Some(revision));
-        change.record(context, &AuditAction::of_fleet("revoke", "certificates", &identity.path()));
-        let value = Revocation { before: *until }.to_bytes();
-        change.put_bytes(key, known.map(|kv| kv.mod_revision), value);
-        if change.commit(context).await? {
+        let encode = |before| NodeRevocation { before, requested: Some(requested) }.to_bytes();
+        revoke(context, &mut change, &identity, encode).await?;
+        nodes.push(node);
+    }
+    next.metadata.generation += 1;
+    change.put(context, &next, Some(revision))?;
+    if change.commit(context).await? {
+        for node in nodes {
             info!(cluster = cluster.metadata.name, node, "a node's certificates are revoked");
         }
     }

@@ -164,8 +164,9 @@ async fn deleting_a_user_revokes_a_certificate_from_a_hub_whose_clock_is_ahead()
     let (store, now) = (&*hub.state.objects.store, Timestamp::now());
     let ahead = now + SignedDuration::from_hours(1);
     hub.post(users, &json!({ "metadata": { "name": "bob" } })).await.ok(201);
+    let bob = fluvial_certs::Identity::User { name: "bob".into(), groups: Vec::new() };
     for date in [ahead, now] {
-        record_issue(store, "bob", date).await.unwrap();
+        record_issue(store, &bob, date).await.unwrap();
     }
     hub.delete(&format!("{users}/bob")).await.ok(200);
     let (key, expected) = user_revocation("bob", ahead);

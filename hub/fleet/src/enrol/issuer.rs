@@ -9,7 +9,7 @@ use fluvial_certs::{Csr, Identity, csr};
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
-use fluvial_hub_core::revocations::{self, Revocation, RevocationError, revocation_key};
+use fluvial_hub_core::revocations::{self, Revocation, RevocationError};
 use fluvial_model::store::Txn;
 use fluvial_raft::{Consistency, StoreError};
 use jiff::{SignedDuration, Timestamp};
@@ -84,8 +84,8 @@ impl Issuer {
 
     /// Issues a PEM certificate for `identity`. `address` is a hub's listen address and `origin` the requester.
     ///
-    /// The certificate is dated after any revocation of the identity, so a hub with a slow clock cannot issue one that
-    /// is already revoked.
+    /// The certificate is dated after any revocation of the identity or its cluster, so a hub with a slow clock cannot
+    /// issue one that is already revoked.
     ///
     /// # Errors
     /// If signing fails or the store is unavailable.
@@ -97,17 +97,19 @@ impl Issuer {
         origin: &Origin,
     ) -> Result<String, IssueError> {
         let name = || identity.path();
-        let key = revocation_key(identity);
-        let stored = self.objects.store.get(&key, Consistency::Linearizable).await;
-        let revoked = stored.map_err(|source| IssueError::Store { identity: name(), source })?;
-        let revoked = revoked.map(|kv| Revocation::read(&kv.key, &kv.value)).transpose();
-        let revoked = revoked.map_err(|source| IssueError::Revocation { identity: name(), source })?;
-        let now = issue_time_after(self.clock.now(), revoked.map(|r| r.before));
+        let mut now = self.clock.now();
+        for key in revocations::keys_covering(identity) {
+            let stored = self.objects.store.get(&key, Consistency::Linearizable).await;
+            let revoked = stored.map_err(|source| IssueError::Store { identity: name(), source })?;
+            let revoked = revoked.map(|kv| Revocation::read(&kv.key, &kv.value)).transpose();
+            let revoked = revoked.map_err(|source| IssueError::Revocation { identity: name(), source })?;
+            now = issue_time_after(now, revoked.map(|r| r.before));
+        }
         let names = address.map(server_names).unwrap_or_default();
         let leaf = self.keys.trust().issuing.issue(csr, identity, &names, now, self.lifetime);
         let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
-        if let Identity::User { name: user, .. } = identity {
-            let recorded = revocations::record_issue(&*self.objects.store, user, now).await;
+        if matches!(identity, Identity::User { .. } | Identity::Cluster { .. } | Identity::Node { .. }) {
+            let recorded = revocations::record_issue(&*self.objects.store, identity, now).await;
             recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
         }
         // Audit before returning; an undelivered certificate is harmless.

@@ -41,8 +41,11 @@ impl InformerCache {
     pub(crate) fn enqueue_unfinished(&mut self) {
         self.enqueue_operations(|operation| !operation.phase().is_final() || operation.repeats());
         self.work_queue.repositories.extend(self.repositories.keys().cloned());
-        let leaving = self.clusters.iter().filter(|(_, c)| c.metadata.deletion_timestamp.is_some());
-        self.work_queue.clusters.extend(leaving.map(|(name, _)| name.clone()));
+        let pending = self
+            .clusters
+            .iter()
+            .filter(|(_, c)| c.metadata.deletion_timestamp.is_some() || !c.spec.revoked_nodes.is_empty());
+        self.work_queue.clusters.extend(pending.map(|(name, _)| name.clone()));
     }
 
     /// Enqueues datasets whose scan is due and Placements whose decision may change with time.

@@ -1,13 +1,107 @@
 //! Revocation takes effect immediately.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::tls::ALPN_H2;
+use fluvial_certs::{Bundle, Identity, KeyPair, Verified};
+use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
+use fluvial_model::kinds::{Cluster, ClusterSpec};
+use fluvial_model::resource::Resource as _;
+use fluvial_raft::Consistency;
 use jiff::Timestamp;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::fixture::{LIMIT, TestHub, channel, cluster};
+use super::fixture::{At, LIMIT, TestHub, channel, cluster, eventually};
 use super::session::{Agent, register};
-use crate::revocations::revocation;
+use crate::audit::Origin;
+use crate::clock::SystemClock;
+use crate::data_dir::DataDirectory;
+use crate::enrol::Issuer;
+use crate::keys::Keys;
+use crate::planner::{self, PlannerContext};
+use crate::revocations::{Revocation, for_certificate, revocation, revocation_key};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn node(name: &str) -> Identity {
+    Identity::Node { cluster: "alpha".into(), name: name.into() }
+}
+
+fn start_planner(hub: &TestHub) -> DropGuard {
+    let (objects, clock, cancel) = (hub.hub.objects().clone(), Arc::new(SystemClock), CancellationToken::new());
+    let context = PlannerContext { objects, clock, liveness: Arc::default(), needs_resync: Arc::default() };
+    tokio::spawn(planner::run(context, cancel.clone()));
+    cancel.drop_guard()
+}
+
+/// A certificate from a hub whose clock shows `now`.
+async fn issue(hub: &TestHub, identity: &Identity, now: Timestamp) -> Verified {
+    let keys = Arc::new(Keys::open(DataDirectory::new(hub.directory.path())).unwrap());
+    let issuer = Issuer { keys, objects: hub.hub.objects().clone(), clock: Arc::new(At(now)), lifetime: HOUR };
+    let key = KeyPair::generate().unwrap();
+    let csr = issuer.read(&key.csr().unwrap()).unwrap();
+    let leaf = issuer.issue(&csr, identity, None, &Origin::system("test")).await.unwrap();
+    Bundle::new(&leaf, &key, &issuer.roots()).unwrap().verified(hub.authority.trust_domain()).unwrap()
+}
+
+async fn is_revoked(hub: &TestHub, leaf: &Verified) -> bool {
+    for_certificate(&*hub.hub.objects().store, leaf).await.unwrap().check(leaf).is_err()
+}
+
+async fn alpha(hub: &TestHub) -> Option<Cluster> {
+    hub.hub.objects().get("", "alpha", Consistency::Linearizable).await.unwrap().map(|stored| stored.object)
+}
+
+/// Lists the nodes `n0` to `n59`, more than one transaction revokes, and waits until the hub has dropped the entries.
+async fn remove_nodes(hub: &TestHub, requested: Timestamp) {
+    let revoked_nodes = (0..60).map(|number| (format!("n{number}"), requested)).collect();
+    let object = Cluster::new("", "alpha", ClusterSpec { revoked_nodes, ..ClusterSpec::default() });
+    hub.put(&object.key(), object.to_bytes().unwrap()).await;
+    eventually("the entries to go", || async { alpha(hub).await?.spec.revoked_nodes.is_empty().then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_revoked_whatever_the_clocks_show_and_once_for_each_request() {
+    let hub = TestHub::start().await;
+    let _planner = start_planner(&hub);
+    let now = Timestamp::now();
+    let (usual, ahead) = (issue(&hub, &node("n9"), now).await, issue(&hub, &node("n1"), now + HOUR).await);
+    // An earlier version revoked this node and kept the entry. The node has rejoined since.
+    hub.put(&revocation_key(&node("n2")), Revocation { before: now - HOUR }.to_bytes()).await;
+    let spared = issue(&hub, &node("n2"), now).await;
+    remove_nodes(&hub, now - HOUR).await;
+    assert!(is_revoked(&hub, &usual).await && is_revoked(&hub, &ahead).await);
+    assert!(!is_revoked(&hub, &spared).await);
+
+    let rejoined = issue(&hub, &node("n9"), now).await;
+    remove_nodes(&hub, now - HOUR).await;
+    assert!(!is_revoked(&hub, &rejoined).await, "the same request was applied again");
+    remove_nodes(&hub, now - 2 * HOUR).await;
+    assert!(is_revoked(&hub, &rejoined).await, "a new request counts, although it is dated before the last");
+
+    remove_nodes(&hub, now + HOUR).await;
+    assert!(issue(&hub, &node("n9"), now).await.issued_at <= Timestamp::now(), "the node can rejoin at once");
+    hub.hub.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_a_cluster_revokes_certificates_from_a_hub_whose_clock_is_ahead() {
+    let hub = TestHub::start().await;
+    let _planner = start_planner(&hub);
+    let now = Timestamp::now();
+    for (identity, ahead) in [(cluster("alpha"), HOUR), (node("n"), 2 * HOUR)] {
+        let leaf = issue(&hub, &identity, now + ahead).await;
+        let mut object = Cluster::new("", "alpha", ClusterSpec::default());
+        object.metadata.finalizers = vec![CLUSTER_FINALIZER.to_owned()];
+        object.metadata.deletion_timestamp = Some(now);
+        hub.put(&object.key(), object.to_bytes().unwrap()).await;
+        eventually("the cluster to go", || async { alpha(&hub).await.is_none().then_some(()) }).await;
+        assert!(is_revoked(&hub, &leaf).await, "{identity:?}");
+        assert!(!is_revoked(&hub, &issue(&hub, &identity, now).await).await, "{identity:?}");
+    }
+    hub.hub.shutdown().await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
