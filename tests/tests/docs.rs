@@ -91,3 +91,42 @@ fn promises_named_by_tests_exist() {
         assert!(!is_documented(unknown), "{unknown}");
     }
 }
+
+/// The numbers in a text, as written. Names such as `S3` and `p99` are not numbers.
+fn numbers(text: &str) -> Vec<&str> {
+    let words = text.split(|c: char| !c.is_alphanumeric() && !matches!(c, ',' | '.'));
+    words
+        .filter(|word| word.starts_with(|c: char| c.is_ascii_digit()))
+        .map(|word| word.trim_end_matches([',', '.']))
+        .collect()
+}
+
+/// The section of a page whose heading starts with `title`.
+fn section<'a>(page: &'a str, title: &str) -> &'a str {
+    page.split("\n## ").find(|section| section.starts_with(title)).unwrap_or_else(|| panic!("no section {title:?}"))
+}
+
+#[test]
+fn readme_figures_are_those_of_the_benchmarks() {
+    let [readme, benchmarks] = ["README.md", "docs/benchmarks.md"].map(|page| prose(&repo_root().join(page)));
+    // The source of each figure, in the README's order: the area, the case (`Case` is the header) and the column.
+    let sources = [
+        ("hub", "write-64", 1),
+        ("hub", "write-64", 0),
+        ("hub", "write-64", 2),
+        ("hub", "write-64-grpc", 2),
+        ("hub", "leader-kill", 1),
+        ("fleet", "Case", 0),
+        ("catalog", "Case", 3),
+        ("catalog", "indexed-p99", 3),
+        ("transfer", "large", 1),
+        ("transfer", "large-checked", 2),
+        ("transfer", "large", 2),
+    ];
+    let measured = sources.map(|(area, case, column)| {
+        let row = section(&benchmarks, area).lines().find(|line| line.starts_with(&format!("| {case} ")));
+        let figure = row.and_then(|row| numbers(row.split('|').nth(column + 1)?).pop());
+        figure.unwrap_or_else(|| panic!("{area}: {case} has no figure in column {column}"))
+    });
+    assert_eq!(numbers(section(&readme, "Performance")), measured, "README.md (left) and docs/benchmarks.md differ");
+}
