@@ -90,9 +90,13 @@ fn aliases() -> impl Iterator<Item = &'static str> {
     NAMES.into_iter().flat_map(|name| name.others.iter().copied())
 }
 
+/// A repository's secret option with the untrimmed text of its password file, which it may be encrypted with. The dot
+/// makes the S3 backend of an older agent ignore it.
+pub const UNTRIMMED_PASSWORD: &str = "password.untrimmed";
+
 /// Whether `key` is a dotted name that no backend reads. It cannot be refused, because an external engine may know it.
 fn is_ignored(key: &str) -> bool {
-    key.contains('.') && !aliases().any(|alias| alias == key)
+    key.contains('.') && key != UNTRIMMED_PASSWORD && !aliases().any(|alias| alias == key)
 }
 
 /// A hint, if `key` is ignored and nearly an alias.

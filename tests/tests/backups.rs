@@ -46,6 +46,48 @@ fn folder(uri: &str) -> PathBuf {
 }
 
 #[test]
+fn password_files_are_read_as_restic_reads_them_and_open_existing_repositories() {
+    let up = Up::start(1, &["a"]);
+    let file = up.folder().join("password");
+    let from_file = format!("file:{}", file.display());
+    let create = |name: &str, place: &str, password: &str| {
+        let uri = file_uri(&up.folder().join(place));
+        let arguments = ["repository", "create", name, "--uri", &uri, "--cluster", "a", "--password", password];
+        let output = up.api.command().args(arguments).output().unwrap();
+        assert!(output.status.success(), "{name}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let text = "\u{feff} pä 🔑\u{a0}\t\r\n";
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+    for (name, bytes) in [("utf8", text.into()), ("little", utf16(u16::to_le_bytes)), ("big", utf16(u16::to_be_bytes))]
+    {
+        fs::write(&file, bytes).unwrap();
+        create(name, "new", &from_file);
+        restic(&up.folder().join("new"), &["--password-file", file.to_str().unwrap(), "--no-lock", "snapshots"])
+            .unwrap();
+    }
+    for (name, password) in [("untrimmed", "\u{feff}secret "), ("empty", "")] {
+        create(name, name, password);
+        fs::write(&file, format!("{password}\n")).unwrap();
+        let warnings = create(&format!("{name}-again"), name, &from_file);
+        assert_eq!(warnings.contains("the password is empty"), password.is_empty(), "{warnings}");
+    }
+}
+
+#[test]
+fn hub_snapshot_with_an_untrimmed_password_is_restored_from_its_file() {
+    let up = Up::start(1, &["a"]);
+    let run = |arguments: &str| {
+        let mut command = up.api.command();
+        command.current_dir(up.folder()).env("UNTRIMMED", "secret ").args(arguments.split(' '));
+        stdout_of(command.output().unwrap()).unwrap();
+    };
+    run("hub snapshot save saved --password env:UNTRIMMED");
+    fs::write(up.folder().join("password"), "secret \n").unwrap();
+    run("hub snapshot restore saved --password @password --data-dir restored --listen 127.0.0.1:1 --kubeconfig new");
+}
+
+#[test]
 fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     let minio = Minio::start();
     minio.create_bucket("backups");

@@ -44,6 +44,8 @@ pub struct Target {
     pub location: Location,
     /// Its password.
     pub password: SecretString,
+    /// The untrimmed text of the password's file. It is tried if the password is wrong, and never encrypts a new repository.
+    pub untrimmed_password: Option<SecretString>,
 }
 
 /// The per-dataset snapshot retention policy. With no rules set, everything is kept.
@@ -128,7 +130,7 @@ impl Repository {
         let mut key = KeyOptions::default();
         key.hostname = Some("fluvial".to_owned());
         key.with_created = true;
-        let made = bare.init(&credentials(target), &key, &config);
+        let made = bare.init(&Credentials::password(target.password.expose_secret()), &key, &config);
         let made = made.map_err(|error| BackupError::library("make", files.backend(), &error));
         stop.settle(made)?;
         Ok(true)
@@ -144,10 +146,18 @@ impl Repository {
         if files.config_size()?.is_none() {
             return Err(BackupError::NoRepository { backend });
         }
-        let bare = rustic_core::Repository::new(&options(), &backends);
-        let opened = bare
-            .and_then(|bare| bare.open(&credentials(target)))
-            .map_err(|error| BackupError::library("open", &backend, &error));
+        let open = |password: &str| {
+            let bare = rustic_core::Repository::new(&options(), &backends);
+            bare.and_then(|bare| bare.open(&Credentials::password(password)))
+                .map_err(|error| BackupError::library("open", &backend, &error))
+        };
+        let mut opened = open(target.password.expose_secret());
+        let untrimmed = target.untrimmed_password.iter().map(ExposeSecret::expose_secret);
+        for password in untrimmed.flat_map(|text| [text.trim_end_matches(['\n', '\r']), text]) {
+            if matches!(opened, Err(BackupError::WrongPassword { .. })) {
+                opened = open(password);
+            }
+        }
         let inner = stop.settle(opened)?;
         let version = inner.config().version;
         if !(1..=2).contains(&version) {
@@ -337,10 +347,6 @@ fn backends(
 
 fn options() -> RepositoryOptions {
     RepositoryOptions::default().no_cache(true)
-}
-
-fn credentials(target: &Target) -> Credentials {
-    Credentials::password(target.password.expose_secret())
 }
 
 /// Summarizes a snapshot. The root is left unset; it comes from the entry.

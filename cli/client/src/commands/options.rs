@@ -91,30 +91,64 @@ pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, Str
         if sorted.plain.contains_key(&key) || sorted.secret.contains_key(&key) {
             bail!("--secret-option {key}: also set with --option");
         }
-        let value = secret_value(&value).with_context(|| format!("--secret-option {key}"))?;
+        let SecretValue { value, untrimmed } =
+            secret_value(&value).with_context(|| format!("--secret-option {key}"))?;
+        if value.expose_secret().is_empty() {
+            eprintln!("warning: --secret-option {key} is empty");
+        } else if untrimmed.is_some() {
+            eprintln!(
+                "warning: --secret-option {key}: ignoring white space or a byte order mark around the value; \
+                 env:NAME keeps them"
+            );
+        }
         sorted.secret.insert(key, value);
     }
     Ok(sorted)
 }
 
-/// The value of a secret: itself, or what `env:NAME`, `file:PATH` or `@PATH` names.
+/// A secret from the command line.
+#[derive(Debug)]
+pub struct SecretValue {
+    pub value: SecretString,
+    /// The file's text with its byte order mark and spaces, if it has any. Existing data may be encrypted with that.
+    pub untrimmed: Option<SecretString>,
+}
+
+/// The value of a secret: itself, or what `env:NAME`, `file:PATH` or `@PATH` names. A file is read as restic reads a
+/// password file.
 ///
 /// # Errors
 /// If the file or variable cannot be read.
-pub fn secret_value(text: &str) -> Result<SecretString> {
+pub fn secret_value(text: &str) -> Result<SecretValue> {
+    let exactly = |value: &str| Ok(SecretValue { value: value.into(), untrimmed: None });
     if let Some(variable) = text.strip_prefix("env:") {
-        let value = std::env::var(variable).ok().with_context(|| format!("the variable {variable} is not set"))?;
-        return Ok(value.into());
+        return exactly(&std::env::var(variable).ok().with_context(|| format!("the variable {variable} is not set"))?);
     }
-    let Some(path) = text.strip_prefix("file:").or_else(|| text.strip_prefix('@')) else { return Ok(text.into()) };
-    let mut value = String::new();
+    let Some(path) = text.strip_prefix("file:").or_else(|| text.strip_prefix('@')) else { return exactly(text) };
+    let mut bytes = Vec::new();
     let file = std::fs::File::open(path).with_context(|| format!("reading {path}"))?;
-    let size = file.take(MAX_VALUE + 1).read_to_string(&mut value).with_context(|| format!("reading {path}"))?;
+    let size = file.take(MAX_VALUE + 1).read_to_end(&mut bytes).with_context(|| format!("reading {path}"))?;
     if size as u64 > MAX_VALUE {
         bail!("{path} has more than {MAX_VALUE} bytes: use a shorter secret");
     }
-    // Editors end files with a line feed that is not part of the secret.
-    Ok(value.trim_end_matches(['\n', '\r']).into())
+    let text = decode(&bytes).with_context(|| format!("{path} is neither UTF-8 nor UTF-16 with a byte order mark"))?;
+    let value = text.trim();
+    let untrimmed = str::from_utf8(&bytes).ok().map(|text| text.trim_end_matches(['\n', '\r']));
+    Ok(SecretValue { value: value.into(), untrimmed: untrimmed.filter(|text| *text != value).map(Into::into) })
+}
+
+/// The text of a file, without its byte order mark.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        const REPLACEMENT: u16 = 0xfffd;
+        let units: Vec<u16> = rest.chunks(2).map(|pair| pair.try_into().map_or(REPLACEMENT, unit)).collect();
+        Some(String::from_utf16_lossy(&units))
+    };
+    match bytes {
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    }
 }
 
 /// A Secret for the options of one object.
@@ -274,7 +308,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("key");
         std::fs::write(&file, "hunter2\n").unwrap();
-        let value = |text: &str| secret_value(text).map(|value| value.expose_secret().to_owned());
+        let value = |text: &str| secret_value(text).map(|secret| secret.value.expose_secret().to_owned());
         assert_eq!(value(&format!("@{}", file.display())).unwrap(), "hunter2");
         assert_eq!(value(&format!("file:{}", file.display())).unwrap(), "hunter2");
         assert_eq!(value("env:CARGO_PKG_NAME").unwrap(), env!("CARGO_PKG_NAME"));

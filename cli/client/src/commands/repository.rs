@@ -1,11 +1,11 @@
 //! `fluvial repository`: where backups are kept.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use fluvial_api::dialect::UNTRIMMED_PASSWORD;
 use fluvial_api::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
 use fluvial_api::kinds::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
@@ -14,6 +14,7 @@ use fluvial_api::meta::ConditionStatus;
 use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
+use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use super::dataset::location_uri;
@@ -172,9 +173,16 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     if !arguments.no_wait && !arguments.cluster.is_empty() {
         objects::check_exists::<Cluster>(client, "", &arguments.cluster).await?;
     }
-    let password = options::sort(BTreeMap::new(), BTreeMap::from([(PASSWORD.to_owned(), arguments.password)]))?;
+    let password = options::secret_value(&arguments.password).context("--password")?;
+    if password.value.expose_secret().is_empty() {
+        eprintln!(
+            "warning: the password is empty: anyone who can read the repository can read the backups, and restic \
+             opens it only with --insecure-no-password"
+        );
+    }
     let mut secret = options.secret;
-    secret.extend(password.secret);
+    secret.insert(PASSWORD.to_owned(), password.value);
+    secret.extend(password.untrimmed.map(|text| (UNTRIMMED_PASSWORD.to_owned(), text)));
     let name = &arguments.name;
     let options_secret =
         OptionsSecret::new(SECRETS_IN, format!("{name}-repository-options"), format!("repository.{name}"), secret);

@@ -15,17 +15,17 @@ use clap::Subcommand;
 use clap::error::ErrorKind;
 use fluvial_hub::run;
 use fluvial_hub::snapshot::key::Derivation;
-use fluvial_hub::snapshot::{self, Contents, RestoreOptions};
+use fluvial_hub::snapshot::{self, Contents, RestoreOptions, SnapshotError};
 use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
-use secrecy::SecretString;
+use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::{Value, json};
 
 use fluvial_client::args::duration;
 use fluvial_client::client::{self, Call, Failure, JSON, write_private};
 use fluvial_client::commands::hubs::HUBS;
-use fluvial_client::commands::options::secret_value;
+use fluvial_client::commands::options::{SecretValue, secret_value};
 use fluvial_client::output;
 
 #[derive(Debug, Subcommand)]
@@ -73,14 +73,22 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Save { file, password } => {
             let password = read_password(&password)?;
             let client = client::connect(kubeconfig).await?;
-            let contents = save(&client, &file, password).await?;
+            let contents = save(&client, &file, password.value).await?;
             output::print(&format!("{} has {}", file.display(), summary(&contents)))
         }
         Command::Restore { file, data_dir, listen, kubeconfig, advertise, password, settle } => {
             let password = read_password(&password)?;
-            let options = RestoreOptions { file, password, data_dir: data_dir.clone(), listen, advertise, settle };
+            let place = data_dir.clone();
+            let restore_with = move |password| {
+                let (file, data_dir, advertise) = (file.clone(), place.clone(), advertise.clone());
+                snapshot::restore(RestoreOptions { file, password, data_dir, listen, advertise, settle })
+            };
+            let restore = move || match (restore_with(password.value), password.untrimmed) {
+                (Err(SnapshotError::Password), Some(untrimmed)) => restore_with(untrimmed),
+                (restored, _) => restored,
+            };
             // Restoring does blocking I/O and is CPU-heavy.
-            let report = fluvial_seams::spawn_blocking(move || snapshot::restore(options)).await??;
+            let report = fluvial_seams::spawn_blocking(restore).await??;
             let url = format!("https://{}", report.record.advertise);
             write_private(&kubeconfig, &run::admin_kubeconfig(&data_dir, &url)?)?;
             eprintln!(
@@ -110,12 +118,20 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 
 /// Reads a password from `env:NAME` or `file:PATH`. Anything else exits with a usage error that does not echo the
 /// input, which may be the password.
-fn read_password(text: &str) -> Result<SecretString> {
+fn read_password(text: &str) -> Result<SecretValue> {
     if !["env:", "file:", "@"].iter().any(|prefix| text.starts_with(prefix)) {
         let message = "--password: expected env:NAME or file:PATH; others can see what is on a command line\n";
         clap::Error::raw(ErrorKind::ValueValidation, message).exit()
     }
-    secret_value(text).context("reading the password")
+    let mut password = secret_value(text).context("reading the password")?;
+    // No key can be derived from an empty password.
+    if password.value.expose_secret().is_empty()
+        && let Some(blank) = password.untrimmed.take()
+    {
+        eprintln!("warning: the password file is blank, so the password is easy to guess");
+        password.value = blank;
+    }
+    Ok(password)
 }
 
 /// Downloads a snapshot from the hub into `file`.

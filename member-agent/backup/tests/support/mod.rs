@@ -49,7 +49,7 @@ impl Bench {
     }
 
     pub fn target(&self) -> Target {
-        Target { location: self.location.clone(), password: PASSWORD.into() }
+        Target { location: self.location.clone(), password: PASSWORD.into(), untrimmed_password: None }
     }
 
     pub async fn create(&self) -> bool {

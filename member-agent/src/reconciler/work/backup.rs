@@ -193,7 +193,8 @@ impl WorkContext {
 fn target(endpoint: &Endpoint, secrets: &Secrets) -> Result<Target, WorkError> {
     let mut location = locate::location(endpoint, secrets)?;
     let password = location.secrets.remove(REPOSITORY_PASSWORD).unwrap_or_else(|| SecretString::from(""));
-    Ok(Target { location, password })
+    let untrimmed_password = location.secrets.remove(fluvial_model::dialect::UNTRIMMED_PASSWORD);
+    Ok(Target { location, password, untrimmed_password })
 }
 
 async fn with_repository<T: Send + 'static>(

@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
 /// Runs one backup, or creates an empty repository.
 pub(crate) async fn once(arguments: Arguments) -> Result<()> {
     let Arguments { repository, source, state, create } = arguments;
-    let repository = Target { location: location(repository)?, password: PASSWORD.into() };
+    let repository = Target { location: location(repository)?, password: PASSWORD.into(), untrimmed_password: None };
     if create {
         let handle = Handle::current();
         let make = move || Repository::create(&repository, &handle, CancellationToken::new());

@@ -13,6 +13,7 @@ import yaml
 
 from .. import _kinds as kinds
 from .._config import Options
+from .._passwords import repository_password
 from .._query import Parameter, QueryResult, bind
 from .._specs import Backend, BackendOptions, Named, Selector, location_uri, mounts, name_of, selector_text
 from .._util import Json, StrPath, as_list, compact, merged
@@ -215,7 +216,8 @@ class AsyncClient:
         name: str,
         location: StrPath,
         *,
-        password: str,
+        password: str | None = None,
+        password_file: StrPath | None = None,
         cluster: str | Named | None = None,
         options: BackendOptions | None = None,
         keep: Mapping[Literal["last", "hourly", "daily", "weekly", "monthly", "yearly"], int] | None = None,
@@ -228,6 +230,7 @@ class AsyncClient:
             name: Unique in the fleet.
             location: A directory, or a URI such as `s3://bucket/prefix`.
             password: Encrypts the backups. They are lost without it.
+            password_file: Instead of `password`: a file, which is read as restic reads it.
             cluster: The cluster that reaches it. A directory needs one, unless there is only one.
             options: As for `create_dataset`.
             keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
@@ -236,6 +239,9 @@ class AsyncClient:
 
         """
         backend, uri = Backend(f"{name}-repository-options", options, "default"), location_uri(location)
+        password, untrimmed = repository_password(password, password_file)
+        if untrimmed:
+            backend.credentials["password.untrimmed"] = untrimmed
         spec = backend.fields() | compact(
             uri=uri,
             cluster=await self._cluster(cluster) if cluster or uri.startswith("file://") else None,

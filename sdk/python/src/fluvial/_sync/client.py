@@ -14,6 +14,7 @@ import yaml
 
 from .. import _kinds as kinds
 from .._config import Options
+from .._passwords import repository_password
 from .._query import Parameter, QueryResult, bind
 from .._specs import Backend, BackendOptions, Named, Selector, location_uri, mounts, name_of, selector_text
 from .._util import Json, StrPath, as_list, compact, merged
@@ -214,7 +215,8 @@ class Client:
         name: str,
         location: StrPath,
         *,
-        password: str,
+        password: str | None = None,
+        password_file: StrPath | None = None,
         cluster: str | Named | None = None,
         options: BackendOptions | None = None,
         keep: Mapping[Literal["last", "hourly", "daily", "weekly", "monthly", "yearly"], int] | None = None,
@@ -227,6 +229,7 @@ class Client:
             name: Unique in the fleet.
             location: A directory, or a URI such as `s3://bucket/prefix`.
             password: Encrypts the backups. They are lost without it.
+            password_file: Instead of `password`: a file, which is read as restic reads it.
             cluster: The cluster that reaches it. A directory needs one, unless there is only one.
             options: As for `create_dataset`.
             keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
@@ -235,6 +238,9 @@ class Client:
 
         """
         backend, uri = Backend(f"{name}-repository-options", options, "default"), location_uri(location)
+        password, untrimmed = repository_password(password, password_file)
+        if untrimmed:
+            backend.credentials["password.untrimmed"] = untrimmed
         spec = backend.fields() | compact(
             uri=uri,
             cluster=self._cluster(cluster) if cluster or uri.startswith("file://") else None,
