@@ -18,6 +18,7 @@ import fluvial
 from fluvial._fs import agent, session, short_circuit
 from fluvial._fs.file import LocalFile, RemoteFile
 from fluvial._fs.view import Mounted, Version
+from fluvial._kinds import MOUNT
 
 ODD = ["a b", "ü日本", "100%25", "a+b=c&d", "#?", "it's", "[1]", "back\\slash", "line\nfeed", "~;,:@"]
 LARGE = random.Random(0).randbytes(3 << 20)
@@ -217,6 +218,31 @@ def test_a_file_that_vanishes_from_a_mount_is_left_out_of_its_listing(tmp_path):
     for name in ("kept", "temporary"):
         (tmp_path / name).touch()
     assert list(Racing(tmp_path).entries("")) == ["kept"]
+
+
+@needs_root
+def test_readers_do_not_borrow_the_mount_of_a_job(dataset):
+    job = dataset.process("sleep 600").run()
+    try:
+        until(lambda: "Mounted" in str(dataset._hub.collect(MOUNT.collection(dataset.namespace))))
+        with pytest.raises(fluvial.NotReady, match="not mounted"):
+            dataset.path()
+        with dataset.as_file("readme") as path:
+            assert not path.is_relative_to("/run/fluvial")
+    finally:
+        job.cancel()
+
+
+@needs_root
+def test_reads_go_on_when_another_process_unmounts(dataset, tmp_path, monkeypatch):
+    monkeypatch.setattr(dataset.fs._session.view, "_seconds", 600)
+    with dataset.mount(tmp_path / "mount") as mount, dataset.as_file("readme") as path:
+        assert path.parent == mount
+        monkeypatch.setattr(session.Session, "expire", lambda _: None)
+    assert dataset.glob("**/*.txt") == ["train/numbers.txt"]
+    assert dataset.read_bytes("readme") == b"hello"
+    with dataset.open("readme", "rb") as file, dataset.as_file("readme") as path:
+        assert file.read() == path.read_bytes() == b"hello"
 
 
 @needs_root

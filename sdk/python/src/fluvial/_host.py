@@ -5,6 +5,8 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+JOB_MOUNTS = "/run/fluvial/processes/"
+
 
 class MountPoint(NamedTuple):
     directory: Path
@@ -21,13 +23,31 @@ def machine() -> str:
         return ""
 
 
-def mount_points() -> list[MountPoint]:
+def _mount_table() -> str:
     try:
-        table = os.fsdecode(Path("/proc/self/mountinfo").read_bytes())
+        return os.fsdecode(Path("/proc/self/mountinfo").read_bytes())
     except OSError:
-        return []
+        return ""
+
+
+def is_mounted(uid: str) -> bool:
+    """Whether the DatasetMount with this uid is in the mount table."""
+    return re.search(rf" - fuse\.fluvial \S+@{re.escape(uid)} ", _mount_table()) is not None
+
+
+def is_occupied_by(uid: str) -> bool:
+    """Whether that mount, or the guard that stands in while it is away, holds its directory."""
+    return f"@{uid} " in _mount_table()
+
+
+def is_job_mount(directory: str | Path) -> bool:
+    """Such a mount is private to a process step, and ends with it."""
+    return str(directory).startswith(JOB_MOUNTS)
+
+
+def mount_points() -> list[MountPoint]:
     found = {}
-    for line in filter(None, table.split("\n")):
+    for line in filter(None, _mount_table().split("\n")):
         fields = [re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), field) for field in line.split(" ")]
         rest = fields.index("-", 6)
         # A later mount hides an earlier one.
@@ -35,19 +55,23 @@ def mount_points() -> list[MountPoint]:
     return list(found.values())
 
 
+def _usable_mount_points() -> list[MountPoint]:
+    return [mount for mount in mount_points() if not is_job_mount(mount.directory)]
+
+
 def dataset_mounts(namespace: str, name: str) -> dict[Path, str]:
     """Where a whole dataset of this name is mounted, in any fleet, with the ID of each mount."""
     prefix = f"{namespace}/{name}@"
     return {
         mount.directory: mount.source.removeprefix(prefix)
-        for mount in mount_points()
+        for mount in _usable_mount_points()
         if mount.fs_type == "fuse.fluvial" and mount.subtree == "/" and mount.source.startswith(prefix)
     }
 
 
 def socket_mount(dataset_uid: str) -> Path | None:
     """A mount or volume of a dataset whose engine serves objects: the directory with its socket."""
-    return next((one.directory for one in mount_points() if f"/{dataset_uid}/mount" in one.subtree), None)
+    return next((one.directory for one in _usable_mount_points() if f"/{dataset_uid}/mount" in one.subtree), None)
 
 
 def volume(namespace: str, name: str) -> Path | None:

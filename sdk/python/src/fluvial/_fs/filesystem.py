@@ -22,7 +22,7 @@ from .._kinds import DATASET
 from .._util import Json, StrPath, compact
 from .file import MAX_READAHEAD, LocalFile
 from .session import session
-from .view import Mounted, Version, as_os_errors
+from .view import HostMount, Mounted, Version, View, as_os_errors
 
 PARALLEL_READS = 16
 MISSING = (FileNotFoundError, NotADirectoryError)
@@ -70,10 +70,15 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             raise OSError(errno.EINVAL, "a path must not contain '..'", path)
         return parts
 
-    def _locate(self, path: str) -> tuple[Mounted | Version, str]:
+    def _locate(self, path: str) -> tuple[View, str]:
         if len(parts := self._split(path)) < 2:
             raise OSError(errno.EISDIR, "a file's URL is fluvial://NAMESPACE/DATASET/PATH", path)
         return self._session.view(parts[0], parts[1]), "/".join(parts[2:])
+
+    def _locate_now(self, path: str) -> tuple[Mounted | Version, str]:
+        """For callers that use a mount's directory themselves."""
+        view, inner = self._locate(path)
+        return view.current() if isinstance(view, HostMount) else view, inner
 
     def invalidate_cache(self, path: str | None = None) -> None:
         """Looks for new versions and mounts now, instead of within five seconds."""
@@ -193,7 +198,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
         It is the file in a mount or in the cache of this machine's agent. Without those it is a temporary download.
         """
-        view, inner = self._locate(path)
+        view, inner = self._locate_now(path)
         if isinstance(view, Mounted):
             with view.open(inner):
                 yield view.directory / inner
@@ -211,7 +216,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             yield local
 
     def _writable(self, path: str) -> Path:
-        view, inner = self._locate(path)
+        view, inner = self._locate_now(path)
         # After an unmount the directory is still there, and would swallow the write.
         if not isinstance(view, Mounted) or not view.directory.is_mount():
             raise OSError(errno.EROFS, "writing needs a writable dataset that is mounted on this machine", path)

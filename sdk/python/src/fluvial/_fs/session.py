@@ -22,8 +22,7 @@ from .._sync.transport import Transport
 from .._util import Json, T
 from ..errors import Forbidden, NotFound, Unavailable
 from .agent import Agent, Pools
-from .short_circuit import ShortCircuit
-from .view import Mounted, Version, as_os_errors
+from .view import HostMount, Mounted, Version, View, as_os_errors
 
 VIEW_SECONDS = 5
 AGENTS_SECONDS = 60
@@ -87,7 +86,7 @@ class _Renewed(Generic[T]):
 class Session:
     def __init__(self, options: Options) -> None:
         self._options, self._pools = options, Pools()
-        self.view: _Renewed[Mounted | Version] = _Renewed(VIEW_SECONDS, self._load_view)
+        self.view: _Renewed[View] = _Renewed(VIEW_SECONDS, self._load_view)
         self.agents: _Renewed[list[Agent]] = _Renewed(AGENTS_SECONDS, self._load_agents)
 
     @cached_property
@@ -107,22 +106,19 @@ class Session:
         timeout = RENEWAL_TIMEOUT if renewal else None
         return dict(self.hub.send(method, path, query=query, timeout=timeout, retry=not renewal).json())
 
-    def _load_view(self, namespace: str, name: str, old: Mounted | Version | None) -> Mounted | Version:
+    def _load_view(self, namespace: str, name: str, old: View | None) -> View:
         if volume := _host.volume(namespace, name):
             return Mounted(volume)
         status = self._ask("GET", DATASET.path(namespace, name), old is not None).get("status", {})
         if not (root := status.get("root")):
             why = "".join(f": {one['message']}" for one in status.get("conditions", []) if one["type"] == "Scanned")
             raise OSError(errno.ENODATA, f"the dataset is not scanned yet{why}", f"fluvial://{namespace}/{name}")
-        agents = partial(self.agents, namespace, name)
-        cache = old.cache if old and old.cache and old.cache.root == root else ShortCircuit(agents, root)
-        if mounted := self._mount(namespace, name, cache):
-            return mounted
-        if isinstance(old, Version) and old.root == root:
-            return old
-        return Version(self.hub, agents, namespace, name, root)
+        version = old.version if isinstance(old, HostMount) else old
+        if not isinstance(version, Version) or version.root != root:
+            version = Version(self.hub, partial(self.agents, namespace, name), namespace, name, root)
+        return self._mount(namespace, name, version) or version
 
-    def _mount(self, namespace: str, name: str, cache: ShortCircuit) -> Mounted | None:
+    def _mount(self, namespace: str, name: str, version: Version) -> HostMount | None:
         """A mount that belongs to this fleet and is up to date. A writable one comes first."""
         if not (here := {uid: path for path, uid in _host.dataset_mounts(namespace, name).items()}):
             return None
@@ -131,8 +127,9 @@ class Session:
             for mount in self.hub.collect(MOUNT.collection(namespace))[0]:
                 status, path = mount.get("status", {}), here.get(mount["metadata"]["uid"])
                 if path and status.get("phase") == "Mounted" and os.access(path, os.R_OK | os.X_OK):
-                    shown[status.get("root")] = Mounted(path, cache if status.get("root") else None)
-        return shown.get(None) or shown.get(cache.root)
+                    mounted = Mounted(path, version.cache if status.get("root") else None)
+                    shown[status.get("root")] = HostMount(mounted, mount["metadata"]["uid"], version)
+        return shown.get(None) or shown.get(version.root)
 
     def _load_agents(self, namespace: str, name: str, old: list[Agent] | None) -> list[Agent]:
         path = f"{DATASET.path(namespace, name)}/access"

@@ -1,4 +1,4 @@
-"""The two ways to see a dataset's files. Paths here are relative to the dataset, and errors are `OSError`s."""
+"""The ways to see a dataset's files. Paths here are relative to the dataset, and errors are `OSError`s."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 
+from .. import _host
 from .._kinds import DATASET
 from .._sync.transport import Transport
-from .._util import Json
+from .._util import Json, T
 from ..errors import ApiError
 from .agent import Agent
 from .file import LocalFile, RemoteFile
@@ -206,3 +207,39 @@ class Version:
             else:
                 return resolved, self._lstat(resolved)
         raise os_error(errno.ENOENT, f"{self._url}/{path}")
+
+
+class HostMount:
+    """A DatasetMount, which may end at any time. From then on the dataset's `version` is read instead."""
+
+    def __init__(self, mount: Mounted, uid: str, version: Version) -> None:
+        self._mount, self._uid, self.version = mount, uid, version
+
+    def current(self) -> Mounted | Version:
+        return self._mount if _host.is_mounted(self._uid) else self.version
+
+    def _either(self, call: Callable[[Mounted | Version], T], confirm: bool = False) -> T:
+        try:
+            result = call(self._mount)
+            if not confirm or _host.is_mounted(self._uid):
+                return result
+        except OSError as error:
+            if error.errno not in (errno.ENOTCONN, errno.ECONNABORTED) and _host.is_mounted(self._uid):
+                raise
+        return call(self.version)
+
+    def stat(self, path: str) -> Json:
+        return self._either(lambda view: view.stat(path))
+
+    def entries(self, path: str) -> dict[str, Json]:
+        # Listing the bare directory succeeds.
+        return self._either(lambda view: view.entries(path), confirm=True)
+
+    def open(self, path: str) -> LocalFile | RemoteFile:
+        return self._either(lambda view: view.open(path))
+
+    def read(self, path: str, start: int | None, end: int | None) -> bytes:
+        return self._either(lambda view: view.read(path, start, end))
+
+
+View = Mounted | HostMount | Version

@@ -191,7 +191,7 @@ class Dataset(Resource, Steps):
         for mount in [] if cluster else self._local_mounts():
             if mount.path == path and mount.spec.get("readOnly", False) == read_only:
                 return mount
-        if not cluster and path.exists() and any(path.iterdir()):
+        if not cluster and os.path.exists(path) and any(path.iterdir()):
             raise FileExistsError(f"{path} is not empty, and a mount would hide its files")
         member = name_of(cluster) if cluster else self._best_local_cluster()
         spec = {"dataset": self.name, "cluster": member, "directory": str(path), "readOnly": read_only}
@@ -239,6 +239,7 @@ class Dataset(Resource, Steps):
         except Forbidden:
             return []
         mounts = [m for m in mounts if m.spec["dataset"] == self.name and m.status.get("phase") == "Mounted"]
+        mounts = [m for m in mounts if not _host.is_job_mount(m.path)]
         clusters = self._local_clusters() if mounts else []
         here = _host.dataset_mounts(self.namespace, self.name).values()
         return [m for m in mounts if m.uid in here or (m.spec["cluster"] in clusters and not m.spec.get("node"))]

@@ -12,6 +12,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal
 
 from .. import _kinds as kinds
+from .._host import is_job_mount
 from .._process import Work, script
 from .._specs import Named, is_uri, name_of, selects
 from .._steps import Step, StepOptions, append, assemble
@@ -304,6 +305,8 @@ class Flow(Steps):
         holders = [cluster] if (cluster := dataset.labels.get("fluvial.io/cluster")) else []
         holders += [engine["cluster"] for engine in dataset.status.get("engines", [])]
         for mount in Resource._list(hub, kinds.MOUNT, namespace):
+            if is_job_mount(mount.spec["directory"]):
+                continue
             if mount.spec["dataset"] == dataset.name and mount.status.get("mode") != "read-write":
                 holders.append(mount.spec["cluster"])
         for placement in Resource._list(hub, kinds.PLACEMENT, namespace):

@@ -181,7 +181,7 @@ class Mount(Resource):
         expire_views()
 
     def _is_mounted_here(self) -> bool:
-        if self.uid in _host.dataset_mounts(self.namespace, self.spec["dataset"]).values():
+        if _host.is_occupied_by(self.uid):
             return True
         return self.status.get("phase") == "Mounted" and os.path.exists(self.path / SOCKET_NAME)
 
