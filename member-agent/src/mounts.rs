@@ -2,7 +2,7 @@
 //!
 //! A mount process outlives the agent and reconnects to the next one. A dead process is restarted with the mount's FUSE
 //! device, so readers block instead of failing and writers can reopen their files. If the device was lost too, the dead
-//! mount is removed and recreated.
+//! mount is removed and recreated. Whenever a user's mount is away, its [`guard`] covers the directory.
 //!
 //! Invariants: at most one process serves a mount; a non-empty directory is never mounted over; a mount is gone when
 //! [`Mounts::remove_mount`] returns.
@@ -19,10 +19,10 @@ use fluvial_engine::Engine;
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::job;
 use fluvial_model::manifest::Root;
-use fluvial_mount::device::{self, FS_TYPE};
-use fluvial_mount::lock_file;
+use fluvial_mount::device::{self, FS_TYPE, MountLine};
 use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
 use fluvial_mount::write::spec::StagingSpec;
+use fluvial_mount::{guard, lock_file};
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -75,6 +75,8 @@ pub struct DesiredMount {
     pub directory: PathBuf,
     /// What the mount exposes: a version, or write targets.
     pub content: MountContent,
+    /// Whether it needs a [`guard`]. Pods and jobs do not: they use bind mounts, which never show the bare directory.
+    pub guarded: bool,
 }
 
 /// A mount's status, for reports.
@@ -98,6 +100,8 @@ struct Shared {
     engine: Arc<dyn Engine>,
     staging_bytes: u64,
     entries: Mutex<HashMap<String, Entry>>,
+    /// The directory and source of each mount that may have a guard, by id.
+    guards: Mutex<HashMap<String, (PathBuf, String)>>,
     tasks: Mutex<JoinSet<()>>,
     /// Set by [`Mounts::unmount_all`]: the status of every mount that is desired afterwards.
     closed: OnceLock<watch::Sender<MountState>>,
@@ -126,6 +130,12 @@ pub enum Error {
     },
     #[error("inspect {directory}")]
     Directory {
+        directory: String,
+        #[source]
+        source: io::Error,
+    },
+    #[error("change the guard of {directory}")]
+    Guard {
         directory: String,
         #[source]
         source: io::Error,
@@ -170,6 +180,7 @@ impl Mounts {
             engine,
             staging_bytes,
             entries: Mutex::default(),
+            guards: Mutex::default(),
             tasks: Mutex::default(),
             closed: OnceLock::new(),
         };
@@ -229,9 +240,18 @@ impl Mounts {
             }
             return;
         };
-        if let Err(error) = serve::serve(slot, self.shared.engine.clone(), socket, hello).await {
+        if let Err(error) = serve::serve(slot.clone(), self.shared.engine.clone(), socket, hello).await {
             tracing::warn!(%error, mount = id, pid, "lost the connection to a mount process");
         }
+        // A process that was still starting when its mount was removed has placed the guard since.
+        let is_removed = slot.guarded && !self.guards().contains_key(&id);
+        if is_removed && let Err(error) = change_guard(guard::remove, &slot.directory, &slot.source).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a guard");
+        }
+    }
+
+    fn guards(&self) -> MutexGuard<'_, HashMap<String, (PathBuf, String)>> {
+        self.shared.guards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn tasks(&self) -> MutexGuard<'_, JoinSet<()>> {
@@ -272,8 +292,11 @@ impl Mounts {
             entry.cancel.cancel();
         }
         let blocks = self.shared.data_dir.join("blocks");
-        let DesiredMount { id, uid, source, directory, content } = desired.clone();
-        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, content));
+        let DesiredMount { id, uid, source, directory, content, guarded } = desired.clone();
+        if guarded {
+            self.guards().insert(id.clone(), (directory.clone(), source.clone()));
+        }
+        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, content, guarded));
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();
         let supervisor = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };
@@ -290,11 +313,38 @@ impl Mounts {
         state
     }
 
+    /// Makes calls in the directory fail until it is mounted, or until [`Self::remove_mount`].
+    ///
+    /// # Errors
+    /// If the guard cannot be mounted.
+    pub async fn guard(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+        if self.shared.closed.get().is_some() || !needs_guard(directory) {
+            return Ok(());
+        }
+        self.guards().insert(id.to_owned(), (directory.to_owned(), source.to_owned()));
+        change_guard(guard::place, directory, source).await
+    }
+
+    /// Unmounts, and leaves the directory guarded.
+    ///
+    /// # Errors
+    /// On timeout, or as [`Self::guard`].
+    pub async fn suspend(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+        self.unmount(id, directory, source).await?;
+        self.guard(id, directory, source).await
+    }
+
     /// Unmounts, and returns once the directory is free. Open files stay usable.
     ///
     /// # Errors
     /// On timeout.
     pub async fn remove_mount(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+        self.unmount(id, directory, source).await?;
+        self.guards().remove(id);
+        change_guard(guard::remove, directory, source).await
+    }
+
+    async fn unmount(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
         let entry = self.entries().remove(id);
         if let Some(entry) = entry {
             entry.slot.remove_mount();
@@ -308,8 +358,9 @@ impl Mounts {
             }
             // Its process is dead, or does not answer.
             if tokio::time::Instant::now() > half {
-                let owned = directory.to_owned();
-                let _ = fluvial_seams::spawn_blocking(move || device::unmount(&owned)).await;
+                let (directory, source) = (directory.to_owned(), source.to_owned());
+                let unmount = move || device::unmount_if(&directory, |line| is_mount_of(line, &source));
+                let _ = fluvial_seams::spawn_blocking(unmount).await;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -323,13 +374,29 @@ impl Mounts {
     /// Unmounts everything, for a shutdown with full cleanup. Nothing is mounted afterwards.
     pub async fn unmount_all(&self) {
         self.shared.closed.get_or_init(watch::Sender::default);
-        let all: Vec<Arc<Slot>> = self.entries().values().map(|entry| entry.slot.clone()).collect();
-        for slot in all {
-            if let Err(error) = self.remove_mount(&slot.id, &slot.directory, &slot.source).await {
+        let mut all = self.guards().clone();
+        for Entry { slot, .. } in self.entries().values() {
+            all.insert(slot.id.clone(), (slot.directory.clone(), slot.source.clone()));
+        }
+        for (id, (directory, source)) in all {
+            if let Err(error) = self.remove_mount(&id, &directory, &source).await {
                 tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a mount");
             }
         }
     }
+}
+
+async fn change_guard(change: fn(&Path, &str) -> io::Result<()>, directory: &Path, source: &str) -> Result<(), Error> {
+    let (owned, source) = (directory.to_owned(), source.to_owned());
+    let changed = fluvial_seams::spawn_blocking(move || change(&owned, &source)).await;
+    let changed = changed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
+    changed.map_err(|source| Error::Guard { directory: directory.display().to_string(), source })
+}
+
+/// Whether a DatasetMount at this directory is [guarded](DesiredMount::guarded).
+#[must_use]
+pub fn needs_guard(directory: &Path) -> bool {
+    !directory.starts_with(job::MOUNTS)
 }
 
 /// The source name in mount tables: the dataset and the mount id.
@@ -373,7 +440,11 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
 /// Whether `source` is mounted at `directory`. False if the mount table is unreadable.
 fn is_at(directory: &Path, source: &str) -> bool {
     let line = device::mounted_at(directory).ok().flatten();
-    line.is_some_and(|line| line.fs_type == FS_TYPE && line.source == source)
+    line.is_some_and(|line| is_mount_of(&line, source))
+}
+
+fn is_mount_of(line: &MountLine, source: &str) -> bool {
+    line.fs_type == FS_TYPE && line.source == source
 }
 
 /// Supervises one mount's process.
@@ -504,12 +575,19 @@ fn prepare(slot: &Slot) -> io::Result<()> {
     let directory = &slot.directory;
     let shown = directory.display();
     match device::mounted_at(directory)? {
-        Some(line) if line.fs_type == FS_TYPE && line.source == slot.source => {
+        Some(line) if is_mount_of(&line, &slot.source) => {
             // The process died. If the agent holds the FUSE device, the next process takes over.
             if slot.has_device() {
                 return Ok(());
             }
-            device::unmount(directory)?;
+            device::unmount_if(directory, |top| *top == line)?;
+            if slot.guarded {
+                guard::place(directory, &slot.source)?;
+            }
+        }
+        Some(line) if guard::is_guard(&line) => {
+            slot.drop_device();
+            guard::take_over(directory, &slot.source)?;
         }
         Some(line) => {
             let message = format!("{shown} is already a mount of {} ({})", line.source, line.fs_type);
@@ -517,10 +595,13 @@ fn prepare(slot: &Slot) -> io::Result<()> {
         }
         None => slot.drop_device(),
     }
+    if device::mounted_at(directory)?.as_ref().is_some_and(guard::is_guard) {
+        return Ok(());
+    }
     std::fs::create_dir_all(directory)
         .map_err(|error| io::Error::new(error.kind(), format!("make directory {shown}: {error}")))?;
     if std::fs::read_dir(directory)?.next().is_some() {
-        let message = format!("{shown} is not empty: its contents would be hidden");
+        let message = format!("{shown} is not empty: its contents would be hidden; move them elsewhere");
         return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, message));
     }
     Ok(())

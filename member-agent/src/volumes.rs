@@ -521,6 +521,7 @@ impl VolumeReconciler {
             source: self.volume.source(),
             directory: self.volume.directory.clone(),
             content: content.clone(),
+            guarded: false,
         });
         state.mark_changed();
         *view = Some((content, state));

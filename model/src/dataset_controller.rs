@@ -12,6 +12,7 @@ use jiff::Timestamp;
 
 pub use self::context::{Inputs, Plan, WorkById};
 use self::context::{Limits, condition, key, report};
+pub use self::mounts::paused_mount;
 use crate::desired::{CacheWork, Endpoint, ExternalCache, RemoveWork, ScanWork, Work};
 use crate::display::human_bytes;
 use crate::engines::{Access, NATIVE};

@@ -48,6 +48,15 @@ impl Mounted {
         assert!(!self.is_mounted());
     }
 
+    /// Waits until creating a file fails in this way.
+    #[track_caller]
+    pub fn until_writes_fail(&self, kind: std::io::ErrorKind) {
+        wait_for(DEADLINE, "writes to fail", || match fs::write(self.directory.join("probe"), "") {
+            Err(error) if error.kind() == kind => Ok(()),
+            other => Err(other),
+        });
+    }
+
     /// Whether the directory is a mount now.
     pub fn is_mounted(&self) -> bool {
         let table = fs::read_to_string("/proc/self/mountinfo").expect("failed to read mountinfo");
@@ -58,8 +67,10 @@ impl Mounted {
 impl Drop for Mounted {
     fn drop(&mut self) {
         // Only needed after a test failure. Force the unmount, or blocked readers would hang the test.
-        if self.is_mounted() {
-            let _ = Command::new("umount").args(["-f", "-l"]).arg(&self.directory).status();
+        for _layer in ["mount", "guard"] {
+            if self.is_mounted() {
+                let _ = Command::new("umount").args(["-f", "-l"]).arg(&self.directory).status();
+            }
         }
     }
 }

@@ -108,6 +108,26 @@ fn juicefs_formats_writes_loads_recovers_and_scales() {
 }
 
 #[test]
+fn mount_fails_calls_while_its_runtime_is_deleted() {
+    let fleet = Fleet::start(&["a"]);
+    let metaurl = format!("sqlite3://{}/meta.db", fleet.federation.folder().display());
+    let dataset = local_volume(&fleet, "volume", &metaurl);
+    fleet.serve("volume", &dataset, "JuiceFSRuntime", &json!({}));
+    let mounted = fleet.mount("volume", "a");
+    fs::write(mounted.directory.join("kept"), "kept").unwrap();
+
+    fleet.api.kubectl(&["delete", "juicefsruntime", "volume"]).unwrap();
+
+    fluvial_tests::mount::wait_for_mount_processes_to_exit(fleet.federation.folder());
+    mounted.until_writes_fail(ErrorKind::NotConnected);
+    let advice = fleet.api.kubectl(&["get", "datasetmounts", "-o", "jsonpath={..status.message}"]).unwrap();
+    assert!(advice.contains("create a runtime") && !advice.contains("--read-only"), "{advice}");
+    fleet.serve("volume", &dataset, "JuiceFSRuntime", &json!({}));
+    assert_eq!(wait_for(DEADLINE, "the mount", || fs::read(mounted.directory.join("kept"))), b"kept");
+    fleet.remove("juicefsruntimes");
+}
+
+#[test]
 fn mount_programs_and_classes_are_engines_in_yaml_alone() {
     let fleet = Fleet::start(&["a"]);
     let dataset = json!({ "mounts": [s3_mount(&fleet.minio, "data/set")] });

@@ -39,6 +39,7 @@ mod migration;
 mod models;
 mod mount_faults;
 mod mount_model;
+mod mount_points;
 mod mount_suites;
 mod mount_writes;
 mod mounts;

@@ -76,9 +76,7 @@ async fn reconcile_one<'a>(
 /// Cleans up after a deleted dataset.
 async fn forget(context: &PlannerContext, informer: &InformerCache, name: &DatasetName) -> Result<bool, ObjectError> {
     let mut change = Change::default();
-    for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
-        change.unassign(informer, cluster, id);
-    }
+    retire_work(&mut change, informer, name, HashSet::new())?;
     retire_locations(&mut change, informer, name, &BTreeSet::new());
     for at in mounts_of(informer, name) {
         let message = format!("{NO_DATASET} \"{}\" in namespace \"{}\"", name.name(), name.namespace());
@@ -115,11 +113,7 @@ async fn plan(
         }
         desired.insert((cluster, id));
     }
-    for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
-        if !desired.contains(&(cluster, id.to_owned())) {
-            change.unassign(informer, cluster, id);
-        }
-    }
+    retire_work(&mut change, informer, name, desired)?;
     for at in mounts_of(informer, name) {
         if let Some(status) = next.mounts.get(&at.value.metadata.name) {
             put_mount(context, &mut change, at, status.clone())?;
@@ -241,6 +235,32 @@ fn put_mount(
     }
     let object = DatasetMount { status: Some(status), ..at.value.clone() };
     change.put(context, &object, Some(at.revision))
+}
+
+/// Unassigns the dataset's work that is not in `keep`, by cluster and id. A mount that still exists is paused instead.
+fn retire_work<'a>(
+    change: &mut Change,
+    informer: &'a InformerCache,
+    name: &'a DatasetName,
+    mut keep: HashSet<(&'a str, String)>,
+) -> Result<(), ObjectError> {
+    for at in mounts_of(informer, name) {
+        let cluster = at.value.spec.cluster.as_str();
+        if let Some(known) = informer.clusters.get(cluster)
+            && let Some(work) = dataset_controller::paused_mount(&at.value, known)
+            && let Some(assigned) = informer.dataset_work.get(cluster, &work.id()).and_then(|it| it.assigned.as_ref())
+            && keep.insert((cluster, work.id()))
+            && !informer.dataset_work.is(assigned, &work)
+        {
+            change.put_work(cluster, &work, Some(assigned.revision))?;
+        }
+    }
+    for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
+        if !keep.contains(&(cluster, id.to_owned())) {
+            change.unassign(informer, cluster, id);
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the dataset's locations that are not in `keep`.

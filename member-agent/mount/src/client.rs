@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -67,6 +67,8 @@ impl Link {
 pub struct Client {
     runtime: Handle,
     link: watch::Sender<Option<Link>>,
+    /// Set when there will be no other connection.
+    abandoned: AtomicBool,
     pending: Mutex<HashMap<u64, oneshot::Sender<Answer>>>,
     requests: AtomicU64,
     links: AtomicU64,
@@ -81,6 +83,7 @@ impl Client {
         Self {
             runtime,
             link: watch::Sender::new(None),
+            abandoned: AtomicBool::new(false),
             pending: Mutex::default(),
             requests: AtomicU64::new(1),
             links: AtomicU64::new(1),
@@ -133,6 +136,12 @@ impl Client {
         self.pending().clear();
     }
 
+    /// Fails all requests that need an agent, now and later.
+    pub fn abandon(&self) {
+        self.abandoned.store(true, Ordering::SeqCst);
+        self.disconnected();
+    }
+
     fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Answer>>> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -166,11 +175,9 @@ impl Client {
     /// Waits for a connection.
     async fn link(&self) -> io::Result<Link> {
         let mut link = self.link.subscribe();
-        let found = tokio::time::timeout(AGENT_TIMEOUT, link.wait_for(Option::is_some)).await;
-        match found {
-            Ok(Ok(link)) => link.clone().ok_or_else(|| io::ErrorKind::NotConnected.into()),
-            _ => Err(io::Error::from_raw_os_error(nix::libc::EIO)),
-        }
+        let is_decided = |link: &Option<Link>| link.is_some() || self.abandoned.load(Ordering::SeqCst);
+        let found = tokio::time::timeout(AGENT_TIMEOUT, link.wait_for(is_decided)).await;
+        found.ok().and_then(|link| link.ok()?.clone()).ok_or_else(|| io::Error::from_raw_os_error(nix::libc::EIO))
     }
 
     /// Sends a request and waits for its answer; `None` if the connection broke before it came.

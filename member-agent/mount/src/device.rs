@@ -9,6 +9,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use fuser::{Config, Filesystem, Session, SessionACL};
@@ -59,16 +60,7 @@ impl Device {
     /// # Errors
     /// When the directory cannot be mounted on.
     pub fn mount(directory: &Path, source: &str, access: Access) -> io::Result<Self> {
-        let file = OpenOptions::new().read(true).write(true).open(DEVICE)?;
-        let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
-        let by_modes = if access == Access::WriteForAll { "" } else { ",default_permissions" };
-        let options = format!(
-            "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{by_modes},max_read={MAX_READ_BYTES}",
-            file.as_raw_fd()
-        );
-        let read_only = if access == Access::Read { MsFlags::MS_RDONLY } else { MsFlags::empty() };
-        let flags = read_only | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOATIME;
-        mount(Some(source), directory, Some(FS_TYPE), flags, Some(options.as_str()))?;
+        let file = mount_fuse(directory, source, FS_TYPE, access)?;
         let mut init = vec![0; MAX_INIT];
         let length = match nix::unistd::read(&file, &mut init) {
             Ok(length) => length,
@@ -129,6 +121,21 @@ impl Device {
     }
 }
 
+/// Mounts a FUSE file system, and returns its device.
+pub(crate) fn mount_fuse(directory: &Path, source: &str, fs_type: &str, access: Access) -> io::Result<File> {
+    let file = OpenOptions::new().read(true).write(true).open(DEVICE)?;
+    let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
+    let by_modes = if access == Access::WriteForAll { "" } else { ",default_permissions" };
+    let options = format!(
+        "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{by_modes},max_read={MAX_READ_BYTES}",
+        file.as_raw_fd()
+    );
+    let read_only = if access == Access::Read { MsFlags::MS_RDONLY } else { MsFlags::empty() };
+    let flags = read_only | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOATIME;
+    mount(Some(source), directory, Some(fs_type), flags, Some(options.as_str()))?;
+    Ok(file)
+}
+
 /// Checks that this process and its children may mount.
 ///
 /// # Errors
@@ -164,6 +171,27 @@ fn lacks_sys_admin(status: &str) -> bool {
 /// If it is not a mount point, or permission is denied.
 pub fn unmount(directory: &Path) -> io::Result<()> {
     Ok(umount2(directory, MntFlags::MNT_DETACH)?)
+}
+
+/// Lazily unmounts the topmost mount at a directory if it `matches`. Callers that race never remove the one beneath it.
+///
+/// # Errors
+/// If the mount table cannot be read, or permission is denied.
+pub fn unmount_if(directory: &Path, matches: impl Fn(&MountLine) -> bool) -> io::Result<()> {
+    let is_there = || mounted_at(directory).map(|line| line.as_ref().is_some_and(&matches));
+    if !is_there()? {
+        return Ok(());
+    }
+    // The descriptor names this very mount, and opening it sends no request to its process.
+    let top = OpenOptions::new().read(true).custom_flags(nix::libc::O_PATH).open(directory)?;
+    if !is_there()? {
+        return Ok(());
+    }
+    match unmount(Path::new(&format!("/proc/self/fd/{}", top.as_raw_fd()))) {
+        // Another caller was first.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        unmounted => unmounted,
+    }
 }
 
 /// Bind-mounts `directory` at `to`.

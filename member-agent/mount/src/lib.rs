@@ -14,6 +14,7 @@
 //! | `interrupt` | mount | ends the requests of callers that were killed or interrupted |
 //! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
+//! | [`guard`] | both | keeps programs out of the bare directory while its mount is away |
 //! | `raw` | mount | the two `unsafe` calls |
 //! | [`process`] | mount | the process as a whole |
 //! | [`lock_file`] | both | lock files: which mounts have a live process |
@@ -31,6 +32,7 @@ pub mod client;
 pub mod device;
 pub mod files;
 pub mod fs;
+pub mod guard;
 mod interrupt;
 pub mod lock_file;
 pub mod machine;

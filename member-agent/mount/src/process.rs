@@ -25,6 +25,7 @@ use tokio_seqpacket::UnixSeqpacket;
 use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
 use crate::fs::{DatasetFs, Kernel, Mode, Probe};
+use crate::guard;
 use crate::lock_file::MountLock;
 use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
@@ -89,6 +90,11 @@ struct Process {
     socket_path: PathBuf,
     mount: String,
     directory: PathBuf,
+    /// The mount's device number, which tells it from its guard and from a later mount at the directory.
+    device_number: Option<String>,
+    /// Whether it has unmounted, and only serves what is still open.
+    unmounted: bool,
+    guarded: bool,
     nodes: Nodes,
     versions: Arc<Versions>,
     numbered: Vec<NumberedVersion>,
@@ -143,13 +149,14 @@ struct RunningSession {
 pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), ProcessError>> {
     async move {
         let claimed = MountLock::take(socket.parent().unwrap_or(Path::new(".")), &mount).await;
-        let _claim = claimed.map_err(|source| ProcessError::MountLock { mount: mount.clone(), source })?;
+        let claim = claimed.map_err(|source| ProcessError::MountLock { mount: mount.clone(), source })?;
         let connected = connect(&socket, &mount, false, &[]).await;
         let connection =
             connected.map_err(|source| ProcessError::Agent { socket: socket.display().to_string(), source })?;
         let welcome = wire::receive(&connection).await.ok().flatten().ok_or(ProcessError::NoWelcome)?;
         let Received { message, file } = welcome;
-        let FromAgent::Welcome { directory, source, blocks, versions: numbered, init, targets, for_all } = message
+        let FromAgent::Welcome { directory, source, blocks, versions: numbered, init, targets, for_all, guarded } =
+            message
         else {
             return Err(ProcessError::NoWelcome);
         };
@@ -173,7 +180,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             Some(_) if for_all => Access::WriteForAll,
             Some(_) => Access::Write,
         };
-        let at = MountParams { directory: directory.clone(), source, access };
+        let at = MountParams { directory: directory.clone(), source, access, guarded };
         let inherited = file.map(|file| (file, init));
         let started = if let Some((staging, count)) = targets {
             let (targets, opener) = match open_write_targets(&connection, count, &staging).await {
@@ -216,10 +223,14 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         if let Served::WriteTargets(probe, ..) = &served {
             probe.notify_by(notifier.clone());
         }
+        let listed = device::mounted_at(&directory).ok().flatten().filter(|line| line.fs_type == device::FS_TYPE);
         let process = Process {
             socket_path: socket,
             mount,
             directory: directory.clone(),
+            device_number: listed.map(|line| line.device),
+            unmounted: false,
+            guarded,
             nodes,
             versions,
             numbered,
@@ -229,7 +240,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             served,
         };
         fluvial_seams::spawn_blocking(move || device::raise_read_ahead(&directory));
-        let served = process.serve(connection, end).await;
+        let served = process.serve(connection, end, claim).await;
         // Does not block: the session has already ended.
         let _ = serving.join();
         served
@@ -263,6 +274,7 @@ struct MountParams {
     directory: PathBuf,
     source: String,
     access: Access,
+    guarded: bool,
 }
 
 /// Mounts, or takes over, and serves.
@@ -290,7 +302,13 @@ fn begin_session<F: Filesystem>(
     let fresh = inherited.is_none();
     let device = match inherited {
         Some((file, init)) => Device::inherit(file, init),
-        None => Device::mount(&at.directory, &at.source, at.access)?,
+        None => {
+            // Not earlier, since scripts take any entry in the mount table for the mount.
+            if at.guarded {
+                guard::place(&at.directory, &at.source)?;
+            }
+            Device::mount(&at.directory, &at.source, at.access)?
+        }
     };
     let session = serve(&device).and_then(|(fs, served)| Ok((device.serve(fs)?, served)));
     match session {
@@ -330,6 +348,7 @@ impl Process {
         mut self,
         first: Arc<UnixSeqpacket>,
         mut end: oneshot::Receiver<io::Result<()>>,
+        claim: MountLock,
     ) -> Result<(), ProcessError> {
         let mut connection = Some(first);
         let mut alone_since = Instant::now();
@@ -351,6 +370,12 @@ impl Process {
                 }
                 self.client.disconnected();
                 alone_since = Instant::now();
+            }
+            // A user's mount is left to a successor. The bind mounts of pods and jobs still need this process.
+            if self.unmounted && self.guarded {
+                drop(claim);
+                self.client.abandon();
+                return self.ended(None, end.await).await;
             }
             let reconnect = connect(&self.socket_path, &self.mount, true, &self.numbered);
             tokio::select! {
@@ -441,9 +466,11 @@ impl Process {
         });
     }
 
-    async fn remove_mount(&self) {
-        let directory = self.directory.clone();
-        let unmounted = fluvial_seams::spawn_blocking(move || device::unmount(&directory)).await;
+    async fn remove_mount(&mut self) {
+        let (directory, number) = (self.directory.clone(), self.device_number.clone());
+        let unmount = move || device::unmount_if(&directory, |line| Some(&line.device) == number.as_ref());
+        let unmounted = fluvial_seams::spawn_blocking(unmount).await;
+        self.unmounted = matches!(unmounted, Ok(Ok(())));
         if let Ok(Err(error)) = unmounted {
             tracing::warn!(%error, directory = %self.directory.display(), "cannot unmount");
         }

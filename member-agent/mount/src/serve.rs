@@ -70,6 +70,8 @@ pub struct Slot {
     pub source: String,
     /// Where the blocks of versions are.
     pub blocks: PathBuf,
+    /// Whether it has a [guard](crate::guard) beneath it.
+    pub guarded: bool,
     /// The versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
     /// Where a writable mount writes.
@@ -118,6 +120,7 @@ impl Slot {
         source: String,
         blocks: PathBuf,
         content: MountContent,
+        guarded: bool,
     ) -> Self {
         let (versions, targets, writes) = match content {
             MountContent::Version(root, top_mode) => {
@@ -131,6 +134,7 @@ impl Slot {
             directory,
             source,
             blocks,
+            guarded,
             versions: watch::Sender::new(versions),
             targets: watch::Sender::new(targets),
             writes,
@@ -393,6 +397,7 @@ impl Connection {
             blocks: slot.blocks.clone(),
             versions,
             init,
+            guarded: slot.guarded,
             targets: slot.writes.as_ref().map(|(staging, _)| (staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|(_, for_all)| *for_all),
         };
@@ -450,14 +455,21 @@ impl Connection {
     }
 
     /// Opens a file of a version. The cache may get the current version slightly later than the mount, so this waits
-    /// for it. Older versions are not waited for.
+    /// for it. Older versions are not waited for, and nothing is after an unmount, with which the cache may go.
     async fn of_version<T, F>(&self, root: Root, mut open: impl FnMut() -> F) -> Result<T, EngineError>
     where
         F: Future<Output = Result<T, EngineError>>,
     {
         let deadline = Instant::now() + SOURCE_TIMEOUT;
+        let mut unwanted = self.slot.unwanted.subscribe();
         loop {
-            let opened = with_retries(&mut open).await;
+            if *unwanted.borrow_and_update() {
+                return open().await;
+            }
+            let opened = tokio::select! {
+                opened = with_retries(&mut open) => opened,
+                _ = unwanted.changed() => continue,
+            };
             let current = self.slot.versions.borrow().last().is_some_and(|version| version.root == root);
             match opened {
                 Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. })

@@ -171,6 +171,9 @@ pub enum FromAgent {
         /// For a writable mount: whether to skip permission checks.
         #[serde(default)]
         for_all: bool,
+        /// Whether to put a [guard](crate::guard) beneath the mount.
+        #[serde(default)]
+        guarded: bool,
     },
     /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
     #[serde(rename = "Homes")]

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use fluvial_model::engines::{Access, Role, Usage};
-use fluvial_mount::device;
 use fluvial_mount::write::spec::{HIDDEN_NAME, MOUNTED_DEVICES, WriteTargetSpec};
+use fluvial_mount::{device, guard};
 use tokio::sync::watch;
 
 use super::config::Config;
@@ -155,7 +155,11 @@ impl Engines {
     #[must_use]
     pub fn is_socket_at(uid: &str, at: &Path) -> bool {
         let mounted = device::mounted_at(at).ok().flatten();
-        mounted.is_some_and(|mount| mount.root.contains(&format!("/{uid}/mount")))
+        mounted.is_some_and(|mount| Self::is_socket(uid, &mount))
+    }
+
+    fn is_socket(uid: &str, mount: &device::MountLine) -> bool {
+        mount.root.contains(&format!("/{uid}/mount"))
     }
 
     /// Binds the directory with a dataset's socket at the empty directory `at`, read-only.
@@ -172,9 +176,11 @@ impl Engines {
             return Ok(());
         }
         Self::unbind_socket(uid, at)?;
-        std::fs::create_dir_all(at)?;
-        if at.read_dir()?.next().is_some() {
-            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        if !device::mounted_at(at)?.as_ref().is_some_and(guard::is_guard) {
+            std::fs::create_dir_all(at)?;
+            if at.read_dir()?.next().is_some() {
+                return Err(io::ErrorKind::DirectoryNotEmpty.into());
+            }
         }
         device::bind(&from, at)?;
         device::make_read_only(at)
@@ -185,7 +191,7 @@ impl Engines {
     /// # Errors
     /// If unmounting fails.
     pub fn unbind_socket(uid: &str, at: &Path) -> io::Result<()> {
-        if Self::is_socket_at(uid, at) { device::unmount(at) } else { Ok(()) }
+        device::unmount_if(at, |mount| Self::is_socket(uid, mount))
     }
 
     async fn stop(&self, uid: &str) -> io::Result<()> {

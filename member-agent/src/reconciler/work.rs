@@ -188,8 +188,11 @@ impl WorkContext {
         }
         if let Work::Paused(PausedWork { paused }) = &work {
             // The previous task has already stopped in a resumable state.
-            let pause_result =
-                if let Work::Process(process) = &**paused { self.pause_process(process).await } else { Ok(()) };
+            let pause_result = match &**paused {
+                Work::Process(process) => self.pause_process(process).await,
+                Work::Mount(mount) => self.pause_mount(id, generation, mount).await,
+                _ => Ok(()),
+            };
             return pause_result.map_err(|error| (Some(work), error));
         }
         let done = match &work {
@@ -206,11 +209,7 @@ impl WorkContext {
             }
             Work::Restore(restore) => self.restore(id, generation, restore, &secrets, cancel).await,
             Work::Repository(repository) => self.repository(repository, &secrets, cancel).await,
-            Work::Mount(mount)
-                if self.env.is_cluster_agent && !mount.node.is_empty() && mount.node != self.env.node =>
-            {
-                self.mount_elsewhere(id, generation, mount).await
-            }
+            Work::Mount(mount) if self.is_elsewhere(mount) => self.mount_elsewhere(id, generation, mount).await,
             Work::Mount(mount) if mount.write_targets.iter().any(|target| target.uri.is_engine()) => {
                 self.mount_engine(id, generation, mount).await
             }
@@ -373,13 +372,13 @@ impl WorkContext {
             Work::Process(work) => self.remove_process(work).await?,
             Work::Load(work) if work.adopted => self.remove_adopted_load(work).await?,
             // The mount's node unmounts it.
-            Work::Mount(work) if self.env.is_cluster_agent && !work.node.is_empty() && work.node != self.env.node => {}
+            Work::Mount(work) if self.is_elsewhere(work) => {}
             Work::Mount(work) => {
                 let directory = mounts::resolve(Path::new(&work.directory)).await?;
                 let source = mounts::source(&work.dataset, &work.mount);
-                self.mounts.remove_mount(&work.mount, &directory, &source).await?;
                 Engines::unbind_socket(&work.dataset.uid, &directory)
                     .map_err(|error| WorkError::new("Internal", &error, true))?;
+                self.mounts.remove_mount(&work.mount, &directory, &source).await?;
             }
             Work::Scan(_)
             | Work::Remove(_)

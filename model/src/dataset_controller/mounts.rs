@@ -4,11 +4,12 @@ use super::context::{Inputs, Plan, WorkById, key, report};
 use super::mountable::{can_mount, is_of_earlier_dataset, live, takes_precedence};
 use super::runtimes;
 use super::writes::{self, Refusal};
-use crate::desired::{MountWork, Work};
+use crate::desired::{DatasetKey, MountWork, PausedWork, Work};
 use crate::engines::Access;
-use crate::kinds::{DatasetMount, DatasetMountPhase, DatasetMountStatus};
+use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetMountStatus};
 use crate::report::{MountReport, Report};
 use crate::route;
+use crate::uri::{Uri, redacted};
 
 /// Assigns each live mount with its version, and computes the status of every mount.
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
@@ -44,6 +45,11 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                 "mount \"{}\" already uses this directory",
                 earlier.map(|other| other.metadata.name.as_str()).unwrap_or_default()
             )),
+            _ if (targets.is_some() || (next.status.root.is_some() && source.is_none()))
+                && let Some(advice) = missing_engine(inputs, next, cluster) =>
+            {
+                fails(advice)
+            }
             _ if let Some(targets) = targets => match targets {
                 Err(Refusal::Waits(message)) => waits(message),
                 Err(Refusal::Fails(message)) => fails(message),
@@ -82,6 +88,43 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         (status.phase, status.message) = current;
         next.mounts.insert(mount.metadata.name.clone(), status);
     }
+}
+
+/// What to do if only an external engine can reach the dataset's sources, and none serves it in the cluster.
+fn missing_engine(inputs: &Inputs<'_>, next: &Plan, cluster: &str) -> Option<String> {
+    let source = inputs.dataset.spec.mounts.iter().find(|source| Uri::parse(&source.mount_point).is_err())?;
+    next.status.engine_in(cluster).is_none().then(|| {
+        let remedy = if inputs.runtimes.is_empty() && next.status.engines.is_empty() {
+            "create a runtime with the dataset's name"
+        } else {
+            "enable the runtime's engine there; the dataset's Engine condition has details"
+        };
+        let source = redacted(&source.mount_point);
+        format!("{source} needs an engine, and none serves the dataset in cluster \"{cluster}\": {remedy}")
+    })
+}
+
+/// What replaces the assignment of a mount that still exists but cannot be served, so that its agent keeps programs out
+/// of the bare directory. `None` if the directory is to be freed.
+#[must_use]
+pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster) -> Option<Work> {
+    // It has no uid, since the dataset may be gone.
+    let dataset = DatasetKey {
+        namespace: mount.metadata.namespace.clone(),
+        name: mount.spec.dataset.clone(),
+        uid: String::new(),
+    };
+    let paused = Box::new(Work::Mount(MountWork {
+        dataset,
+        mount: mount.metadata.uid.clone(),
+        root: String::new(),
+        directory: mount.spec.directory.clone(),
+        node: mount.spec.node.clone(),
+        write_targets: Vec::new(),
+        read_only_paths: Vec::new(),
+        top_mode: None,
+    }));
+    (mount.metadata.deletion_timestamp.is_none() && can_mount(cluster)).then_some(Work::Paused(PausedWork { paused }))
 }
 
 /// Assigns the mount to its cluster, and returns its reported phase and message.

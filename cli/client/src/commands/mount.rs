@@ -11,7 +11,8 @@ use fluvial_api::kinds::{
 };
 use fluvial_api::resource::Resource as _;
 use fluvial_base::manifest::Digest;
-use fluvial_mount::device::{FS_TYPE, mount_point, mounted_at};
+use fluvial_mount::device::{FS_TYPE, MountLine, mount_point, mounted_at, mounted_below};
+use fluvial_mount::guard::is_guard;
 use fluvial_mount::machine;
 use http::Method;
 use kube::Client;
@@ -126,7 +127,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         tokio::select! {
             () = &mut stop => {
                 delete(&client, &namespace, &name).await?;
-                return until_gone(&directory, arguments.timeout).await;
+                return until_gone(&directory, "", arguments.timeout).await;
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {
                 // Ignore errors: the mount keeps working while the hub is unavailable.
@@ -157,7 +158,8 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
         }
         let here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
         let local = here.contains(&mount.spec.cluster);
-        if named || local {
+        // Of several mounts for one directory, the one that occupies it is meant.
+        if named || (local && (found.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
             found = Some((mount, local));
         }
     }
@@ -168,10 +170,8 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
         )
     };
     delete(&client, &namespace, &mount.metadata.name).await?;
-    // A failed mount has nothing mounted, and the directory may belong to another mount.
-    let failed = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Failed);
-    if local && !failed {
-        until_gone(Path::new(&mount.spec.directory), arguments.timeout).await?;
+    if local {
+        until_gone(Path::new(&mount.spec.directory), &mount.metadata.uid, arguments.timeout).await?;
     }
     output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
 }
@@ -187,7 +187,7 @@ fn name_of(spec: &DatasetMountSpec) -> String {
 /// Finds mounts by name or directory, for a user who may not list mounts. The mount table names the dataset.
 async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
     let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
-    let line = mounted_at(&resolved).context("reading the mount table")?.filter(|line| line.fs_type == FS_TYPE);
+    let line = mounted_at(&resolved).context("reading the mount table")?.filter(is_ours);
     let mut names = Vec::new();
     // The source is `NAMESPACE/DATASET@UID`.
     if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
@@ -321,11 +321,21 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
     if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
 }
 
-/// Waits until no Fluvial file system is mounted at the directory.
-async fn until_gone(directory: &Path, limit: Duration) -> Result<()> {
-    let deadline = Instant::now() + limit;
+fn is_ours(line: &MountLine) -> bool {
+    line.fs_type == FS_TYPE || is_guard(line)
+}
+
+/// Whether the mount with this uid, or its guard, is at the directory. An empty uid stands for any mount.
+fn is_occupied(directory: &Path, uid: &str) -> Result<bool> {
     let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
-    while mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
+    let lines = mounted_below(&resolved).context("reading the mount table")?;
+    Ok(lines.iter().any(|line| line.directory == resolved && is_ours(line) && line.source.ends_with(uid)))
+}
+
+/// Waits until the directory is no longer [occupied](is_occupied).
+async fn until_gone(directory: &Path, uid: &str, limit: Duration) -> Result<()> {
+    let deadline = Instant::now() + limit;
+    while is_occupied(directory, uid)? {
         if Instant::now() >= deadline {
             bail!("{} is still mounted after {limit:?}: its agent may be disconnected", directory.display());
         }

@@ -8,6 +8,7 @@ use std::path::Path;
 use fluvial_model::desired::MountWork;
 use fluvial_model::engines::Access;
 use fluvial_model::report::{MountReport, Report};
+use fluvial_mount::guard;
 use fluvial_mount::serve::MountContent;
 
 use super::super::report;
@@ -23,6 +24,8 @@ impl WorkContext {
         let directory = mounts::resolve(Path::new(&work.directory)).await?;
         // Only the job reaches its mount, and it runs as an unprivileged user.
         let for_all = mounts::is_job_mount(&work.directory).await?;
+        self.restore_guard(id, work).await?;
+        let source = mounts::source(&work.dataset, &work.mount);
         let read_only = !work.read_only_paths.is_empty();
         let mut attachment = engines.attach(uid);
         let (mut current, mut mount, mut last) = (None, None, None);
@@ -31,15 +34,18 @@ impl WorkContext {
             if let Some(serving) = serving.as_ref().ok().filter(|serving| current.as_ref() != Some(*serving)) {
                 if serving.access == Access::Socket {
                     let failed = |source| mounts::Error::Directory { directory: work.directory.clone(), source };
+                    self.mounts.guard(&work.mount, &directory, &source).await?;
+                    guard::take_over(&directory, &source).map_err(failed)?;
                     engines.bind_socket(uid, &directory).map_err(failed)?;
                 } else {
                     let (targets, staging) = (vec![serving.write_target(read_only)], self.mounts.staging(&work.mount));
                     mount = Some(self.mounts.set_desired(&DesiredMount {
                         id: work.mount.clone(),
                         uid: uid.clone(),
-                        source: mounts::source(&work.dataset, &work.mount),
+                        source: source.clone(),
                         directory: directory.clone(),
                         content: MountContent::WriteTargets { targets, staging, for_all },
+                        guarded: mounts::needs_guard(&directory),
                     }));
                 }
                 current = Some(serving.clone());

@@ -23,6 +23,7 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         device::check_privileges().map_err(|error| WorkError::new("CannotMount", &error, false))?;
+        self.restore_guard(id, work).await?;
         let content = if work.write_targets.is_empty() {
             let root = work.root.parse()?;
             blocks::pull(&self.link, &self.blocks, root).await?;
@@ -42,6 +43,7 @@ impl WorkContext {
             source: mounts::source(&work.dataset, &work.mount),
             directory: mounts::resolve(Path::new(&work.directory)).await?,
             content,
+            guarded: mounts::needs_guard(Path::new(&work.directory)),
         };
         let mut state = self.mounts.set_desired(&desired);
         loop {
@@ -51,6 +53,30 @@ impl WorkContext {
                 return Err(WorkError::Cancelled);
             }
         }
+    }
+
+    /// Guards a directory that was mounted before the machine restarted, since its engine or source may take a while.
+    pub(super) async fn restore_guard(&self, id: &str, work: &MountWork) -> Result<(), WorkError> {
+        let last = self.ledger.last_report(id).map(|stored| stored.report);
+        if matches!(last, Some(Report::Mount(MountReport { mounted: true, .. }))) {
+            let directory = mounts::resolve(Path::new(&work.directory)).await?;
+            self.mounts.guard(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?;
+        }
+        Ok(())
+    }
+
+    /// Stops serving a mount, and keeps programs out of its directory.
+    pub(super) async fn pause_mount(&self, id: &str, generation: u64, work: &MountWork) -> Result<(), WorkError> {
+        if !self.is_elsewhere(work) && device::check_privileges().is_ok() {
+            let directory = mounts::resolve(Path::new(&work.directory)).await?;
+            self.mounts.suspend(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?;
+        }
+        Ok(self.publish(id, generation, Report::Mount(MountReport::default())).await?)
+    }
+
+    /// Whether another node of this cluster has the mount.
+    pub(super) fn is_elsewhere(&self, work: &MountWork) -> bool {
+        self.env.is_cluster_agent && !work.node.is_empty() && work.node != self.env.node
     }
 
     /// Forwards a node's mount status until cancelled.
