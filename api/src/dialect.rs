@@ -91,7 +91,7 @@ fn aliases() -> impl Iterator<Item = &'static str> {
 }
 
 /// Whether `key` is a dotted name that no backend reads. It cannot be refused, because an external engine may know it.
-fn is_ignored(key: &str) -> bool {
+pub(crate) fn is_ignored(key: &str) -> bool {
     key.contains('.') && !aliases().any(|alias| alias == key)
 }
 

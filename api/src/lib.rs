@@ -22,6 +22,7 @@ pub mod registration;
 pub mod resource;
 pub mod schema;
 pub mod selector;
+pub mod source_warnings;
 pub mod substitution;
 pub mod uri;
 mod value_deserializer;

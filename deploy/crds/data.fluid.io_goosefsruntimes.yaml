@@ -1465,6 +1465,19 @@ spec:
                       type: boolean
                     shared:
                       type: boolean
+                    include:
+                      description: Only files that match one of these patterns, as in `.gitignore`, belong to the dataset. All if empty.
+                      type: array
+                      items:
+                        type: string
+                    exclude:
+                      description: Files and directories to leave out, as in `.gitignore`. Takes precedence over `include`.
+                      type: array
+                      items:
+                        type: string
+                    followLinks:
+                      description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
+                      type: boolean
                   x-kubernetes-preserve-unknown-fields: true
               cacheAffinity:
                 type: object

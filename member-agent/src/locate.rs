@@ -30,6 +30,8 @@ pub enum Error {
 pub fn location(endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, Error> {
     let uri = endpoint.uri.to_string();
     let mut location = Location { options: endpoint.options.clone(), ..Location::new(uri.clone()) };
+    location.selection.filter.clone_from(&endpoint.filter);
+    location.selection.is_home = endpoint.is_home;
     for (option, reference) in &endpoint.secrets {
         let secret = Endpoint::secret_id(reference);
         let Some(value) = secrets.0.get(&secret) else {
@@ -54,7 +56,12 @@ pub fn mount(endpoint: &Endpoint, secrets: &Secrets) -> Result<SourceMount, Erro
 /// # Errors
 /// As [`mount`].
 pub fn mounts(endpoints: &[Endpoint], secrets: &Secrets) -> Result<Vec<SourceMount>, Error> {
-    endpoints.iter().map(|endpoint| mount(endpoint, secrets)).collect()
+    let mut mounts = endpoints.iter().map(|endpoint| mount(endpoint, secrets)).collect::<Result<Vec<_>, _>>()?;
+    let others = mounts.iter().filter(|mount| !mount.path.is_root()).map(|mount| mount.path.to_string()).collect();
+    if let Some(top) = mounts.iter_mut().find(|mount| mount.path.is_root()) {
+        top.location.selection.nested = others;
+    }
+    Ok(mounts)
 }
 
 /// Resolves a mount's write targets with their credentials, marking those in `read_only_paths` read-only.
@@ -122,6 +129,7 @@ mod tests {
             options: BTreeMap::from([("region".to_owned(), "eu".to_owned())]),
             secrets: BTreeMap::from([("access_key_id".to_owned(), reference)]),
             filter: Default::default(),
+            is_home: false,
         };
         let missing = mount(&endpoint, &Secrets::default()).unwrap_err().to_string();
         let expected = "open s3://bucket/prefix: the value of option \"access_key_id\" (secret team/keys/id) is missing \

@@ -338,7 +338,14 @@ impl Nodes {
         let node = |(name, known): (&String, &NodeState)| {
             let media = known.report.nodes.iter().flat_map(|node| &node.media);
             let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);
-            Node { name: name.clone(), address: known.report.address.clone(), capacity_bytes, ..Node::default() }
+            let filters = known.report.supports(features::SOURCE_FILTERS);
+            Node {
+                name: name.clone(),
+                address: known.report.address.clone(),
+                capacity_bytes,
+                filters,
+                ..Node::default()
+            }
         };
         let mut sharing: Vec<Node> = own.into_iter().chain(self.table().nodes.iter().map(node)).collect();
         if let Some(workers) = &self.shared.workers {

@@ -12,6 +12,7 @@
 //! listed.
 
 pub mod backend;
+mod export_request;
 pub mod exported;
 pub mod reverse;
 pub mod serve;

@@ -56,6 +56,7 @@ impl Bed {
             options: BTreeMap::new(),
             secrets: BTreeMap::new(),
             filter: Default::default(),
+            is_home: false,
         }
     }
 
@@ -582,4 +583,46 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     let (generation, _) = bed.hub.report(&known, "the cache of the new assignment", ready).await;
     assert!(generation >= 1, "the cache was never evicted");
     agent.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_assignment_with_an_unknown_feature_is_refused() {
+    let bed = Bed::new().await;
+    bed.hub.with(|memory| memory.features = vec!["sync".to_owned(), "time-travel".to_owned()]);
+    let id = bed.hub.assign(bed.scan(1));
+    let agent = agent(&bed.data()).await;
+    let (.., why) = bed.hub.until("an answer", |memory| memory.acks.first().cloned()).await;
+    assert_eq!(why, "this agent is too old: it lacks support for time-travel; upgrade it");
+    forgotten(&bed.data(), &id).await;
+    agent.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn work_that_needs_a_feature_survives_a_restart_but_no_downgrade() {
+    use fluvial_member_agent::ledger::{Assignment, Ledger, Position, Secrets};
+    let bed = Bed::new().await;
+    let plain = bed.scan(1);
+    let (id, mut filtered) = (plain.id(), plain.clone());
+    let Work::Scan(scan) = &mut filtered else { unreachable!() };
+    scan.sources[0].filter.follow_links = true;
+    let ledger = || Ledger::open(&bed.data()).unwrap();
+    let database = || rusqlite::Connection::open(bed.data().join("ledger.db")).unwrap();
+    for other_agent in [
+        "UPDATE state SET value = 9 WHERE name = 'cursor'",
+        "UPDATE gated_assignments SET features = json_array('time-travel'), work = 'unknown'",
+    ] {
+        for (generation, work) in [(1, plain.clone()), (2, filtered.clone())] {
+            let assignment =
+                Assignment { id: id.clone(), generation, work, secrets: Secrets::default(), unassigned: false };
+            ledger().assign(&assignment, true).unwrap();
+            ledger().report(&id, generation, &Report::Cache(Default::default())).unwrap();
+            ledger().synced(Position { epoch: 1, cursor: generation }, None).unwrap();
+        }
+        assert_eq!(ledger().assignment(&id).unwrap().work, filtered);
+        assert_eq!(ledger().last_report(&id).unwrap().generation, 2);
+        let read_by_old_agents = "SELECT id FROM assignments UNION SELECT id FROM reports";
+        assert!(!database().prepare(read_by_old_agents).unwrap().exists([]).unwrap());
+        database().execute(other_agent, []).unwrap();
+        assert!(ledger().entry(&id).is_none(), "{other_agent}");
+    }
 }

@@ -27,6 +27,9 @@ pub struct Endpoint {
     /// For a dataset's source: which of its files belong to the dataset.
     #[serde(default, skip_serializing_if = "SourceFilter::is_empty")]
     pub filter: SourceFilter,
+    /// It is a home in a directory, and not a user's source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_home: bool,
 }
 
 impl Endpoint {
@@ -34,7 +37,7 @@ impl Endpoint {
     #[must_use]
     pub fn new(uri: Uri) -> Self {
         let (path, options, secrets, filter) = Default::default();
-        Self { path, uri, options, secrets, filter }
+        Self { path, uri, options, secrets, filter, is_home: false }
     }
 
     /// Whether one of a dataset's sources is at its root and has others beside it.
@@ -115,6 +118,7 @@ pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
         secrets: secrets(uri.scheme(), &mount.encrypt_options, &dataset.metadata.namespace, true),
         options: dialect::options(uri.scheme(), &mount.options),
         filter: mount.filter(),
+        is_home: false,
         uri,
     };
     dataset.spec.readable_mounts().into_iter().map(endpoint).collect()

@@ -402,6 +402,14 @@ pub struct AgentReport {
     pub claims: BTreeSet<String>,
 }
 
+impl AgentReport {
+    /// Whether the agent has one of the [`crate::features`].
+    #[must_use]
+    pub fn supports(&self, feature: &str) -> bool {
+        self.features.iter().any(|known| known == feature)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -54,6 +54,7 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
         options: dialect::options(uri.scheme(), &storage.spec.options),
         secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
         filter: Default::default(),
+        is_home: false,
         uri,
     }
 }
@@ -70,7 +71,7 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
             let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage))?;
             let uri = Uri::parse(&home.uri).ok()?;
             Some(Source {
-                endpoints: vec![storage_endpoint(storage, uri)],
+                endpoints: vec![Endpoint { is_home: uri.is_folder(), ..storage_endpoint(storage, uri) }],
                 cluster: Some(home.cluster.clone()),
                 root: Some(home.root.clone()),
                 maybe_shared: false,
@@ -347,6 +348,7 @@ mod tests {
             options: BTreeMap::new(),
             secrets: BTreeMap::new(),
             filter: Default::default(),
+            is_home: false,
         };
         Source {
             endpoints: vec![endpoint],

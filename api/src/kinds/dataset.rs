@@ -389,8 +389,8 @@ impl Resource for Dataset {
             if nested {
                 errors.invalid(
                     &mounts.index(i).key("path"),
-                    mount.tree_path(),
-                    "is the same as or inside another mount's path",
+                    &format!("/{}", mount.tree_path()),
+                    "is the same as, inside or above another mount's path; only a mount at / may have others inside it",
                 );
             }
         }
@@ -466,6 +466,9 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     if !tree_path.is_empty() && !tree_path.split('/').all(part_ok) {
         errors.invalid(&at.key("path"), tree_path, "must be a path without '..', empty parts or control characters");
     }
+    if let Err(error) = mount.filter().compile() {
+        errors.push(&at.key(error.field), error.why);
+    }
     validate_options(&mount.options, &mount.encrypt_options, at, errors);
 }
 
@@ -478,7 +481,7 @@ fn is_server_address(point: &str) -> bool {
 
 fn paths_collide(a: &str, b: &str) -> bool {
     let inside = |outer: &str, inner: &str| {
-        outer.is_empty() || inner == outer || inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'))
+        inner == outer || inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'))
     };
     inside(a, b) || inside(b, a)
 }

@@ -240,6 +240,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     }
     if [Dataset::INFO.kind, Storage::INFO.kind, BackupRepository::INFO.kind].contains(&info.kind) {
         warnings.extend(dialect::warnings(&object["spec"]));
+        warnings.extend(fluvial_api::source_warnings::warnings(&object["spec"]));
         warnings.extend(credentials::warnings(&object["spec"]));
     }
     Ok(Incoming { object, warnings })

@@ -9,7 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::manifest::{
     Aspect, Change, Difference, Entry, Item, ReadError, RelativePath, Root, diff as diff_trees, list as list_tree,
-    lookup,
+    lookup, walk,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -140,6 +140,7 @@ fn entry(entry: &Entry) -> Value {
 }
 
 /// `GET diff`: one JSON object a line, in path order; the last line is `{"error": …}` if the diff was interrupted.
+/// The header `Fluvial-Compared` is `contents`, or `metadata` if a version has no digests.
 pub(super) async fn diff(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -150,9 +151,11 @@ pub(super) async fn diff(
     let permit = permit(&state).await?;
     let (lines, reader) = mpsc::channel(BUFFERED_LINES);
     let get = state.blocks.getter();
+    let (compared, known) = tokio::sync::oneshot::channel();
     // Ends when the diff is complete or the client disconnects.
     fluvial_seams::spawn_blocking(move || {
         let _permit = permit;
+        let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
         compare(from, to, &get, |line| lines.blocking_send(line).is_ok());
     });
     let lines = ReceiverStream::new(reader).map(|line| {
@@ -160,7 +163,18 @@ pub(super) async fn diff(
         text.push('\n');
         Ok::<_, Infallible>(Bytes::from(text))
     });
-    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+    let compared = if known.await == Ok(true) { "contents" } else { "metadata" };
+    Ok(([(CONTENT_TYPE, "application/x-ndjson")], [("fluvial-compared", compared)], Body::from_stream(lines))
+        .into_response())
+}
+
+/// A version has the digests of all its files or of none, so the first file tells.
+fn has_digests(root: Root, get: &impl Fn(&fluvial_model::manifest::BlockHash) -> Option<Bytes>) -> bool {
+    let first = walk(root, get).map_while(Result::ok).find_map(|(_, entry)| match entry {
+        Entry::File(file) => Some(file),
+        _ => None,
+    });
+    first.is_none_or(|file| file.digest.is_some())
 }
 
 fn compare(

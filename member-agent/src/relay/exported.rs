@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_model::features::SOURCE_FILTERS;
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{Digest, Entry, RelativePath};
 use fluvial_model::uri::Uri;
-use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::skipped::SkipLog;
 use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
+use fluvial_transfer::{Location, TransferError};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::RelayBackend;
+use super::export_request::ExportRequest;
 use super::serve::ENGINE_EXPORT;
 use crate::share::{Sharing, UNRESPONSIVE_BACKOFF};
 
@@ -32,6 +34,8 @@ pub struct ExportedBackend {
     path: String,
     /// The PVC's namespace; `None` for a host directory.
     namespace: Option<String>,
+    /// `None` for an engine's mount.
+    request: Option<ExportRequest>,
     sharing: Arc<Sharing>,
     skipped: SkipLog,
 }
@@ -45,6 +49,7 @@ impl ExportedBackend {
             name: format!("{uri} in namespace {namespace}"),
             path,
             namespace: Some(namespace.to_owned()),
+            request: None,
             sharing,
             skipped: SkipLog::default(),
         }
@@ -57,6 +62,7 @@ impl ExportedBackend {
             name: format!("{uri} of the cluster's machines"),
             path: uri.path().to_owned(),
             namespace: None,
+            request: None,
             sharing,
             skipped: SkipLog::default(),
         }
@@ -69,13 +75,41 @@ impl ExportedBackend {
             name: "the dataset's engine".to_owned(),
             path: format!("{ENGINE_EXPORT}{uid}"),
             namespace: None,
+            request: None,
             sharing,
             skipped: SkipLog::default(),
         }
     }
 
+    /// Has the exporter apply the selection and options of a source.
+    ///
+    /// # Errors
+    /// If an option has an invalid value.
+    pub fn selecting(self, source: &Location) -> Result<Self, TransferError> {
+        let (selection, skip_unsupported) = (Some(*source.selection.clone()), source.flag("skip_unsupported")?);
+        Ok(Self { request: Some(ExportRequest { path: self.path.clone(), selection, skip_unsupported }), ..self })
+    }
+
+    /// What to ask of this exporter. Only listings need the patterns, which it compiles for each call.
+    fn request_for(&self, exporter: &str, is_listing: bool) -> Result<String, TransferError> {
+        let mut request = self.request.clone().unwrap_or_default();
+        let Some(selection) = &mut request.selection else { return Ok(self.path.clone()) };
+        if !self.sharing.filters(exporter) {
+            if selection.filter.is_empty() && selection.nested.is_empty() {
+                return Ok(self.path.clone());
+            }
+            let why = format!("its exporter {exporter} is too old: it lacks support for {SOURCE_FILTERS}; upgrade it");
+            return Err(TransferError::Unreachable { op: "reach", backend: self.name.clone(), why });
+        }
+        if !is_listing {
+            selection.filter.include.clear();
+            selection.filter.exclude.clear();
+        }
+        Ok(request.encode())
+    }
+
     /// Returns the current exporter's name and a relay to it.
-    fn relay(&self) -> Result<(String, RelayBackend), TransferError> {
+    fn relay(&self, is_listing: bool) -> Result<(String, RelayBackend), TransferError> {
         let (exporter, none) = match &self.namespace {
             Some(namespace) => (
                 self.sharing.exporter_of(&format!("{namespace}/{}", self.path)),
@@ -92,7 +126,8 @@ impl ExportedBackend {
             backend: self.name.clone(),
             why: none.to_owned(),
         })?;
-        Ok((exporter, RelayBackend::new(channel, self.name.clone(), &self.path, 0).with_skip_log(self.skipped.clone())))
+        let request = self.request_for(&exporter, is_listing)?;
+        Ok((exporter, RelayBackend::new(channel, self.name.clone(), &request, 0).with_skip_log(self.skipped.clone())))
     }
 
     /// Retries a request while no exporter is reachable, up to the timeout.
@@ -102,7 +137,7 @@ impl ExportedBackend {
     ) -> Result<T, TransferError> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let (exporter, answer) = match self.relay() {
+            let (exporter, answer) = match self.relay(false) {
                 Ok((exporter, relay)) => (Some(exporter), ask(relay).await),
                 Err(error) => (None, Err(error)),
             };
@@ -129,7 +164,7 @@ impl Source for ExportedBackend {
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         // No retry here: sent entries cannot be recalled, so the caller restarts the listing.
-        self.relay()?.1.list(detail, found).await
+        self.relay(true)?.1.list(detail, found).await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {

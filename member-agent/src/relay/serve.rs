@@ -13,7 +13,6 @@ use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use futures::TryStreamExt as _;
@@ -22,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
+use super::export_request::ExportRequest;
 use super::wire::{attributes_to_wire, skipped_to_wire, status, to_wire};
 use crate::engines::{EngineBackend, Engines};
 use crate::locate::is_below;
@@ -51,7 +51,8 @@ pub struct Claims {
 }
 
 impl Claims {
-    fn open(&self, asked: &str) -> Result<LocalBackend, Status> {
+    fn open(&self, request: &ExportRequest) -> Result<Arc<dyn StorageBackend>, Status> {
+        let asked = &request.path;
         if !self.given.contains(asked) {
             return Err(Status::permission_denied(format!("this pod does not give access to {asked}")));
         }
@@ -60,7 +61,7 @@ impl Claims {
         if !is_below(&folder, &claim) {
             return Err(Status::permission_denied(format!("{asked} leads outside its claim")));
         }
-        Ok(LocalBackend::new(folder))
+        request.open(&folder, Some(claim))
     }
 }
 
@@ -75,7 +76,8 @@ pub enum StaticExports {
 }
 
 impl StaticExports {
-    fn open(&self, asked: &str) -> Option<Result<Arc<dyn StorageBackend>, Status>> {
+    fn open(&self, request: &ExportRequest) -> Option<Result<Arc<dyn StorageBackend>, Status>> {
+        let asked = &request.path;
         match self {
             Self::Nothing => None,
             Self::Folders(_, engines) if let Some(uid) = asked.strip_prefix(ENGINE_EXPORT) => {
@@ -84,8 +86,8 @@ impl StaticExports {
             Self::Folders(Some(allowed), _) if !is_below(Path::new(asked), allowed) => {
                 Some(Err(Status::permission_denied(format!("{asked} is not below {}", allowed.display()))))
             }
-            Self::Folders(..) => Some(Ok(Arc::new(LocalBackend::new(asked.into())))),
-            Self::Claims(claims) => Some(claims.open(asked).map(|folder| Arc::new(folder) as _)),
+            Self::Folders(allowed, _) => Some(request.open(Path::new(asked), allowed.clone())),
+            Self::Claims(claims) => Some(claims.open(request)),
         }
     }
 }
@@ -145,7 +147,7 @@ impl Relays {
 
     /// The source that a call is about, if the caller may read it.
     fn source<T>(&self, request: &Request<T>, operation: &str, source: u32) -> Result<Source, Status> {
-        if let Some(backend) = self.given.open(operation) {
+        if let Some(backend) = self.given.open(&ExportRequest::decode(operation)?) {
             return Ok(Source { backend: backend?, over: CancellationToken::new(), reads: self.reads.clone() });
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());

@@ -106,6 +106,11 @@ impl Sharing {
         Some((pod.name, channel))
     }
 
+    /// Whether the node or exporter pod of this name applies source filters.
+    pub(crate) fn filters(&self, name: &str) -> bool {
+        self.workers.changed().borrow().iter().any(|node| node.name == name && node.filters)
+    }
+
     /// The name of and a channel to the first worker of a dataset's external engine.
     pub(crate) fn master(&self, uid: &str) -> Option<(String, Channel)> {
         let node = self.workers.master(uid)?;

@@ -46,6 +46,8 @@ pub struct Memory {
     pub desired: BTreeMap<String, (u64, Option<(u64, Work)>)>,
     /// The ids that a sync names as still assigned, without sending them.
     pub kept: Vec<String>,
+    /// The features that every assignment is said to need.
+    pub features: Vec<String>,
     pub refuse: Option<Status>,
     pub store_reports: bool,
     pub leaf_lifetime: Duration,
@@ -87,6 +89,7 @@ impl Hub {
             revision: 0,
             desired: BTreeMap::new(),
             kept: Vec::new(),
+            features: Vec::new(),
             refuse: None,
             store_reports: true,
             leaf_lifetime: Duration::from_secs(24 * 3600),
@@ -334,7 +337,13 @@ impl Service {
                 let message = match desired {
                     Some((generation, work)) => {
                         let work = serde_json::to_vec(&work).unwrap().into();
-                        FromHub::Assign(Assign { id, generation, work, ..Assign::default() })
+                        FromHub::Assign(Assign {
+                            id,
+                            generation,
+                            work,
+                            features: self.memory().features.clone(),
+                            secrets: HashMap::new(),
+                        })
                     }
                     None => FromHub::Withdraw(Withdraw { id, generation: revision }),
                 };

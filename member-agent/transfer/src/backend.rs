@@ -14,6 +14,7 @@ pub mod local;
 pub(crate) mod objects;
 pub mod readonly;
 pub mod s3;
+mod selector;
 pub mod skipped;
 pub(crate) mod store;
 mod types;

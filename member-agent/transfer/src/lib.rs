@@ -24,7 +24,7 @@ pub use blocks::BlockStore;
 pub use copy::{CopyContext, CopyJob, CopyReport, Phase, Progress, Verify, copy, discard, source_has_manifest};
 pub use error::TransferError;
 pub use journal::Journal;
-pub use location::{Access, Location, SourceMount};
+pub use location::{Access, Location, Selection, SourceMount};
 pub use open::probe;
 pub use remove::remove_tree;
 pub use scan::{Scan, scan};

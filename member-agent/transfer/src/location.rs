@@ -5,7 +5,9 @@ use std::fmt;
 use std::path::PathBuf;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::source_filter::SourceFilter;
 use secrecy::{ExposeSecret as _, SecretString};
+use serde::{Deserialize, Serialize};
 
 use crate::TransferError;
 
@@ -26,6 +28,23 @@ pub struct Location {
     pub options: BTreeMap<String, String>,
     /// Secret options.
     pub secrets: BTreeMap<String, SecretString>,
+    /// What listings show.
+    pub selection: Box<Selection>,
+}
+
+/// The part of a source that belongs to its dataset; by default all of it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Selection {
+    /// The user's patterns, and whether links are followed.
+    pub filter: SourceFilter,
+    /// The paths at which other sources appear inside this one. A file there fails the listing.
+    pub nested: Vec<String>,
+    /// It is a home. Its modes are taken as they were set, whatever ACLs its files inherited in their Storage.
+    pub is_home: bool,
+    /// The directory that followed links must not leave. Only the agent that opens the files decides it.
+    #[serde(skip)]
+    pub link_boundary: Option<PathBuf>,
 }
 
 impl fmt::Debug for Location {
@@ -84,7 +103,10 @@ impl Location {
     }
 
     /// An option that is `true` or `false`; off if absent.
-    pub(crate) fn flag(&self, key: &str) -> Result<bool, TransferError> {
+    ///
+    /// # Errors
+    /// If it has another value.
+    pub fn flag(&self, key: &str) -> Result<bool, TransferError> {
         let value = self.option(key).unwrap_or("false");
         value.parse().map_err(|_| self.bad(format!("option `{key}` must be true or false")))
     }
@@ -94,7 +116,7 @@ impl Location {
         self.options.keys().chain(self.secrets.keys()).map(String::as_str)
     }
 
-    fn bad(&self, why: impl Into<String>) -> TransferError {
+    pub(crate) fn bad(&self, why: impl Into<String>) -> TransferError {
         TransferError::BadLocation { uri: self.redacted(), why: why.into() }
     }
 

@@ -35,6 +35,9 @@ impl SourceMount {
     pub fn open(&self) -> Result<OpenMount, TransferError> {
         let backend: Arc<dyn StorageBackend> = match self.location.split()? {
             ("s3", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
+            ("file", rest) => {
+                Arc::new(LocalBackend::open(&self.location, rest)?.with_acls(!self.location.selection.is_home))
+            }
             _ => self.location.open()?,
         };
         Ok(OpenMount { path: self.path.clone(), backend })
@@ -48,13 +51,11 @@ impl Location {
     /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
     pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
-            ("file", rest) => {
-                Ok(Arc::new(LocalBackend::new(self.directory(rest)?).skipping(self.flag("skip_unsupported")?)))
-            }
+            ("file", rest) => Ok(Arc::new(LocalBackend::open(self, rest)?)),
             ("s3", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
-            ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
-            ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
-            ("azblob", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),
+            ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?.selecting(self)?)),
+            ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?.selecting(self)?)),
+            ("azblob", rest) => Ok(Arc::new(Objects::azblob(self, rest)?.selecting(self)?)),
             ("webhdfs", rest) => Ok(Arc::new(ReadOnly(Store::webhdfs(self, rest)?))),
             ("http" | "https", _) => Ok(Arc::new(ReadOnly(Web::new(self)?))),
             (scheme, _) => Err(TransferError::UnsupportedScheme { scheme: scheme.to_owned(), supported: SCHEMES }),

@@ -296,7 +296,9 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
         let refused = scan(&at_root(local(&bench.path(name))), &bench.blocks(), CancellationToken::new()).await;
         let shown = refused.unwrap_err().to_string();
         let hint = "the option skip_unsupported=true leaves such entries out";
-        assert_eq!(shown, format!("list {}: {message}; {hint}", bench.path(name).display()));
+        let follow =
+            if message.contains("the link") { "--follow-links (followLinks) takes its target instead; " } else { "" };
+        assert_eq!(shown, format!("list {}: {message}; {follow}{hint}", bench.path(name).display()));
 
         write(&bench.path(name), "file", b"1", 0o644, 1);
         let mut source = local(&bench.path(name));

@@ -10,6 +10,7 @@ mod directories;
 mod faults;
 mod quirks;
 mod resume;
+mod selection;
 mod server_side_copy;
 mod sources;
 mod support;

@@ -56,6 +56,8 @@ fn files_of(all: &BTreeMap<RelativePath, Found>) -> Vec<(RelativePath, u64)> {
 
 /// Runs the read contract. `ranges` is whether the server supports range requests.
 async fn reads(location: &Location, missing: &Location, files: &BTreeMap<RelativePath, Vec<u8>>, ranges: bool) {
+    let part = crate::selection::filtered(location, "*.txt", "names/").open().unwrap();
+    assert_eq!(listed(&*part).await.into_keys().collect::<Vec<_>>(), [path("plain.txt")]);
     let backend = location.open().unwrap();
     backend.probe(Access::Read).await.unwrap();
     let all = listed(&*backend).await;

@@ -157,6 +157,14 @@ fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<WriteTargets, 
                     --read-only"
             .to_owned());
     }
+    // A writable mount shows its sources as they are, which would not be the dataset's files.
+    if endpoints.iter().any(|endpoint| !endpoint.filter.is_empty()) || Endpoint::are_nested(endpoints.iter()) {
+        return Err(
+            "a source with include, exclude or followLinks, or at / with others beside it, cannot be written; \
+                    mount the dataset with --read-only"
+                .to_owned(),
+        );
+    }
     for endpoint in &endpoints {
         let within = |uri: &str| Uri::parse(uri).is_ok_and(|home| home.contains(&endpoint.uri));
         if let Some(home) = status.homes.iter().find(|home| within(&home.uri)) {

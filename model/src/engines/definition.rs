@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{Node, Plan};
 use super::work::{EngineMount, EngineWork};
+use crate::endpoint::Endpoint;
 
 /// How applications reach an engine's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +85,12 @@ impl Definition {
             Sources::Nothing if mounts.is_empty() => Ok(()),
             Sources::Nothing => Err(format!("{} holds objects, and its Dataset must have no mounts", self.name)),
             _ if mounts.is_empty() => Err("the dataset has no mounts".to_owned()),
+            _ if mounts.iter().any(|mount| !mount.endpoint.filter.is_empty()) => {
+                Err(format!("{} does not apply a source's include, exclude or followLinks", self.name))
+            }
+            _ if Endpoint::are_nested(mounts.iter().map(|mount| &mount.endpoint)) => {
+                Err(format!("{} does not mount a source at / with others beside it", self.name))
+            }
             Sources::Native(check) | Sources::Own(check) => check(mounts),
         }
     }

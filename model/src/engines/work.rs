@@ -73,8 +73,14 @@ impl EngineMount {
                 (option.name.clone(), SecretKeySelector { namespace, ..option.value_from.secret_key_ref.clone() })
             });
             let (path, secrets) = (mount.tree_path().to_owned(), secrets.collect());
-            let endpoint =
-                Endpoint { path, uri: Uri::engine(), filter: mount.filter(), options: mount.options, secrets };
+            let endpoint = Endpoint {
+                path,
+                uri: Uri::engine(),
+                filter: mount.filter(),
+                is_home: false,
+                options: mount.options,
+                secrets,
+            };
             Self { mount_point: mount.mount_point, name: mount.name, read_only: mount.read_only, endpoint }
         };
         dataset.spec.mounts.iter().map(|mount| convert(dataset.spec.with_shared_options(mount))).collect()

@@ -190,3 +190,14 @@ def test_async_client(client, source, storage):
             return await asyncio.gather(migrate(hub, "one"), migrate(hub, "two"))
 
     assert asyncio.run(main()) == [(b"hello", b"lo")] * 2
+
+
+def test_filters_and_followed_links(client, tmp_path):
+    (folder := tmp_path / "snapshot").mkdir()
+    (tmp_path / "blob").write_text("weights")
+    for name in ("model.bin", "old.bin", "notes.txt"):
+        (folder / name).symlink_to("../blob")
+    dataset = client.create_dataset("model", folder, include="*.bin", exclude=["old*"], follow_links=True)
+    assert (dataset.files, dataset.size) == (1, 7)
+    with pytest.raises(fluvial.Invalid, match="exclude"):
+        client.create_dataset("bad", folder, exclude="[a")

@@ -41,6 +41,7 @@ pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
             BTreeMap::new()
         },
         filter: Default::default(),
+        is_home: false,
     };
     Work::Cache(CacheWork {
         dataset: DatasetKey { namespace: cluster.to_owned(), name: format!("d{dataset}"), uid: "u".into() },

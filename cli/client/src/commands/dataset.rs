@@ -56,7 +56,7 @@ pub enum Command {
     Share(share::Arguments),
     /// Revoke what `share` granted.
     Unshare(share::Arguments),
-    /// Replace the sources of a dataset, their options, or their credentials.
+    /// Replace the sources of a dataset, their options, filters or credentials.
     SetSource(change::SetSource),
     /// Give a dataset another name. Its placements, shares and credentials move with it.
     Rename(change::Rename),
@@ -88,6 +88,8 @@ pub struct Create {
     mounts: Vec<String>,
     #[command(flatten)]
     options: Options,
+    #[command(flatten)]
+    filter: mounts::Filter,
     /// How it may be mounted. Default: ReadOnlyMany.
     #[arg(long = "access-mode", value_name = "MODE", value_parser = ["ReadOnlyMany", "ReadWriteOnce", "ReadWriteMany"])]
     access_modes: Vec<String>,
@@ -112,7 +114,8 @@ pub struct Create {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Create(arguments) => {
-            let mounts = mounts::read(&arguments.mounts)?;
+            let mut mounts = mounts::read(&arguments.mounts)?;
+            mounts.iter_mut().for_each(|mount| arguments.filter.apply(mount));
             let request = CreateParams {
                 name: arguments.name,
                 mounts,

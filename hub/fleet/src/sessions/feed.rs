@@ -327,6 +327,7 @@ mod tests {
             options: BTreeMap::new(),
             secrets: [("secret_access_key".to_owned(), reference)].into(),
             filter: Default::default(),
+            is_home: false,
         };
         let work = Work::Cache(CacheWork {
             dataset: DatasetKey { namespace: "n".into(), name: "d".into(), uid: "u".into() },

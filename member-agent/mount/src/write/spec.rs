@@ -165,6 +165,7 @@ impl Opener {
                         uri: uri.clone(),
                         options: spec.options.clone(),
                         secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
+                        ..Location::default()
                     };
                     let backend = S3Target::open(&location, self.staging.clone(), index, Handle::current());
                     let backend = backend.map_err(|source| OpenError::Store { uri, source })?;

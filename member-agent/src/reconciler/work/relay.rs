@@ -33,9 +33,17 @@ impl WorkContext {
             }
             let backend = match Uri::parse(&mount.location.uri) {
                 _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
-                Ok(uri) if uri.is_claim() => ExportedBackend::claim(share(), &dataset.namespace, &uri),
-                Ok(uri) if uri.is_folder() && !self.env.caches => ExportedBackend::folder(share(), &uri),
-                _ => return Ok(mount.open()?),
+                Ok(uri) if uri.is_claim() => {
+                    ExportedBackend::claim(share(), &dataset.namespace, &uri).selecting(&mount.location)?
+                }
+                Ok(uri) if uri.is_folder() && !self.env.caches => {
+                    ExportedBackend::folder(share(), &uri).selecting(&mount.location)?
+                }
+                _ => {
+                    let mut mount = mount.clone();
+                    mount.location.selection.link_boundary.clone_from(&self.env.folder);
+                    return Ok(mount.open()?);
+                }
             };
             Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(backend)) })
         };

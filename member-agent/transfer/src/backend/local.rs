@@ -1,9 +1,10 @@
 //! A directory of this machine. Blocking calls run on blocking threads.
 //!
-//! Nothing outside the directory is ever reached: the walk follows no link, and a link is kept only when its target
+//! Unless a source follows links, nothing outside the directory is ever reached, and a link is kept only when its target
 //! stays inside. A target is written as `<dir>.partial` and renamed at the end, so that it is never half visible.
 //! Zero bytes are not written, and holes are not read from the disk: a sparse file stays sparse.
 
+mod acl;
 mod directory;
 mod files;
 pub(super) mod in_place;
@@ -23,14 +24,15 @@ use fluvial_base::manifest::{File, RelativePath};
 use nix::libc::{ELOOP, ENOTDIR, PATH_MAX};
 use tokio::sync::mpsc;
 
-use self::files::{Inner, is_temporary, mtime_of, read_range, tag_of};
+use self::files::{Inner, View, is_temporary, mtime_of, read_range, tag_of};
 use super::attributes::Attributes;
 use super::calls::{Calls, joined};
+use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use super::{LISTING_QUEUE, StorageBackend};
 use crate::TransferError;
-use crate::location::Access;
+use crate::location::{Access, Location};
 
 /// A directory, as a source or as the target of a copy.
 pub struct LocalBackend {
@@ -49,8 +51,29 @@ impl LocalBackend {
                 calls: Calls::default(),
                 skips_unsupported: false,
                 skipped: SkipLog::default(),
+                view: View::default(),
             },
         }
+    }
+
+    /// The directory of a `file` location, with its options and selection.
+    pub(crate) fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let mut backend = Self::new(location.directory(rest)?).skipping(location.flag("skip_unsupported")?);
+        let boundary = || location.selection.link_boundary.clone().unwrap_or_else(|| "/".into());
+        backend.inner.view = View {
+            selector: Selector::of(location)?,
+            follows_links_within: location.selection.filter.follow_links.then(boundary),
+            reports_unreadable: true,
+            reads_acls: false,
+        };
+        Ok(backend)
+    }
+
+    /// Whether modes show the owning group's rights instead of an ACL's mask. Not for copies: their files may inherit
+    /// ACLs, and must show the modes that were set.
+    pub(crate) fn with_acls(mut self, reads: bool) -> Self {
+        self.inner.view.reads_acls = reads;
+        self
     }
 
     /// Whether listings leave out what a dataset cannot hold instead of failing.
@@ -77,17 +100,22 @@ impl LocalBackend {
         Ok(Self { inner: Inner { name, visible: Some(visible), calls, ..Self::new(root).inner } })
     }
 
-    /// Opens a regular file for reading, without following links, and describes what was opened.
+    /// Opens a regular file for reading, and describes what was opened.
     ///
     /// # Errors
     /// If there is no such file, or it cannot be opened.
     pub async fn open_file(&self, path: &RelativePath) -> Result<(FsFile, File), TransferError> {
         self.run("open", path, |inner, full| {
-            let file = write::open_inside(&inner.root, full)?;
+            let file = inner.resolved(full, write::open_inside)?;
             let found = Some(file.metadata()?).filter(Metadata::is_file).ok_or(io::ErrorKind::NotFound)?;
             Ok((
                 file,
-                File { size: found.len(), mtime_ns: mtime_of(&found), mode: found.mode() & 0o7777, digest: None },
+                File {
+                    size: found.len(),
+                    mtime_ns: mtime_of(&found),
+                    mode: walk::mode_of(inner, full, &found)?,
+                    digest: None,
+                },
             ))
         })
         .await
@@ -160,8 +188,9 @@ impl StorageBackend for LocalBackend {
     }
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
-        self.run("stat", path, |_, full| {
-            Ok(std::fs::metadata(full).ok().filter(Metadata::is_dir).map(|found| found.mode() & 0o7777))
+        self.run("stat", path, |inner, full| {
+            let found = std::fs::metadata(full).ok().filter(Metadata::is_dir);
+            found.map(|found| walk::mode_of(inner, full, &found)).transpose()
         })
         .await
     }
@@ -185,7 +214,7 @@ impl StorageBackend for LocalBackend {
         let Some(from) = from.downcast_ref::<Self>() else { return Ok(None) };
         let (from, below, file, tag) = (from.inner.clone(), below.clone(), *file, tag.clone());
         self.run("copy", path, move |inner, full| {
-            let source = write::open_inside(&from.root, &from.full(&below))?;
+            let source = from.resolved(&from.full(&below), write::open_inside)?;
             if tag_of(&source.metadata()?) != tag {
                 return Ok(None);
             }
@@ -202,8 +231,8 @@ impl StorageBackend for LocalBackend {
         blocking(move || {
             let full = inner.full(&path);
             let io = |error| inner.failed("stat", path.as_str(), error);
-            let metadata = write::stat_inside(&inner.root, &full).map_err(io)?;
-            walk::stat_entry("stat", &inner.name, &path, &full, metadata)
+            let metadata = inner.resolved(&full, write::stat_inside).map_err(io)?;
+            walk::stat_entry("stat", &inner, &path, &full, metadata)
         })
         .await
     }
@@ -218,7 +247,7 @@ impl StorageBackend for LocalBackend {
         let tag = tag.cloned();
         let read = self
             .run("read", path, move |inner, full| {
-                let file = match write::open_inside(&inner.root, full) {
+                let file = match inner.resolved(full, write::open_inside) {
                     // The file has become a link, or a directory above it has become a file.
                     Err(error) if tag.is_some() && matches!(error.raw_os_error(), Some(ELOOP | ENOTDIR)) => {
                         return Ok(None);

@@ -36,6 +36,7 @@ use super::attributes::Attributes;
 use super::dal::{Dal, mtime_of};
 use super::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
 use super::s3::{parse_seconds, show_seconds};
+use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
     Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, if_present,
@@ -72,6 +73,7 @@ pub(crate) struct Objects {
     /// In-flight multipart uploads, by id.
     uploads: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Upload>>>>,
     skipped: SkipLog,
+    selector: Selector,
 }
 
 /// A multipart upload.
@@ -109,7 +111,13 @@ impl Objects {
             prefix,
             uploads: Mutex::default(),
             skipped: SkipLog::default(),
+            selector: Selector::default(),
         }
+    }
+
+    /// Lists only what the location selects.
+    pub(crate) fn selecting(self, location: &crate::location::Location) -> Result<Self, TransferError> {
+        Ok(Self { selector: Selector::of(location)?, ..self })
     }
 
     fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
@@ -169,6 +177,11 @@ impl Objects {
         let below = key.strip_prefix(&self.prefix).unwrap_or(key);
         let name = below.trim_end_matches('/');
         if name.is_empty() || is_probe(below) {
+            return Ok(None);
+        }
+        // Some stores mark a directory with an empty object of its name.
+        let may_be_marker = entry.metadata().content_length() == 0 && self.capabilities.directory.is_some();
+        if self.selector.skips_key(below) && (!may_be_marker || self.selector.skips(name, true)) {
             return Ok(None);
         }
         let path = match self.dal.path(key, name) {
@@ -371,26 +384,33 @@ impl StorageBackend for Objects {
     }
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let archived = ArchivedKeys::default();
-        let mut lister = self.lister(Extra::List(archived.clone())).await?;
-        let mut any = false;
-        loop {
-            let page = self.page(&mut lister, LIST_BUFFER).await?;
-            if page.is_empty() {
-                break;
-            }
-            any = true;
-            let looks: Vec<_> = page.iter().map(|entry| self.found(detail, entry, &archived)).collect();
-            let mut looks = stream::iter(looks).buffer_unordered(CONCURRENCY);
-            while let Some(entry) = looks.try_next().await? {
-                if let Some(entry) = entry
-                    && found.send(entry).await.is_err()
-                {
-                    return Ok(());
+        let list = |found: mpsc::Sender<Found>| async move {
+            let archived = ArchivedKeys::default();
+            let mut lister = self.lister(Extra::List(archived.clone())).await?;
+            let mut any = false;
+            loop {
+                let page = self.page(&mut lister, LIST_BUFFER).await?;
+                if page.is_empty() {
+                    break;
+                }
+                any = true;
+                let looks: Vec<_> = page.iter().map(|entry| self.found(detail, entry, &archived)).collect();
+                let mut looks = stream::iter(looks).buffer_unordered(CONCURRENCY);
+                while let Some(entry) = looks.try_next().await? {
+                    if let Some(entry) = entry
+                        && found.send(entry).await.is_err()
+                    {
+                        return Ok(());
+                    }
                 }
             }
-        }
-        if any || self.prefix.is_empty() { Ok(()) } else { Err(self.not_found_error("list", &RelativePath::root())) }
+            if any || self.prefix.is_empty() {
+                Ok(())
+            } else {
+                Err(self.not_found_error("list", &RelativePath::root()))
+            }
+        };
+        self.selector.select(found, list).await
     }
 
     fn take_skipped(&self) -> Vec<ReportedFile> {

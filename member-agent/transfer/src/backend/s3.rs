@@ -35,6 +35,7 @@ use self::client::{Client, Reply};
 use super::StorageBackend;
 use super::attributes::{AttributeSupport, Attributes};
 use super::local::blocking;
+use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
     Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_present, is_md5_tag,
@@ -78,6 +79,7 @@ pub struct S3Backend {
     compares: OnceCell<bool>,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
+    selector: Selector,
     skipped: SkipLog,
     support: AttributeSupport,
 }
@@ -113,6 +115,7 @@ impl S3Backend {
             without_copies: AtomicBool::new(false),
             compares: OnceCell::new(),
             single: None,
+            selector: Selector::of(location)?,
             skipped: SkipLog::default(),
             support: AttributeSupport::new(&LIMITS),
         })
@@ -341,7 +344,7 @@ impl StorageBackend for S3Backend {
     }
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        self.list_tree(detail, found).await
+        self.selector.select(found, |found| self.list_tree(detail, found)).await
     }
 
     fn take_skipped(&self) -> Vec<ReportedFile> {

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::dal::{Dal, mtime_of};
 use super::http::{REQUEST_LIMIT, body_limit, retried};
 use super::readonly::Source;
+use super::selector::Selector;
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
 use crate::location::Location;
@@ -35,6 +36,7 @@ pub(crate) struct Store {
     active: AtomicUsize,
     /// Empty, or with a `/` at its end.
     prefix: String,
+    selector: Selector,
 }
 
 impl Store {
@@ -75,7 +77,7 @@ impl Store {
             nodes.push(open(endpoint)?.operator);
         }
         let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
-        Ok(Self { dal, nodes, active: AtomicUsize::new(0), prefix })
+        Ok(Self { dal, nodes, active: AtomicUsize::new(0), prefix, selector: Selector::of(location)? })
     }
 
     fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
@@ -130,6 +132,9 @@ impl Store {
             }
             let full = format!("{directory}{name}");
             let relative = full.strip_prefix(&self.prefix).unwrap_or(&full);
+            if self.selector.skips(relative, entry.metadata().is_dir()) {
+                continue;
+            }
             let path = self.dal.path(&full, relative)?;
             if entry.metadata().is_dir() {
                 below.push(format!("{full}/"));
@@ -175,16 +180,19 @@ impl Source for Store {
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        // Probe first: a missing directory would list as empty.
-        self.probe().await?;
-        let mut open = vec![self.prefix.clone()];
-        while let Some(directory) = open.pop() {
-            match self.list_one(&directory, &found).await? {
-                Some(below) => open.extend(below),
-                None => return Ok(()),
+        let list = |found: mpsc::Sender<Found>| async move {
+            // Probe first: a missing directory would list as empty.
+            self.probe().await?;
+            let mut open = vec![self.prefix.clone()];
+            while let Some(directory) = open.pop() {
+                match self.list_one(&directory, &found).await? {
+                    Some(below) => open.extend(below),
+                    None => return Ok(()),
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        self.selector.select(found, list).await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {

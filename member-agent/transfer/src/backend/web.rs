@@ -21,6 +21,7 @@ use url::Url;
 
 use super::http::{REQUEST_LIMIT, client, innermost, retried, timed_out};
 use super::readonly::Source;
+use super::selector::Selector;
 use super::types::{Detail, Found, Tag, if_present};
 use crate::TransferError;
 use crate::location::Location;
@@ -45,6 +46,7 @@ pub(crate) struct Web {
     is_directory: OnceCell<bool>,
     authorization: Option<header::HeaderValue>,
     name: String,
+    selector: Selector,
 }
 
 /// File metadata from response headers.
@@ -105,7 +107,15 @@ impl Web {
             (None, None) => None,
         };
         let http = client(Policy::limited(MAX_REDIRECTS)).map_err(bad)?;
-        Ok(Self { http, url, single, is_directory: OnceCell::new(), authorization, name: location.redacted() })
+        Ok(Self {
+            http,
+            url,
+            single,
+            is_directory: OnceCell::new(),
+            authorization,
+            name: location.redacted(),
+            selector: Selector::of(location)?,
+        })
     }
 
     /// The file's name, if the location is one file.
@@ -334,36 +344,41 @@ impl Source for Web {
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        if let Some(file) = self.single_file().await? {
-            let file = self.stat_entry(file).await?;
-            // A dropped receiver is not an error.
-            let _ = found.send(file).await;
-            return Ok(());
-        }
-        let mut open = vec![RelativePath::root()];
-        while let Some(directory) = open.pop() {
-            let index = self.index(&directory).await;
-            let (directories, files) = self.unless_vanished(&directory, index).await?.unwrap_or_default();
-            for path in &directories {
-                let own = Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) };
-                if found.send(own).await.is_err() {
-                    return Ok(());
+        let list = |found: mpsc::Sender<Found>| async move {
+            if let Some(file) = self.single_file().await? {
+                let file = self.stat_entry(file).await?;
+                // A dropped receiver is not an error.
+                let _ = found.send(file).await;
+                return Ok(());
+            }
+            let mut open = vec![RelativePath::root()];
+            while let Some(directory) = open.pop() {
+                let index = self.index(&directory).await;
+                let (mut directories, mut files) = self.unless_vanished(&directory, index).await?.unwrap_or_default();
+                directories.retain(|path| !self.selector.skips(path.as_str(), true));
+                files.retain(|path| !self.selector.skips(path.as_str(), false));
+                for path in &directories {
+                    let own = Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) };
+                    if found.send(own).await.is_err() {
+                        return Ok(());
+                    }
+                }
+                open.extend(directories);
+                let looks = files
+                    .into_iter()
+                    .map(|path| async move { self.unless_vanished(&path, self.stat_entry(&path).await).await });
+                let mut looks = stream::iter(looks).buffer_unordered(CONCURRENT_HEADS);
+                while let Some(file) = looks.next().await {
+                    if let Some(file) = file?
+                        && found.send(file).await.is_err()
+                    {
+                        return Ok(());
+                    }
                 }
             }
-            open.extend(directories);
-            let looks = files
-                .into_iter()
-                .map(|path| async move { self.unless_vanished(&path, self.stat_entry(&path).await).await });
-            let mut looks = stream::iter(looks).buffer_unordered(CONCURRENT_HEADS);
-            while let Some(file) = looks.next().await {
-                if let Some(file) = file?
-                    && found.send(file).await.is_err()
-                {
-                    return Ok(());
-                }
-            }
-        }
-        Ok(())
+            Ok(())
+        };
+        self.selector.select(found, list).await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {

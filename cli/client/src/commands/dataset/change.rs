@@ -28,12 +28,17 @@ use crate::{objects, output};
 #[derive(Debug, Args)]
 pub struct SetSource {
     name: String,
-    /// The new sources, as for `dataset create`. Each keeps the options of the old source at its path if the scheme is
-    /// the same.
-    #[arg(long = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options"])]
+    /// The new sources, as for `dataset create`. Each keeps the patterns of the old source at its path, and its options if
+    /// the scheme is the same.
+    #[arg(long = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options", "include", "exclude", "follow_links", "clear_filters"])]
     mounts: Vec<String>,
     #[command(flatten)]
     options: Options,
+    #[command(flatten)]
+    filter: mounts::Filter,
+    /// Remove the earlier --include and --exclude patterns. Otherwise each list stays unless it is given again.
+    #[arg(long)]
+    clear_filters: bool,
     #[command(flatten)]
     namespace: Namespace,
     /// Wait until the new sources are listed, and print the totals.
@@ -64,9 +69,18 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     let new_secret = options_secret(namespace, name, options.secret.clone());
     let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
     for mount in &mut mounts {
-        if let Some(old) = old.iter().find(|old| old.tree_path() == mount.tree_path() && scheme(old) == scheme(mount)) {
-            *mount = Mount { mount_point: mount.mount_point.clone(), ..old.clone() };
+        if let Some(old) = old.iter().find(|old| old.tree_path() == mount.tree_path()) {
+            *mount = if scheme(old) == scheme(mount) {
+                Mount { mount_point: mount.mount_point.clone(), ..old.clone() }
+            } else {
+                Mount { include: old.include.clone(), exclude: old.exclude.clone(), ..mount.clone() }
+            };
         }
+        if arguments.clear_filters {
+            mount.include.clear();
+            mount.exclude.clear();
+        }
+        arguments.filter.apply(mount);
         if all_local || scheme(mount) != "file" {
             mount.options.extend(options.plain.clone());
             mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));

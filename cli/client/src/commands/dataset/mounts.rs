@@ -5,8 +5,35 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use clap::Args;
 use fluvial_api::kinds::Mount;
 use fluvial_api::uri::{Uri, UriError, redacted};
+
+/// Which files of the sources belong to the dataset.
+#[derive(Debug, Args)]
+pub(super) struct Filter {
+    /// Take only files that match a pattern, as in .gitignore: '*.parquet', /train/. May be repeated.
+    #[arg(long, value_name = "GLOB")]
+    include: Vec<String>,
+    /// Leave out files and folders that match a pattern, as in .gitignore: .git, '*.tmp'. May be repeated.
+    #[arg(long, value_name = "GLOB")]
+    exclude: Vec<String>,
+    /// In folders, take what symbolic links point to instead of the links, as a Hugging Face snapshot needs.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    follow_links: Option<bool>,
+}
+
+impl Filter {
+    /// Replaces the settings that were given, and keeps the others.
+    pub(super) fn apply(&self, mount: &mut Mount) {
+        for (given, patterns) in [(&self.include, &mut mount.include), (&self.exclude, &mut mount.exclude)] {
+            if !given.is_empty() {
+                patterns.clone_from(given);
+            }
+        }
+        mount.follow_links = self.follow_links.unwrap_or(mount.follow_links);
+    }
+}
 
 /// The mounts of one dataset.
 ///

@@ -59,6 +59,9 @@ pub struct Diff {
     /// The newer version. Default: the current one.
     #[arg(value_name = "ROOT")]
     second: Option<String>,
+    /// Exit with 1 if there are differences, and with 2 on errors.
+    #[arg(long)]
+    exit_code: bool,
     #[command(flatten)]
     namespace: Namespace,
     #[arg(short, long, value_enum, default_value_t)]
@@ -183,6 +186,18 @@ pub(super) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>,
 }
 
 pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
+    match print_diff(client, &arguments).await {
+        Ok(true) if arguments.exit_code => std::process::exit(1),
+        Err(error) if arguments.exit_code => {
+            eprintln!("error: {error:#}");
+            std::process::exit(2)
+        }
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Returns whether anything differs.
+async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     let (name, namespace) = (arguments.name.as_str(), arguments.namespace.of(client));
     let is_root = |text: &str| text.parse::<Root>().is_ok();
     let (from, to) = match &arguments.second {
@@ -193,7 +208,13 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
     let mut query = vec![("from", from.as_str())];
     query.extend(to.as_deref().map(|to| ("to", to)));
     let url = client::with_query(&format!("{}/diff", path(namespace, name)?), query);
-    let mut body = open(client, &url).await?;
+    let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
+    if response.headers().get("fluvial-compared").is_some_and(|compared| compared == "metadata") {
+        eprintln!(
+            "note: contents were not compared, only names, sizes, times and modes: a version has digests once it is migrated"
+        );
+    }
+    let (mut body, mut differs) = (response.into_body(), false);
     let mut held: Vec<u8> = Vec::new();
     while let Some(data) = chunk(&mut body, &url).await? {
         held.extend_from_slice(&data);
@@ -206,6 +227,7 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
                 output::print(&shown)?;
                 bail!("the diff was interrupted: {}", output::cell(error));
             }
+            differs = true;
             shown.push_str(&match arguments.output {
                 Listing::Json => format!("{change}\n"),
                 Listing::Table => format!("{}\n", difference(&change)),
@@ -213,7 +235,7 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
         }
         output::print(&shown)?;
     }
-    Ok(())
+    Ok(differs)
 }
 
 /// `+ path`, `- path` or `~ path (size, digest)`.

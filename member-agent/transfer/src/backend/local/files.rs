@@ -3,18 +3,22 @@
 use std::fs::{File as FsFile, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use fluvial_base::manifest::RelativePath;
 use nix::unistd::{Whence, lseek64};
 
 use crate::TransferError;
 use crate::backend::calls::Calls;
+use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
 use crate::backend::types::{PROBE, Tag, is_hex};
 
 /// How the name of a file begins while it is written in place.
 const TEMPORARY: &str = ".fluvial-tmp-";
+
+/// The error for a link that leaves its boundary, as in `openat2`.
+pub(super) const OUTSIDE: io::ErrorKind = io::ErrorKind::CrossesDevices;
 
 #[derive(Clone)]
 pub(super) struct Inner {
@@ -29,6 +33,19 @@ pub(super) struct Inner {
     pub(super) skips_unsupported: bool,
     /// What listings have left out.
     pub(super) skipped: SkipLog,
+    pub(super) view: View,
+}
+
+/// How the tree is presented to readers.
+#[derive(Clone, Default)]
+pub(super) struct View {
+    pub(super) selector: Selector,
+    /// Links are followed, as long as they lead to somewhere below this directory.
+    pub(super) follows_links_within: Option<PathBuf>,
+    /// The receiver of a listing takes what is recorded as unreadable. Otherwise a closed directory fails the listing.
+    pub(super) reports_unreadable: bool,
+    /// Modes show the owning group's rights instead of an ACL's mask.
+    pub(super) reads_acls: bool,
 }
 
 impl Inner {
@@ -44,7 +61,19 @@ impl Inner {
     /// The name of the only entry, if the root is a file and not a directory.
     pub(super) fn single_file(&self) -> Option<RelativePath> {
         let name = RelativePath::parse(self.root.file_name()?.to_str()?).ok()?;
-        (self.visible.is_none() && std::fs::symlink_metadata(&self.root).ok()?.is_file()).then_some(name)
+        let follows = self.view.follows_links_within.is_some();
+        let metadata = if follows { self.root.metadata() } else { self.root.symlink_metadata() };
+        (self.visible.is_none() && metadata.ok()?.is_file()).then_some(name)
+    }
+
+    /// Calls `access` with a directory and the path below it that `full` stands for. `access` must follow no link.
+    pub(super) fn resolved<T>(&self, full: &Path, access: impl FnOnce(&Path, &Path) -> io::Result<T>) -> io::Result<T> {
+        let Some(boundary) = &self.view.follows_links_within else { return access(&self.root, full) };
+        let (boundary, real) = (boundary.canonicalize()?, full.canonicalize()?);
+        if !real.starts_with(&boundary) {
+            return Err(io::Error::new(OUTSIDE, "the link leads outside the claim or the allowed host directory"));
+        }
+        access(&boundary, &real)
     }
 
     pub(super) fn failed(&self, op: &'static str, path: &str, error: io::Error) -> TransferError {

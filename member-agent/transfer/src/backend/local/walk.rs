@@ -1,107 +1,238 @@
-//! Walks a directory, visiting every entry once and following no links. Unsupported entries are refused or skipped.
+//! Walks a directory, visiting every selected entry once. Unsupported entries are refused or skipped; unreadable ones are
+//! recorded.
 //!
 //! An entry that vanishes during the walk is left out.
 
-use std::fs::{self, DirEntry, Metadata};
-use std::io::ErrorKind;
+use std::fs::{self, DirEntry, Metadata, ReadDir};
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
+use fluvial_base::file_report::{Reason, ReportedFile};
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use nix::fcntl::{AT_FDCWD, AtFlags};
+use nix::libc::ELOOP;
+use nix::unistd::{AccessFlags, faccessat};
 use tokio::sync::mpsc;
 
-use super::files::{Inner, mtime_of, tag_of};
+use super::files::{Inner, OUTSIDE, mtime_of, tag_of};
+use super::{acl, write};
 use crate::TransferError;
-use crate::backend::types::{Found, check_link};
+use crate::backend::selector::Pass;
+use crate::backend::types::{Found, Tag, check_link};
 
 /// Sends every entry of the backend; stops if the receiver is dropped.
 pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<(), TransferError> {
-    let root_metadata = || fs::metadata(&inner.root).map_err(|error| inner.failed("list", "", error));
+    let io = |error| inner.failed("list", "", error);
+    let root_metadata = || inner.resolved(&inner.root, |_, root| fs::metadata(root)).map_err(io);
+    let mut walk = Walk { inner, found, pass: inner.view.selector.pass(), open: Vec::new() };
+    let metadata = root_metadata()?;
     if let Some(name) = inner.single_file() {
-        let _ = found.blocking_send(stat_entry("list", &inner.name, &name, &inner.root, root_metadata()?)?);
-        return Ok(());
+        if inner.view.selector.skips(name.as_str(), false) {
+            return Ok(());
+        }
+        return walk.accept(stat_entry("list", inner, &name, &inner.root, metadata)?, &inner.root);
     }
-    // Directories that are still to be read: bounded by the directories of the tree, not by its files.
-    let mut open = vec![RelativePath::root()];
-    while let Some(directory) = open.pop() {
-        let io = |error| inner.failed("list", directory.as_str(), error);
-        let is_gone = |kind| !directory.is_root() && matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory);
-        let entries = match fs::read_dir(inner.full(&directory)) {
-            Err(error) if is_gone(error.kind()) => continue,
-            entries => entries.map_err(io)?,
-        };
-        for entry in entries {
-            match entry.map_err(io).and_then(|entry| inspect(&inner.name, &directory, &entry)) {
-                Ok(entry) if is_closed_lost_and_found(inner, &entry.path) => {
-                    inner.skipped.record(&entry.path, "only root can read it");
-                }
-                Ok(entry) => {
-                    if entry.entry.is_directory() {
-                        open.push(entry.path.clone());
-                    }
-                    if found.blocking_send(entry).is_err() {
-                        return Ok(());
-                    }
-                }
-                Err(TransferError::NotFound { .. }) => {}
-                Err(TransferError::BadEntry { name, why, .. }) if inner.skips_unsupported => {
-                    inner.skipped.record(name, why)
-                }
-                Err(TransferError::BadEntry { backend, name, why }) => {
-                    let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
-                    return Err(TransferError::BadEntry { backend, name, why });
-                }
-                Err(error) => return Err(error),
+    walk.read(&RelativePath::root(), enter(&inner.root).map_err(io)?)?;
+    while let Some(directory) = walk.open.pop().filter(|_| !found.is_closed()) {
+        let path = directory.path.clone();
+        match inner.resolved(&inner.full(&path), |_, full| enter(full)) {
+            Ok(entries) => {
+                walk.list(directory)?;
+                walk.read(&path, entries)?;
             }
+            Err(error) if is_gone(&error) => {}
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => walk.unreadable(directory)?,
+            Err(error) => return Err(inner.failed("list", path.as_str(), error)),
         }
     }
     // A tree that was moved away as a whole is missing, not smaller.
     root_metadata().map(drop)
 }
 
-/// Whether this is the directory for `fsck` that the top of a volume has, and cannot be read.
-fn is_closed_lost_and_found(inner: &Inner, path: &RelativePath) -> bool {
-    Path::new(path.as_str()).ends_with("lost+found")
-        && fs::read_dir(inner.full(path)).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+/// Opens a directory by its entry `.`, which fails if its names may be read but not looked up.
+fn enter(directory: &Path) -> io::Result<ReadDir> {
+    fs::read_dir(directory.join("."))
 }
 
-fn inspect(backend: &str, directory: &RelativePath, entry: &DirEntry) -> Result<Found, TransferError> {
-    let name = entry.file_name();
-    let refuse = |why: &str| TransferError::BadEntry {
-        backend: backend.to_owned(),
-        name: escaped(directory, name.as_bytes()),
-        why: why.to_owned(),
-    };
-    let text = name.to_str().ok_or_else(|| refuse("its name is not UTF-8"))?;
-    let path = directory.join(text).map_err(|error| refuse(&error.to_string()))?;
-    let metadata = entry.metadata().map_err(|error| TransferError::io("list", backend, path.as_str(), error))?;
-    stat_entry("list", backend, &path, &entry.path(), metadata)
+fn is_gone(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+struct Walk<'a> {
+    inner: &'a Inner,
+    found: &'a mpsc::Sender<Found>,
+    pass: Pass,
+    /// Directories that are still to be read and listed: bounded by the directories of the tree, not by its files.
+    open: Vec<Found>,
+}
+
+impl Walk<'_> {
+    fn read(&mut self, directory: &RelativePath, entries: ReadDir) -> Result<(), TransferError> {
+        let (inner, found) = (self.inner, self.found);
+        for entry in entries.take_while(|_| !found.is_closed()) {
+            match entry {
+                Ok(entry) => self.visit(directory, &entry)?,
+                Err(error) if is_gone(&error) => {}
+                Err(error) => return Err(inner.failed("list", directory.as_str(), error)),
+            }
+        }
+        Ok(())
+    }
+
+    fn visit(&mut self, directory: &RelativePath, entry: &DirEntry) -> Result<(), TransferError> {
+        let (inner, name, full) = (self.inner, entry.file_name(), entry.path());
+        let below = |name: &str| if directory.is_root() { name.to_owned() } else { format!("{directory}/{name}") };
+        let kind = entry.file_type().ok();
+        let is_followed = inner.view.follows_links_within.is_some() && kind.is_some_and(|kind| kind.is_symlink());
+        let is_directory = if is_followed { full.is_dir() } else { kind.is_none_or(|kind| kind.is_dir()) };
+        let text = below(&name.to_string_lossy());
+        if inner.view.selector.skips(&text, is_directory) {
+            return Ok(());
+        }
+        let path = match name.to_str().map(|name| directory.join(name)) {
+            Some(Ok(path)) => path,
+            Some(Err(error)) => return self.unsupported(&text, text.escape_debug(), error),
+            None => {
+                let escaped = name.as_bytes().escape_ascii().to_string();
+                let shown = format!("{}{escaped}", below("").escape_debug());
+                return self.unsupported(&below(&escaped), shown, "its name is not UTF-8");
+            }
+        };
+        let metadata = if is_followed { self.follow(directory, &full) } else { entry.metadata() };
+        let inspected = match metadata {
+            Ok(metadata) => stat_entry("list", inner, &path, &full, metadata),
+            // No file is lost with such a link.
+            Err(error) if is_followed && (is_gone(&error) || error.raw_os_error() == Some(ELOOP)) => {
+                let why =
+                    if is_gone(&error) { "the target of the link does not exist" } else { "the link forms a loop" };
+                inner.skipped.record(text, why);
+                return Ok(());
+            }
+            Err(error) if error.kind() == OUTSIDE => return self.unsupported(&text, text.escape_debug(), error),
+            Err(error) => Err(inner.failed("list", &text, error)),
+        };
+        match inspected {
+            Ok(found) => self.accept(found, &full),
+            Err(TransferError::NotFound { .. }) => Ok(()),
+            Err(TransferError::BadEntry { name, why, .. }) => self.unsupported(&text, name, why),
+            // Only the name is known. It is listed all the same, so that nobody takes it for deleted.
+            Err(TransferError::Denied { .. }) => {
+                let file = File { size: 0, mtime_ns: 0, mode: 0, digest: None };
+                let entry = if is_directory { Entry::Directory { mode: 0o700 } } else { Entry::File(file) };
+                self.unreadable(Found { path, entry, tag: Tag(String::new()) })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Describes the target of a link in `directory`. One that holds a directory on the way to the link is a loop.
+    fn follow(&self, directory: &RelativePath, link: &Path) -> io::Result<Metadata> {
+        self.inner.resolved(link, |boundary, target| {
+            let metadata = write::stat_inside(boundary, target)?;
+            if metadata.is_dir() {
+                for above in std::iter::successors(Some(directory.clone()), RelativePath::parent) {
+                    if self.inner.full(&above).canonicalize()?.starts_with(target) {
+                        return Err(io::Error::from_raw_os_error(ELOOP));
+                    }
+                }
+            }
+            Ok(metadata)
+        })
+    }
+
+    fn accept(&mut self, found: Found, full: &Path) -> Result<(), TransferError> {
+        match found.entry {
+            Entry::Directory { .. } => {
+                self.open.push(found);
+                Ok(())
+            }
+            Entry::File(_) if self.inner.view.reports_unreadable && self.is_denied(full) => self.unreadable(found),
+            _ => self.list(found),
+        }
+    }
+
+    /// Opening every file would be slow on network file systems, so it only confirms a refusal.
+    fn is_denied(&self, file: &Path) -> bool {
+        faccessat(AT_FDCWD, file, AccessFlags::R_OK, AtFlags::AT_EACCESS).is_err()
+            && self
+                .inner
+                .resolved(file, write::open_inside)
+                .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    }
+
+    fn list(&mut self, found: Found) -> Result<(), TransferError> {
+        self.pass.offer(found).map(|entries| self.send(entries))
+    }
+
+    fn send(&self, entries: Vec<Found>) {
+        for entry in entries {
+            // The loops end once the receiver is gone.
+            let _ = self.found.blocking_send(entry);
+        }
+    }
+
+    fn unreadable(&mut self, found: Found) -> Result<(), TransferError> {
+        let (inner, is_directory) = (self.inner, found.entry.is_directory());
+        let why = if is_directory { "the agent may not list it" } else { "the agent may not read it" };
+        // The top of a volume has this directory for `fsck`.
+        if is_directory && found.path.name() == Some("lost+found") {
+            inner.skipped.record(found.path.as_str(), "only root can read it");
+        } else if inner.skips_unsupported {
+            inner.skipped.record(found.path.as_str(), why);
+        } else if inner.view.reports_unreadable {
+            inner.skipped.extend([ReportedFile::new(found.path.as_str(), Reason::Unreadable, why)]);
+            self.pass.keep(found).map(|entries| self.send(entries))?;
+        } else {
+            return Err(inner.failed("list", found.path.as_str(), ErrorKind::PermissionDenied.into()));
+        }
+        Ok(())
+    }
+
+    /// Records `path`, or fails with its printable form `shown`.
+    fn unsupported(&self, path: &str, shown: impl ToString, why: impl std::fmt::Display) -> Result<(), TransferError> {
+        if self.inner.skips_unsupported {
+            self.inner.skipped.record(path, why);
+            return Ok(());
+        }
+        let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
+        Err(TransferError::BadEntry { backend: self.inner.name.clone(), name: shown.to_string(), why })
+    }
+}
+
+/// The permission bits of a file or directory.
+pub(super) fn mode_of(inner: &Inner, full: &Path, metadata: &Metadata) -> io::Result<u32> {
+    let mode = metadata.mode() & 0o7777;
+    if inner.view.reads_acls { acl::narrowed(full, mode) } else { Ok(mode) }
 }
 
 /// Converts one entry's metadata, rejecting anything that a dataset cannot hold.
 pub(super) fn stat_entry(
     op: &'static str,
-    backend: &str,
+    inner: &Inner,
     path: &RelativePath,
     full: &Path,
     metadata: Metadata,
 ) -> Result<Found, TransferError> {
     let refuse = |why: &str| TransferError::BadEntry {
-        backend: backend.to_owned(),
+        backend: inner.name.clone(),
         name: path.as_str().escape_debug().to_string(),
         why: why.to_owned(),
     };
+    let io = |error| inner.failed(op, path.as_str(), error);
+    let mode = || mode_of(inner, full, &metadata).map_err(io);
     let kind = metadata.file_type();
     let entry = if kind.is_dir() {
-        Entry::Directory { mode: metadata.mode() & 0o7777 }
+        Entry::Directory { mode: mode()? }
     } else if kind.is_file() {
-        let (size, mode) = (metadata.len(), metadata.mode() & 0o7777);
+        let (size, mode) = (metadata.len(), mode()?);
         Entry::File(File { size, mtime_ns: mtime_of(&metadata), mode, digest: None })
     } else if kind.is_symlink() {
-        let target = fs::read_link(full).map_err(|error| TransferError::io(op, backend, path.as_str(), error))?;
+        let target = fs::read_link(full).map_err(io)?;
         let target = target.to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
-        check_link(path, target).map_err(|why| refuse(&why))?;
+        let hint = "--follow-links (followLinks) takes its target instead";
+        check_link(path, target).map_err(|why| refuse(&format!("{why}; {hint}")))?;
         Entry::Symlink { target: target.to_owned() }
     } else if kind.is_fifo() {
         return Err(refuse("it is a fifo"));
@@ -111,10 +242,4 @@ pub(super) fn stat_entry(
         return Err(refuse("it is a device"));
     };
     Ok(Found { path: path.clone(), entry, tag: tag_of(&metadata) })
-}
-
-/// A path with everything that is not printable escaped.
-fn escaped(directory: &RelativePath, name: &[u8]) -> String {
-    let name = name.escape_ascii();
-    if directory.is_root() { name.to_string() } else { format!("{}/{name}", directory.as_str().escape_debug()) }
 }

@@ -79,7 +79,7 @@ impl S3Backend {
         let Some(below) = object.key.strip_prefix(&self.prefix) else {
             return Err(self.bad_entry(&object.key, "the server listed a key outside the prefix"));
         };
-        if below.is_empty() || is_probe(below) {
+        if below.is_empty() || is_probe(below) || self.selector.skips_key(below) {
             return Ok(None);
         }
         let (directory, size) = (below.strip_suffix('/'), object.size.unwrap_or(0));

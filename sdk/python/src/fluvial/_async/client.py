@@ -114,6 +114,9 @@ class AsyncClient:
         source: StrPath | Mapping[str, StrPath] | None = None,
         *,
         options: BackendOptions | None = None,
+        include: str | Iterable[str] = (),
+        exclude: str | Iterable[str] = (),
+        follow_links: bool = False,
         writable: bool = False,
         labels: Mapping[str, str] | None = None,
         rescan_every: str | None = None,
@@ -130,6 +133,9 @@ class AsyncClient:
             source: A directory on a member's machine, a URI such as `s3://bucket/prefix`, or several by their path in
                 the dataset. A dataset for Vineyard objects has none.
             options: Such as `endpoint` and `access_key_id`. Credentials go into a Secret.
+            include: Take only files that match one of these patterns, as in `.gitignore`, such as `*.parquet`.
+            exclude: Leave out the files and directories that match, such as `.git`.
+            follow_links: In directories, take what symbolic links point to, as a Hugging Face snapshot needs.
             writable: Mounts and processes may write to the source.
             labels: For selectors.
             rescan_every: An interval such as `10m`.
@@ -144,7 +150,9 @@ class AsyncClient:
 
         """
         backend = Backend(f"{name}-options", options)
-        fields = compact(mounts=mounts(source, backend), accessModes=["ReadWriteMany"] if writable else None)
+        selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links or None)
+        sources = [mount | selection for mount in mounts(source, backend)]
+        fields = compact(mounts=sources, accessModes=["ReadWriteMany"] if writable else None)
         manifest = kinds.DATASET.manifest(
             namespace or self.namespace,
             name,

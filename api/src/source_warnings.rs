@@ -1,0 +1,62 @@
+//! ③ Finds settings of a location that are valid but do not do what their author is likely to expect.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::dialect::MAX_WARNINGS;
+use crate::names::printable;
+use crate::uri::Uri;
+
+/// Warnings for the spec of a Dataset, Storage or BackupRepository.
+#[must_use]
+pub fn warnings(spec: &Value) -> Vec<String> {
+    let mounts = || items(&spec["mounts"]);
+    let mut keys = BTreeSet::new();
+    for folder in mounts().chain([spec]).filter(|location| is_folder(location)) {
+        keys.extend(option_names(&folder["options"], &folder["encryptOptions"]));
+    }
+    if mounts().next().is_some() && mounts().all(is_folder) {
+        keys.extend(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
+    }
+    // Dotted names have their warning from `dialect`.
+    keys.retain(|key| *key != "skip_unsupported" && !crate::dialect::is_ignored(key));
+    let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
+    let following = || mounts().filter(|mount| mount["followLinks"] == true);
+    let follows = following().next().is_some();
+    if follows && !following().any(is_folder) {
+        warnings.push("followLinks has no effect: it is for folders and claims".to_owned());
+    }
+    let has_patterns = mounts().any(|mount| items(&mount["include"]).chain(items(&mount["exclude"])).next().is_some());
+    let is_nested = mounts().count() > 1 && mounts().any(|mount| mount["path"] == "/");
+    if (follows || has_patterns || is_nested) && items(&spec["accessModes"]).any(|mode| mode != "ReadOnlyMany") {
+        let why = "a source has include, exclude or followLinks, or is at / with others beside it";
+        warnings.push(format!("the dataset can only be mounted read-only, because {why}"));
+    }
+    warnings
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn option_names<'a>(plain: &'a Value, secret: &'a Value) -> impl Iterator<Item = &'a str> {
+    let plain = plain.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
+    plain.chain(items(secret).filter_map(|option| option["name"].as_str()))
+}
+
+fn is_folder(location: &Value) -> bool {
+    let uri = location["mountPoint"].as_str().or(location["uri"].as_str());
+    uri.is_some_and(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_local()))
+}
+
+fn unknown_option(key: &str) -> String {
+    let hint = match key {
+        "include" | "exclude" => format!("use --{key}, or the field `{key}` of a dataset's source"),
+        _ if key.starts_with("follow") => {
+            "use --follow-links, or the field `followLinks` of a dataset's source".to_owned()
+        }
+        _ => "its only option is `skip_unsupported`".to_owned(),
+    };
+    format!("option `{}` has no effect on a folder: {hint}", printable(key))
+}

@@ -1,0 +1,28 @@
+//! POSIX access ACLs. With one, the group bits of a mode are the ACL's mask: the most that *any* named user or group may do.
+//! A copy has no ACL, so those bits would go to the owning group.
+
+use std::io;
+use std::path::Path;
+
+const ATTRIBUTE: &str = "system.posix_acl_access";
+/// The attribute is a version number and entries of tag, rights and id, in little endian (`linux/posix_acl_xattr.h`).
+const HEADER_BYTES: usize = 4;
+const ENTRY_BYTES: usize = 8;
+const OWNING_GROUP: [u8; 2] = [4, 0];
+const GROUP_BITS: u32 = 0o070;
+
+/// The `mode` of a file or directory, with the rights that its owning group really has.
+pub(super) fn narrowed(path: &Path, mode: u32) -> io::Result<u32> {
+    if mode & GROUP_BITS == 0 {
+        return Ok(mode);
+    }
+    let acl = match xattr::get_deref(path, ATTRIBUTE) {
+        Ok(Some(acl)) => acl,
+        Ok(None) => return Ok(mode),
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(mode),
+        Err(error) => return Err(error),
+    };
+    let (entries, _) = acl.get(HEADER_BYTES..).unwrap_or_default().as_chunks::<ENTRY_BYTES>();
+    let rights = entries.iter().find(|entry| entry.starts_with(&OWNING_GROUP)).map_or(0, |entry| entry[2]);
+    Ok(mode & (!GROUP_BITS | (u32::from(rights) << 3)))
+}

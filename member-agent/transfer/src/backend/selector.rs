@@ -1,0 +1,138 @@
+//! Applies a source's [`Selection`](crate::location::Selection) to its listings.
+//!
+//! A backend asks [`Selector::skips`] before it inspects, enters or reports a name, and passes what it finds through a
+//! [`Pass`].
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::source_filter::Matcher;
+use tokio::sync::mpsc;
+
+use super::types::Found;
+use crate::TransferError;
+use crate::location::Location;
+
+/// Entries between a backend and its pass.
+const QUEUE: usize = 256;
+
+struct Rules {
+    source: String,
+    matcher: Matcher,
+    has_include: bool,
+    nested: Vec<RelativePath>,
+}
+
+/// A compiled selection. The default selects everything.
+#[derive(Clone, Default)]
+pub(super) struct Selector(Option<Arc<Rules>>);
+
+impl Selector {
+    pub(super) fn of(location: &Location) -> Result<Self, TransferError> {
+        let (filter, nested) = (&location.selection.filter, &location.selection.nested);
+        if filter.is_empty() && nested.is_empty() {
+            return Ok(Self::default());
+        }
+        let nested: Result<_, _> = nested.iter().map(|path| RelativePath::parse(path)).collect();
+        Ok(Self(Some(Arc::new(Rules {
+            source: location.redacted(),
+            matcher: filter.compile().map_err(|error| location.bad(error.to_string()))?,
+            has_include: !filter.include.is_empty(),
+            nested: nested.map_err(|error| location.bad(error.to_string()))?,
+        }))))
+    }
+
+    /// See [`Matcher::skips`].
+    pub(super) fn skips(&self, path: &str, is_directory: bool) -> bool {
+        self.0.as_ref().is_some_and(|rules| rules.matcher.skips(path, is_directory))
+    }
+
+    /// [`Self::skips`] for a key below the source's prefix.
+    pub(super) fn skips_key(&self, key: &str) -> bool {
+        self.skips(key.trim_end_matches('/'), key.ends_with('/'))
+    }
+
+    pub(super) fn pass(&self) -> Pass {
+        Pass { rules: self.0.clone(), held: HashMap::new(), needed: HashSet::new() }
+    }
+
+    /// Runs `list`, and sends the selected entries to `found`.
+    pub(super) async fn select<F: Future<Output = Result<(), TransferError>>>(
+        &self,
+        found: mpsc::Sender<Found>,
+        list: impl FnOnce(mpsc::Sender<Found>) -> F,
+    ) -> Result<(), TransferError> {
+        if self.0.is_none() {
+            return Box::pin(list(found)).await;
+        }
+        let ((sender, mut receiver), mut pass) = (mpsc::channel::<Found>(QUEUE), self.pass());
+        let forward = async move {
+            while let Some(entry) = receiver.recv().await {
+                if self.skips(entry.path.as_str(), entry.entry.is_directory()) {
+                    continue;
+                }
+                for entry in pass.offer(entry)? {
+                    if found.send(entry).await.is_err() {
+                        return Ok(());
+                    }
+                }
+            }
+            Ok(())
+        };
+        futures::future::try_join(Box::pin(list(sender)), forward).await.map(drop)
+    }
+}
+
+/// The state of one listing. With `include`, a directory is listed only if it matches or holds something that does.
+/// Memory is bounded by the directories of the tree, not by its files.
+pub(super) struct Pass {
+    rules: Option<Arc<Rules>>,
+    /// Directories in which nothing is selected so far.
+    held: HashMap<RelativePath, Found>,
+    /// Directories in which something is. A store may list them after their contents.
+    needed: HashSet<RelativePath>,
+}
+
+impl Pass {
+    /// Takes an entry that is not skipped, and returns the entries to list now.
+    pub(super) fn offer(&mut self, found: Found) -> Result<Vec<Found>, TransferError> {
+        if found.entry.is_directory()
+            && self.rules.as_ref().is_some_and(|rules| !rules.matcher.includes(found.path.as_str(), true))
+            && !self.needed.contains(&found.path)
+        {
+            self.held.insert(found.path.clone(), found);
+            return Ok(Vec::new());
+        }
+        self.keep(found)
+    }
+
+    /// Like [`Self::offer`], for an entry that is listed in any case.
+    pub(super) fn keep(&mut self, found: Found) -> Result<Vec<Found>, TransferError> {
+        let Some(rules) = &self.rules else { return Ok(vec![found]) };
+        let collides = |other: &&RelativePath| match other.strip_prefix(&found.path) {
+            Some(_) => !found.entry.is_directory(),
+            None => found.path.strip_prefix(other).is_some(),
+        };
+        if let Some(other) = rules.nested.iter().find(collides) {
+            return Err(TransferError::BadEntry {
+                backend: rules.source.clone(),
+                name: found.path.as_str().escape_debug().to_string(),
+                why: format!("it collides with the source at /{other}; exclude it, or give that source another path"),
+            });
+        }
+        // The other source provides this directory, with its own mode.
+        if rules.nested.contains(&found.path) {
+            return Ok(Vec::new());
+        }
+        let mut listed = Vec::new();
+        if rules.has_include {
+            let parents = std::iter::successors(found.path.parent(), RelativePath::parent);
+            let newly_needed = parents.take_while(|parent| self.needed.insert(parent.clone()));
+            listed.extend(newly_needed.filter_map(|parent| self.held.remove(&parent)));
+            listed.reverse();
+        }
+        listed.push(found);
+        Ok(listed)
+    }
+}
