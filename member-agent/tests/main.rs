@@ -4,5 +4,6 @@
 mod agent;
 mod exports;
 mod peers;
+mod relayed;
 mod reverse;
 mod support;
