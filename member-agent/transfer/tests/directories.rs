@@ -47,8 +47,8 @@ fn unreadable_lost_and_found_is_left_out_but_other_directories_are_not() {
     assert_eq!((copied.totals, found.totals.files), (found.totals, 1));
 
     add_closed("private");
-    let refused = unprivileged(&bench, scanned());
-    assert!(matches!(&refused, Err(TransferError::Denied { path, .. }) if path == "private"), "{refused:?}");
+    let found = unprivileged(&bench, scanned()).unwrap();
+    assert_eq!(found.skipped.line(), "1 left out, 1 failed: \"private\" (the agent may not list it)");
 }
 
 #[tokio::test]

@@ -176,12 +176,7 @@ impl Objects {
         let is_archived = archived.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
         let below = key.strip_prefix(&self.prefix).unwrap_or(key);
         let name = below.trim_end_matches('/');
-        if name.is_empty() || is_probe(below) {
-            return Ok(None);
-        }
-        // Some stores mark a directory with an empty object of its name.
-        let may_be_marker = entry.metadata().content_length() == 0 && self.capabilities.directory.is_some();
-        if self.selector.skips_key(below) && (!may_be_marker || self.selector.skips(name, true)) {
+        if name.is_empty() || is_probe(below) || self.selector.skips_key(below) {
             return Ok(None);
         }
         let path = match self.dal.path(key, name) {
