@@ -95,7 +95,7 @@ fn aliases() -> impl Iterator<Item = &'static str> {
 pub const UNTRIMMED_PASSWORD: &str = "password.untrimmed";
 
 /// Whether `key` is a dotted name that no backend reads. It cannot be refused, because an external engine may know it.
-fn is_ignored(key: &str) -> bool {
+pub(crate) fn is_ignored(key: &str) -> bool {
     key.contains('.') && key != UNTRIMMED_PASSWORD && !aliases().any(|alias| alias == key)
 }
 

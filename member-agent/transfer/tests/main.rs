@@ -12,6 +12,7 @@ mod in_place;
 mod object_stores;
 mod quirks;
 mod resume;
+mod selection;
 mod server_side_copy;
 mod sources;
 mod support;
