@@ -1,7 +1,7 @@
 //! ⑦ The files that a scan or an operation names: those it left out, could not copy, found damaged or would change.
 //!
 //! A report may name millions, so a status holds only its [`Summary`]. The rows are JSON lines, cut into the link targets
-//! of a manifest: hubs then replicate, save and collect a report as they do a version.
+//! of a manifest: hubs then replicate and collect a report as they do a version.
 
 use std::collections::BTreeMap;
 
@@ -102,6 +102,24 @@ impl Summary {
     #[must_use]
     pub fn count(&self, reason: Reason) -> u64 {
         self.reasons.get(&format!("{reason:?}")).copied().unwrap_or(0)
+    }
+
+    /// `None` if the report has no rows.
+    #[must_use]
+    pub fn non_empty(self) -> Option<Self> {
+        (!self.reasons.is_empty()).then_some(self)
+    }
+
+    /// What an operation's result says about its report, with a separator before it; empty if there is nothing to say.
+    #[must_use]
+    pub fn remark(&self, operation: &str) -> String {
+        let count =
+            |reason, what| Some(self.count(reason)).filter(|count| *count > 0).map(|count| format!("; {count} {what}"));
+        let mut text =
+            Some(self.line()).filter(|line| !line.is_empty()).map(|line| format!("; {line}")).unwrap_or_default();
+        text.extend(count(Reason::MetadataDropped, "without some of their metadata"));
+        text.extend(count(Reason::Foreign, "of other people kept at the target"));
+        if text.is_empty() { text } else { format!("{text}; see `fluvial op report {operation}`") }
     }
 
     /// One line for a status; empty if nothing failed or was left out.

@@ -26,6 +26,10 @@ impl Problem {
     pub const SOURCE_CHANGED: &str = "SourceChanged";
     /// The reason when an agent has given up removing the output of a cancelled copy.
     pub const NOT_CLEANED_UP: &str = "NotCleanedUp";
+    /// The reason when some files could not be copied.
+    pub const INCOMPLETE: &str = "Incomplete";
+    /// The reason when the source of a mirror cannot be listed.
+    pub const SOURCE_UNREADABLE: &str = "SourceUnreadable";
     /// The reason when a server does not answer.
     pub const UNREACHABLE: &str = "Unreachable";
     /// The reason when sources that had files have none.

@@ -54,6 +54,11 @@ spec:
                     properties:
                       name:
                         type: string
+                      path:
+                        type: string
+                        description: |-
+                          The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
+                          or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
                     description: A Storage by name.
                   externalStorage:
                     type: object
@@ -122,6 +127,11 @@ spec:
                     properties:
                       name:
                         type: string
+                      path:
+                        type: string
+                        description: |-
+                          The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
+                          or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
                     description: A Storage by name.
                   externalStorage:
                     type: object
@@ -174,7 +184,10 @@ spec:
                 enum:
                 - copy
                 - move
-                description: Whether the source home is kept.
+                - sync
+                - verify
+                - cutover
+                description: What the operation does.
                 type: string
               verify:
                 description: How the bytes at the target are compared with those that were read at the source.
@@ -186,6 +199,37 @@ spec:
                 type: number
                 format: double
                 description: The cost limit, based on Link prices. If the estimate is higher, the migration fails without copying anything.
+              maxDelete:
+                type: integer
+                format: int64
+                minimum: 0
+                description: |-
+                  How many files may have left the source; by default half. With more, a sync stops, and a migration keeps the
+                  previous copy.
+              follow:
+                type: object
+                properties:
+                  intervalSeconds:
+                    type: integer
+                    format: int64
+                    minimum: 0
+                    description: |-
+                      The pause between passes. By default five times as long as the last pass took, from 10 s to 10 min. A change
+                      notification or a rescan ends it early.
+                    maximum: 4294967295
+                description: With mode `sync`.
+              repair:
+                type: boolean
+                description: 'With mode `verify`: write damaged files again, from another copy or the source.'
+              undo:
+                type: boolean
+                description: 'With mode `cutover`: read from the sources in the dataset''s spec again.'
+              deadlineSeconds:
+                type: integer
+                format: int64
+                minimum: 0
+                description: 'With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.'
+                maximum: 4294967295
               dryRun:
                 type: boolean
                 description: 'Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.'
@@ -194,7 +238,7 @@ spec:
                 description: Pauses the operation. Progress is kept, and it resumes when this is unset.
               cancel:
                 type: boolean
-                description: Set to stop the operation; what it wrote is removed.
+                description: Set to stop the operation; an unfinished new copy is removed, a mirror stays.
               parallelism:
                 type: integer
                 format: int64
@@ -853,7 +897,7 @@ spec:
                       pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
             description: |-
               Fluid's fields, plus `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
-              `cancel`, `priority`, `trigger`.
+              `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`.
             required:
             - from
             - to
@@ -929,6 +973,48 @@ spec:
                       type: string
                       format: date-time
                   x-kubernetes-preserve-unknown-fields: true
+              report:
+                type: object
+                properties:
+                  failed:
+                    type: integer
+                    format: int64
+                    description: Files that could not be read or written, or are damaged.
+                  leftOut:
+                    type: integer
+                    format: int64
+                    description: Entries that a dataset cannot hold, or that vanished.
+                  reasons:
+                    type: object
+                    additionalProperties:
+                      type: integer
+                      format: int64
+                    description: The number of rows for each reason.
+                  examples:
+                    type: array
+                    items:
+                      type: string
+                    description: The first few files that failed; if none did, the first that were left out.
+                  rowsRoot:
+                    type: string
+                    description: The blocks that hold all rows.
+                description: The files that it left out or could not copy; `fluvial op report` lists them.
+                x-kubernetes-preserve-unknown-fields: true
+              scan:
+                type: object
+                properties:
+                  number:
+                    type: integer
+                    format: int64
+                    description: The value that the dataset's `status.scansAnswered` must reach.
+                  answeredTime:
+                    type: string
+                    format: date-time
+                  remark:
+                    type: string
+                    description: 'For the result of an operation that reads a copy: which version that is, and of when.'
+                description: The scan of the dataset's sources that it has asked for.
+                x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
                 type: string
                 format: date-time
@@ -1098,6 +1184,143 @@ spec:
               root:
                 type: string
                 description: The manifest root of the data at the target.
+              changes:
+                type: object
+                properties:
+                  added:
+                    type: integer
+                    format: int64
+                  changed:
+                    type: integer
+                    format: int64
+                  renamed:
+                    type: integer
+                    format: int64
+                    description: Moved inside the target, without a transfer.
+                  removed:
+                    type: integer
+                    format: int64
+                  compared:
+                    type: integer
+                    format: int64
+                    description: 'In a plan: at the target with the right size, and yet to be compared. In a result: found equal, and not written.'
+                  unchanged:
+                    type: integer
+                    format: int64
+                  bytes:
+                    type: integer
+                    format: int64
+                    description: The size of the added and changed files.
+                  comparedBytes:
+                    type: integer
+                    format: int64
+                    description: 'In a plan: the bytes that comparing reads from the source at most.'
+                  previousFiles:
+                    type: integer
+                    format: int64
+                    description: The files of the dataset that the target had before.
+                description: What the last pass did, or what a dry run found to do.
+                x-kubernetes-preserve-unknown-fields: true
+              follow:
+                type: object
+                properties:
+                  syncedTime:
+                    type: string
+                    format: date-time
+                    description: 'When the last complete pass began: the mirror has every change from before.'
+                  lagSeconds:
+                    type: integer
+                    format: int64
+                    description: The seconds since then, or since the operation was created, to within 10 s or a tenth.
+                  passes:
+                    type: integer
+                    format: int64
+                    description: The passes that have ended, and how many of the last ones have failed.
+                  failures:
+                    type: integer
+                    format: int64
+                    maximum: 4294967295
+                  seen:
+                    type: string
+                    description: Identifies the notifications and rescans that the last pass covers.
+                description: How far behind its source a followed mirror is.
+                x-kubernetes-preserve-unknown-fields: true
+              copies:
+                type: array
+                items:
+                  description: The result of checking one copy.
+                  type: object
+                  properties:
+                    storage:
+                      type: string
+                    uri:
+                      type: string
+                    result:
+                      type: string
+                    repaired:
+                      description: The files that were written again.
+                      type: integer
+                      format: int64
+                    repairedFrom:
+                      description: The sources that a repair was tried from.
+                      type: array
+                      items:
+                        type: string
+                    message:
+                      description: Why it could not be checked, or repaired.
+                      type: string
+                    report:
+                      description: The counts of a report, and where its rows are.
+                      type: object
+                      properties:
+                        failed:
+                          description: Files that could not be read or written, or are damaged.
+                          type: integer
+                          format: int64
+                        leftOut:
+                          description: Entries that a dataset cannot hold, or that vanished.
+                          type: integer
+                          format: int64
+                        reasons:
+                          description: The number of rows for each reason.
+                          type: object
+                          additionalProperties:
+                            type: integer
+                            format: int64
+                        examples:
+                          description: The first few files that failed; if none did, the first that were left out.
+                          type: array
+                          items:
+                            type: string
+                        rowsRoot:
+                          description: The blocks that hold all rows.
+                          type: string
+                      x-kubernetes-preserve-unknown-fields: true
+                  x-kubernetes-preserve-unknown-fields: true
+                description: The copies that were checked.
+              passes:
+                type: object
+                properties:
+                  ended:
+                    type: integer
+                    format: int64
+                    maximum: 4294967295
+                    description: The passes that have ended, estimates and checks included.
+                  estimated:
+                    type: boolean
+                    description: Whether `status.changes` is an estimate for the next pass.
+                  sourceProblem:
+                    type: string
+                    description: Why the sources could not be listed, so that the next pass reads a copy.
+                  nextTime:
+                    type: string
+                    format: date-time
+                  deadline:
+                    type: string
+                    format: date-time
+                    description: When a cutover gives up.
+                description: What the controller remembers between the passes of an operation.
+                x-kubernetes-preserve-unknown-fields: true
               infos:
                 type: object
                 additionalProperties:

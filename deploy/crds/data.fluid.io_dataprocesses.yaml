@@ -4747,6 +4747,48 @@ spec:
                       type: string
                       format: date-time
                   x-kubernetes-preserve-unknown-fields: true
+              report:
+                type: object
+                properties:
+                  failed:
+                    type: integer
+                    format: int64
+                    description: Files that could not be read or written, or are damaged.
+                  leftOut:
+                    type: integer
+                    format: int64
+                    description: Entries that a dataset cannot hold, or that vanished.
+                  reasons:
+                    type: object
+                    additionalProperties:
+                      type: integer
+                      format: int64
+                    description: The number of rows for each reason.
+                  examples:
+                    type: array
+                    items:
+                      type: string
+                    description: The first few files that failed; if none did, the first that were left out.
+                  rowsRoot:
+                    type: string
+                    description: The blocks that hold all rows.
+                description: The files that it left out or could not copy; `fluvial op report` lists them.
+                x-kubernetes-preserve-unknown-fields: true
+              scan:
+                type: object
+                properties:
+                  number:
+                    type: integer
+                    format: int64
+                    description: The value that the dataset's `status.scansAnswered` must reach.
+                  answeredTime:
+                    type: string
+                    format: date-time
+                  remark:
+                    type: string
+                    description: 'For the result of an operation that reads a copy: which version that is, and of when.'
+                description: The scan of the dataset's sources that it has asked for.
+                x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
                 type: string
                 format: date-time

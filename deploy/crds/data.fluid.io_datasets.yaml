@@ -327,6 +327,121 @@ spec:
                 type: integer
                 format: int64
                 description: The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
+              scansRequested:
+                type: integer
+                format: int64
+                description: Counts the scans that operations have asked for.
+              scansAnswered:
+                type: integer
+                format: int64
+                description: The value of `scansRequested` when the last scan began that has succeeded or failed.
+              report:
+                type: object
+                properties:
+                  failed:
+                    type: integer
+                    format: int64
+                    description: Files that could not be read or written, or are damaged.
+                  leftOut:
+                    type: integer
+                    format: int64
+                    description: Entries that a dataset cannot hold, or that vanished.
+                  reasons:
+                    type: object
+                    additionalProperties:
+                      type: integer
+                      format: int64
+                    description: The number of rows for each reason.
+                  examples:
+                    type: array
+                    items:
+                      type: string
+                    description: The first few files that failed; if none did, the first that were left out.
+                  rowsRoot:
+                    type: string
+                    description: The blocks that hold all rows.
+                description: What the last scan left out or found unreadable; `fluvial dataset report` lists it.
+                x-kubernetes-preserve-unknown-fields: true
+              cutover:
+                type: object
+                properties:
+                  storage:
+                    type: string
+                  source:
+                    type: object
+                    properties:
+                      mountPoint:
+                        type: string
+                      name:
+                        type: string
+                      path:
+                        type: string
+                        description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
+                      options:
+                        type: object
+                        additionalProperties:
+                          type: string
+                      encryptOptions:
+                        type: array
+                        items:
+                          description: An option whose value is kept in a Secret.
+                          type: object
+                          properties:
+                            name:
+                              type: string
+                            valueFrom:
+                              description: Where the value of a secret option is.
+                              type: object
+                              properties:
+                                secretKeyRef:
+                                  description: A key of a Secret.
+                                  type: object
+                                  properties:
+                                    name:
+                                      type: string
+                                    key:
+                                      type: string
+                                    namespace:
+                                      description: Only where the referring object has no namespace of its own; `default` if empty.
+                                      type: string
+                                    cluster:
+                                      description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
+                                      type: string
+                                  x-kubernetes-preserve-unknown-fields: true
+                              x-kubernetes-preserve-unknown-fields: true
+                          x-kubernetes-preserve-unknown-fields: true
+                      readOnly:
+                        type: boolean
+                      shared:
+                        type: boolean
+                      include:
+                        type: array
+                        items:
+                          type: string
+                        description: Only files that match one of these patterns, as in `.gitignore`, belong to the dataset. All if empty.
+                      exclude:
+                        type: array
+                        items:
+                          type: string
+                        description: Files and directories to leave out, as in `.gitignore`. Takes precedence over `include`.
+                      followLinks:
+                        type: boolean
+                        description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
+                    description: The mirror, with the options and Secrets of its Storage.
+                    x-kubernetes-preserve-unknown-fields: true
+                  replaces:
+                    type: array
+                    items:
+                      type: string
+                    description: The sources of the spec at the time, each as `URI=PATH`.
+                  previousCluster:
+                    type: string
+                    description: The cluster that read them.
+                  time:
+                    type: string
+                    format: date-time
+                description: The mirror that is read in place of `spec.mounts`.
+                x-kubernetes-preserve-unknown-fields: true
               writesNoticed:
                 type: string
                 description: The write state reported by writable mounts when it was last counted in `sourceChanges`.
@@ -338,7 +453,7 @@ spec:
               homes:
                 type: array
                 items:
-                  description: A complete, verified copy of record in a Storage.
+                  description: A copy of record in a Storage.
                   type: object
                   properties:
                     storage:
@@ -351,7 +466,7 @@ spec:
                     uri:
                       type: string
                     root:
-                      description: The manifest root that was verified there.
+                      description: The manifest root that was verified there; empty until one is.
                       type: string
                     bytes:
                       type: integer
@@ -368,6 +483,9 @@ spec:
                     operation:
                       description: The uid of the operation that made it.
                       type: string
+                    mirror:
+                      description: Whether it is updated in place, and may share its directory with other files.
+                      type: boolean
                   x-kubernetes-preserve-unknown-fields: true
               engines:
                 type: array

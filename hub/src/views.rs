@@ -21,6 +21,7 @@
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`machine`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
+//! | `GET …/namespaces/NS/{datasets,datamigrates,databackups}/NAME/report` | the files that it names ([`report`]) |
 //!
 //! Invariants: each call needs the permission listed in [`rights`]; a file's bytes belong to the requested version, or
 //! the response is aborted.
@@ -39,6 +40,7 @@ mod log;
 mod lookup;
 mod machine;
 mod metrics;
+mod report;
 mod rights;
 mod snapshot;
 mod state;
@@ -84,5 +86,14 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             delete(boxed(copies::remove)).post(boxed(copies::transfer)),
         ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(boxed(log::read))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/report", get(boxed(report::of_dataset))),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datamigrates/{name}/report",
+            get(boxed(report::of_migration)),
+        ),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/databackups/{name}/report",
+            get(boxed(report::of_backup)),
+        ),
     ]
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_model::causes::chain;
+use fluvial_model::file_report::Summary;
 use fluvial_model::manifest::{BlockHash, DecodeError, Root, decode};
 use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::{Block, BlockNames, BlockRequest};
@@ -134,6 +135,15 @@ pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
         bounded(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(found)))).await?;
     }
     Ok(())
+}
+
+/// Uploads the rows of a report, if it has any.
+///
+/// # Errors
+/// As [`push`].
+pub async fn push_report(link: &HubLink, blocks: &BlockStore, report: &Summary) -> Result<(), Error> {
+    let Ok(root) = report.rows_root.parse() else { return Ok(()) };
+    push(link, blocks, root).await
 }
 
 fn read_block(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, Error> {

@@ -67,6 +67,7 @@ impl Bed {
             generation,
             request: String::new(),
             sources: vec![self.endpoint("source")],
+            current_root: None,
         })
     }
 
@@ -82,6 +83,7 @@ impl Bed {
             streams: 2,
             verify: MigrateVerify::Checksum,
             cancel: false,
+            pass: None,
         }
     }
 
@@ -294,7 +296,11 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
     bed.hub.withdraw(&id);
     forgotten(&bed.data(), &id).await;
     assert_eq!(tree(&bed.path("target")), tree(&bed.path("source")), "a completed copy is a home and must be kept");
-    let id = bed.hub.assign(Work::Remove(RemoveWork { dataset: dataset(), target: bed.endpoint("target") }));
+    let id = bed.hub.assign(Work::Remove(RemoveWork {
+        dataset: dataset(),
+        target: bed.endpoint("target"),
+        mirror_root: None,
+    }));
     bed.hub.report(&id, "a removed home", |report| matches!(report, Report::Remove(remove) if remove.removed)).await;
     assert!(!bed.path("target").exists());
     agent.shutdown().await;
@@ -342,6 +348,7 @@ async fn permanent_failure_is_reported_with_a_reason() {
         generation: 1,
         request: String::new(),
         sources: vec![bed.endpoint("missing")],
+        current_root: None,
     };
     let id = bed.hub.assign(Work::Scan(work));
     let failed = |report: &Report| matches!(report, Report::Scan(scan) if scan.problem.is_some());

@@ -14,10 +14,10 @@ use crate::dependency::{self, DependencyState};
 use crate::desired::{BackupWork, DatasetKey, Endpoint, REPOSITORY_PASSWORD};
 use crate::kinds::databackup::BackupInfos;
 use crate::kinds::{
-    BackupRepository, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset, OperationPhase, Placement,
-    Progress, SecretKeySelector, Storage, StorageSpec,
+    BackupRepository, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset, DatasetStatus, OperationPhase,
+    Placement, Progress, SecretKeySelector, Storage, StorageSpec,
 };
-use crate::report::BackupReport;
+use crate::report::{BackupReport, Problem};
 use crate::route::{self, NoRoute, Route, Source};
 use crate::uri::Uri;
 
@@ -98,6 +98,8 @@ pub struct Plan {
     pub status: DataBackupStatus,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, BackupWork)>,
+    /// The dataset's status with a request for a scan.
+    pub dataset: Option<DatasetStatus>,
 }
 
 /// Decides the next state of a backup.
@@ -106,7 +108,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;
     if status.operation.phase.is_final() {
-        return Plan { status, assignment: None };
+        return Plan { status, assignment: None, dataset: None };
     }
     if inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some() {
         // Unassigning stops the work, and leaves no visible snapshot.
@@ -126,14 +128,14 @@ fn finish(
     message: &str,
 ) -> Plan {
     status.operation.finish(phase, reason, message, inputs.now);
-    Plan { status, assignment: None }
+    Plan { status, assignment: None, dataset: None }
 }
 
 fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
     if !spec.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
-        return Plan { status, assignment: None };
+        return Plan { status, assignment: None, dataset: None };
     }
     if spec.repository.is_empty() {
         let message = format!("spec.backupPath {} is not a repository: name one in spec.repository", spec.backup_path);
@@ -147,23 +149,31 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     else {
         return fail(status, "RepositoryNotFound", format!("there is no BackupRepository {}", spec.repository));
     };
-    let known = dataset.status.clone().unwrap_or_default();
+    let mut known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
         status.operation.wait("waiting until the dataset's sources are listed".to_owned());
-        return Plan { status, assignment: None };
+        return Plan { status, assignment: None, dataset: None };
     }
-    if let Some(why) = rescan::awaited_scan(&known, inputs.clusters).filter(|_| !spec.dry_run) {
+    // Without a copy it reads the sources as they are.
+    if known.homes.iter().any(|home| known.is_current(home))
+        && let Some(why) = rescan::scan_first(&mut status.operation, &mut known, inputs.clusters, inputs.now)
+    {
         status.operation.wait(why);
-        return Plan { status, assignment: None };
+        return Plan {
+            status,
+            assignment: None,
+            dataset: Some(known).filter(|known| dataset.status.as_ref() != Some(known)),
+        };
     }
-    let route = match route(&route::sources(dataset, inputs.storages), repository, inputs.clusters) {
+    let route = match route(&route::sources_to_copy(dataset, inputs.storages), repository, inputs.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
             status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
-            return Plan { status, assignment: None };
+            return Plan { status, assignment: None, dataset: None };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
+    status.operation.report = known.report.clone();
     status.reasons.clone_from(&route.reasons);
     status.infos = BackupInfos { path: endpoint.uri.to_string(), node: route.executor.clone() };
     status.operation.progress =
@@ -188,7 +198,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         check: spec.check,
         expects_files: route.source.root.is_none() && rescan::expects_files(dataset),
     };
-    Plan { status, assignment: Some((route.executor, work)) }
+    Plan { status, assignment: Some((route.executor, work)), dataset: None }
 }
 
 /// The metadata saved with the snapshot, as JSON: the dataset in a form that can be applied, and its Placements.
@@ -224,7 +234,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         sources: sources.unwrap_or_else(|| work.sources.clone()),
         ..work.clone()
     };
-    let keep = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())) };
+    let keep = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())), dataset: None };
     let Some(report) = inputs.report else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status);
@@ -240,11 +250,23 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         if !written.remark.is_empty() {
             message.push_str(&format!("; {}", written.remark));
         }
+        let operation = &mut status.operation;
+        if let Some(remark) =
+            operation.scan.as_ref().and_then(|scan| scan.remark.as_ref()).filter(|_| work.root.is_some())
+        {
+            message += &format!("; {remark}");
+        }
+        // A copy lacks what the scan left out.
+        operation.report = written.files.clone().or(operation.report.take().filter(|_| work.root.is_some()));
+        message.extend(operation.report.as_ref().map(|report| report.remark(&inputs.operation.metadata.name)));
         status.snapshot = Some(written.snapshot.clone());
         return match &written.check_problems {
             Some(problems) if !problems.is_empty() => {
                 let message = format!("{message}; the check found: {}", problems.join("; "));
                 finish(inputs, status, OperationPhase::Failed, "Damaged", &message)
+            }
+            _ if written.files.as_ref().is_some_and(|files| files.failed > 0) => {
+                finish(inputs, status, OperationPhase::Failed, Problem::INCOMPLETE, &message)
             }
             _ => finish(inputs, status, OperationPhase::Complete, "BackedUp", &message),
         };

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use crate::kinds::{OperationPhase, OperationStatus, Quota, QuotaStatus};
 
 /// The reason of an operation that would cost too much.
-pub(crate) const OVER_BUDGET: &str = "OverBudget";
+pub const OVER_BUDGET: &str = "OverBudget";
 
 /// Fails an operation that its namespace has no budget for, before it has done anything.
 pub fn refuse(status: &mut OperationStatus, message: &str, now: Timestamp) {

@@ -22,11 +22,19 @@ const MAX_LISTED: usize = 10;
 /// never deleted.
 #[must_use]
 pub fn holds_source(home: &Home, dataset: &Dataset) -> bool {
-    dataset.spec.mounts.iter().any(|mount| contains(&home.uri, &mount.mount_point))
+    dataset.sources().iter().any(|mount| contains(&home.uri, &mount.mount_point))
 }
 
 /// Records its Storage's uid in every home that lacks it, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
+/// A cutover follows the options and Secrets of its Storage.
 pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>, now: Timestamp) {
+    if let Some(cutover) = &mut status.cutover
+        && let Some(storage) = storages.get(&cutover.storage)
+        && status.homes.iter().any(|home| home.uri == cutover.source.mount_point && home.is_in(storage))
+    {
+        cutover.source.options.clone_from(&storage.spec.options);
+        cutover.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
+    }
     let mut notes = Vec::new();
     status.homes.retain_mut(|home| {
         let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
@@ -129,10 +137,7 @@ pub fn remove(dataset: &mut Dataset, filter: Filter<'_>) -> Result<Vec<Home>, Re
 /// # Errors
 /// See [`Refusal`]; nothing is changed then.
 pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
-    let sources = |dataset: &Dataset| -> Vec<String> {
-        dataset.spec.mounts.iter().map(|mount| format!("{}={}", mount.mount_point, mount.tree_path())).collect()
-    };
-    let is_fit = sources(from) == sources(to)
+    let is_fit = from.spec.locations() == to.spec.locations()
         && to.metadata.name != from.metadata.name
         && to.metadata.deletion_timestamp.is_none()
         && crate::registration::cluster_of(to).is_none()

@@ -37,6 +37,8 @@ pub mod writes;
 
 /// The key in `status.operationRef` for the unfinished migrations, whose names are joined by commas.
 const MIGRATIONS: &str = "DataMigrate";
+/// The key for the DataMigrates that work in place. They may go on for ever, so they leave the phase alone.
+const SYNCS: &str = "Sync";
 
 /// Decides what the dataset needs.
 #[must_use]
@@ -49,6 +51,9 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     };
     if inputs.dataset.metadata.deletion_timestamp.is_some() {
         return next;
+    }
+    if let Some(ended) = next.status.cutover.take_if(|_| inputs.dataset.cutover().is_none()) {
+        next.status.source_cluster = ended.previous_cluster;
     }
     writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
@@ -104,6 +109,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         request: request.clone(),
         sources: endpoints,
         allow_empty,
+        current_root: next.status.root.clone().filter(|_| known && next.status.digested),
     });
     let (mut reported, mut waiting) = (Vec::new(), false);
     for cluster in engine.map_or_else(|| scanners(inputs), |engine| vec![engine.cluster]) {
@@ -128,10 +134,10 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
                 return;
             }
-            Some(ScanReport { found: Some(version), skipped, top_mode, .. }) => {
+            Some(ScanReport { found: Some(version), skipped, files, top_mode, .. }) => {
                 let status = &mut next.status;
                 // If the sources are unchanged, keep the version and everything learned about it since.
-                let same = known && status.scanned_root.as_ref() == Some(&version.root);
+                let same = known && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
                 if !same {
                     status.set_root(&version.root);
                     status.digested = version.digested;
@@ -142,6 +148,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 status.observed_generation = generation;
                 status.scanned_root = Some(version.root.clone());
                 status.top_mode = *top_mode;
+                status.report.clone_from(files);
                 status.rescan_handled = rescan::requested(dataset);
                 rescan::end(status);
                 status.source_cluster = Some(cluster.clone());
@@ -180,6 +187,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         return;
     }
     if all_failed {
+        next.status.scans_answered = next.status.scans_requested;
         reported.extend(misspelt_options(&dataset.spec));
     }
     let reason = if all_failed { scanned::SOURCE_UNREADABLE } else { "Waiting" };
@@ -220,7 +228,8 @@ fn is_unreadable(status: &DatasetStatus) -> bool {
 /// since the same path on another machine is different data. A registered dataset is scanned by the cluster that
 /// registered it.
 fn scanners(inputs: &Inputs<'_>) -> Vec<String> {
-    let registered_by = registration::cluster_of(inputs.dataset).map(|cluster| BTreeSet::from([cluster.to_owned()]));
+    let registered_by = registration::cluster_of(inputs.dataset).filter(|_| inputs.dataset.cutover().is_none());
+    let registered_by = registered_by.map(|cluster| BTreeSet::from([cluster.to_owned()]));
     let owners =
         registered_by.unwrap_or_else(|| route::owners(&route::mount_endpoints(inputs.dataset), inputs.storages));
     let known = inputs.dataset.status.as_ref().and_then(|s| s.source_cluster.clone());
@@ -251,8 +260,11 @@ fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
         }
         let place = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok());
         let Some((storage, uri)) = place else { continue };
-        let work =
-            Work::Remove(RemoveWork { dataset: key(inputs.dataset), target: route::storage_endpoint(storage, uri) });
+        let work = Work::Remove(RemoveWork {
+            dataset: key(inputs.dataset),
+            target: route::storage_endpoint(storage, uri),
+            mirror_root: home.mirror.then(|| home.root.clone()),
+        });
         match report(inputs, &home.cluster, &work) {
             Some(Report::Remove(reported)) if reported.removed => {}
             reported => {
@@ -324,8 +336,9 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
             CacheLocationStatus { engine: NATIVE.to_owned(), phase: "Pending".to_owned(), ..Default::default() };
         let engine = runtimes::assigned(next, cluster);
         let source = match engine {
-            Some((_, Access::Socket)) => Some((None, Vec::new())),
-            _ => route::nearest(&sources, cluster).map(|source| (source.root.clone(), source.endpoints.clone())),
+            Some((_, Access::Socket)) => Some((None, Vec::new(), false)),
+            _ => route::nearest(&sources, cluster)
+                .map(|source| (source.root.clone(), source.endpoints.clone(), source.is_mirror)),
         };
         match (next.status.root.clone(), source) {
             (None, _) => "waiting until the dataset's sources are listed".clone_into(&mut status.message),
@@ -334,7 +347,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                 "the cluster can reach neither the dataset's sources nor a copy in a Storage"
                     .clone_into(&mut status.message);
             }
-            (Some(root), Some((source_root, sources))) => {
+            (Some(root), Some((source_root, sources, is_mirror))) => {
                 let all = paths.contains("");
                 let external = engine.filter(|(_, access)| *access != Access::Cached).map(|(work, _)| ExternalCache {
                     engine: work.engine.clone(),
@@ -347,7 +360,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     writes::volume_write_targets(inputs, &next.status, engine.map(|(work, _)| work));
                 let work = CacheWork {
                     dataset: key(&dataset),
-                    sources_may_change: next.status.digested && source_root.is_none(),
+                    sources_may_change: is_mirror || (next.status.digested && source_root.is_none()),
                     root: source_root.unwrap_or(root),
                     sources,
                     paths: if all { Vec::new() } else { paths.into_iter().collect() },
@@ -421,8 +434,10 @@ fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLo
         status.total_bytes = locations.iter().flat_map(|location| &location.status).map(|held| held.cached_bytes).sum();
     }
     status.operation_ref.clear();
-    if !inputs.migrations.is_empty() {
-        status.operation_ref.insert(MIGRATIONS.to_owned(), inputs.migrations.join(","));
+    for (key, names) in [(MIGRATIONS, inputs.migrations), (SYNCS, inputs.syncs)] {
+        if !names.is_empty() {
+            status.operation_ref.insert(key.to_owned(), names.join(","));
+        }
     }
     derive_phase_and_sizes(status, inputs.dataset.metadata.generation);
     status.cache_states = cache_states(locations.iter().filter_map(|location| location.status.as_ref()));
@@ -433,11 +448,10 @@ fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLo
 
 /// Removes a finished migration from the status, so that its result and the dataset's phase change together.
 pub fn record_migration_end(status: &mut DatasetStatus, migration: &str, generation: i64) {
-    let names = status.operation_ref.remove(MIGRATIONS).unwrap_or_default();
-    let others: Vec<_> = names.split_terminator(',').filter(|name| *name != migration).collect();
-    if !others.is_empty() {
-        status.operation_ref.insert(MIGRATIONS.to_owned(), others.join(","));
-    }
+    status.operation_ref.retain(|_, names| {
+        *names = names.split(',').filter(|name| *name != migration).collect::<Vec<_>>().join(",");
+        !names.is_empty()
+    });
     derive_phase_and_sizes(status, generation);
 }
 

@@ -7,12 +7,13 @@
 //! never has different content.
 
 pub use fluvial_base::cache::{DatasetKey, caches_of};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use crate::endpoint::{Endpoint, WorkerNodes};
 use crate::engines::EngineWork;
 use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
-use crate::manifest::Digest;
+use crate::manifest::{Digest, short_hash};
 
 /// The key prefix of all assignments.
 pub const ASSIGNMENTS: &str = "/assignments/";
@@ -48,6 +49,9 @@ pub struct ScanWork {
     /// The dataset is writable, so a prefix without objects is empty, not a mistyped path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_empty: bool,
+    /// The dataset's version, if it has digests. It is the result if the sources still have its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current_root: Option<String>,
 }
 
 /// Keep a dataset in the cache.
@@ -136,9 +140,58 @@ pub struct MigrateWork {
     pub streams: u32,
     #[serde(default)]
     pub verify: MigrateVerify,
-    /// Stop, and remove what was written.
+    /// Stop, and remove what was written, unless that was in place.
     #[serde(default)]
     pub cancel: bool,
+    /// Without it the work is a new copy that takes all files or leaves nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pass: Option<Box<Pass>>,
+}
+
+impl MigrateWork {
+    /// The number that reports on this work carry.
+    #[must_use]
+    pub fn pass_number(&self) -> u32 {
+        self.pass.as_ref().map_or(0, |pass| pass.number)
+    }
+
+    #[must_use]
+    pub fn task(&self) -> &Task {
+        self.pass.as_ref().map_or(&Task::Create, |pass| &pass.task)
+    }
+
+    #[must_use]
+    pub fn is_dry_run(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.dry_run)
+    }
+}
+
+/// One of the passes of an operation. It reports the files that it cannot copy, and keeps the others.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Pass {
+    /// Counts from 1.
+    pub number: u32,
+    pub task: Task,
+    /// Only plan.
+    pub dry_run: bool,
+    /// Stop before the first byte if the plan reads more.
+    pub max_bytes: Option<u64>,
+    /// When it was assigned, by the hub's clock. Its listing is no older.
+    pub assigned: Timestamp,
+}
+
+/// What a pass does to its target.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "task", rename_all = "lowercase")]
+pub enum Task {
+    /// Make a new copy.
+    Create,
+    /// Continue a new copy that another operation left incomplete.
+    Continue,
+    /// Update a mirror, whose last pass ended with `previous_root`.
+    Mirror { previous_root: Option<String>, max_delete: Option<u64> },
+    /// Compare a copy with the work's root, and repair it from the sources if there are any.
+    Check,
 }
 
 /// An agent that relays sources which the executor cannot reach.
@@ -163,6 +216,9 @@ pub struct ServeWork {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub peer_address: String,
     pub sources: Vec<Endpoint>,
+    /// The reader removes what a listing lacks, so it must learn what was skipped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub for_mirror: bool,
 }
 
 /// Remove a home that was replaced.
@@ -170,6 +226,9 @@ pub struct ServeWork {
 pub struct RemoveWork {
     pub dataset: DatasetKey,
     pub target: Endpoint,
+    /// For a mirror, from which only Fluvial's files are removed: its manifest, or empty if it has none yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_root: Option<String>,
 }
 
 /// Mount a dataset on the member's machine. The dataset's cache assignment provides the data.
@@ -392,6 +451,10 @@ impl Work {
             Self::Cache(w) => w.dataset.cache_id(),
             Self::Engine(w) => format!("engine/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
             Self::Migrate(w) => format!("migrate/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
+            Self::Remove(w) if w.mirror_root.is_some() => {
+                let location = short_hash(&format!("{} {}", w.target.server(), w.target.uri), 16);
+                format!("remove/{}/{}/{location}", w.dataset.namespace, w.dataset.name)
+            }
             Self::Remove(w) => format!(
                 "remove/{}/{}/{}",
                 w.dataset.namespace,

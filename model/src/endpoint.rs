@@ -110,16 +110,20 @@ pub(crate) fn secrets(
     dialect::translate(scheme, named)
 }
 
-/// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace.
+/// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace, or after a
+/// cutover from the Storage.
 #[must_use]
 pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
     let endpoint = |(mount, uri): (Mount, Uri)| Endpoint {
         path: mount.tree_path().to_owned(),
-        secrets: secrets(uri.scheme(), &mount.encrypt_options, &dataset.metadata.namespace, true),
+        secrets: match dataset.cutover() {
+            Some(_) => secrets(uri.scheme(), &mount.encrypt_options, "default", false),
+            None => secrets(uri.scheme(), &mount.encrypt_options, &dataset.metadata.namespace, true),
+        },
         options: dialect::options(uri.scheme(), &mount.options),
         filter: mount.filter(),
         is_home: false,
         uri,
     };
-    dataset.spec.readable_mounts().into_iter().map(endpoint).collect()
+    dataset.readable_sources().into_iter().map(endpoint).collect()
 }

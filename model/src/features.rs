@@ -28,6 +28,14 @@ pub fn needed(work: &Work) -> Vec<String> {
     if let Work::Mount(mount) = work.underlying() {
         features.extend(mount.cache_features.iter().cloned());
     }
+    let works_in_passes = match work.underlying() {
+        Work::Migrate(migrate) => migrate.pass.is_some(),
+        // An older agent would remove other people's files with the mirror's.
+        Work::Remove(remove) => remove.mirror_root.is_some(),
+        Work::Serve(serve) => serve.for_mirror,
+        _ => false,
+    };
+    features.extend(works_in_passes.then(|| SYNC.to_owned()));
     features.into_iter().collect()
 }
 

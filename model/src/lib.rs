@@ -43,4 +43,4 @@ pub use fluvial_api::{
     access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
     schema, selector, uri,
 };
-pub use fluvial_base::{audit, causes, file_report, manifest, source_filter, store};
+pub use fluvial_base::{audit, causes, file_report, manifest, source_filter, store, transfer};

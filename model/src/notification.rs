@@ -104,7 +104,7 @@ fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationErr
 /// names in two stores cause an unnecessary scan.
 #[must_use]
 pub fn affects(dataset: &Dataset, changed: &[ChangedObject]) -> bool {
-    let mounts = dataset.spec.mounts.iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok());
+    let mounts = dataset.sources().iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok());
     let mut places = mounts.filter(|uri| uri.scheme() == "s3");
     places.any(|uri| {
         let prefix = uri.path().trim_start_matches('/');

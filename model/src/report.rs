@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Endpoint;
 use crate::engines::{self, EngineReport};
+use crate::file_report::Summary;
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
+use crate::transfer::{Changes, Limit};
 
 /// The key prefix of all reports.
 pub const REPORTS: &str = "/reports/";
@@ -82,6 +84,9 @@ pub struct ScanReport {
     /// A human-readable summary of what the scan skipped; empty if it skipped nothing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub skipped: String,
+    /// The same with all rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<Summary>,
     /// The mode of the top directory, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,
@@ -226,13 +231,45 @@ pub struct MigrateReport {
     /// With `Done`: the version at the target.
     pub version: Option<Version>,
     pub problem: Option<Problem>,
+    /// The number of the pass that it describes; 0 for work without one.
+    #[serde(default)]
+    pub pass: u32,
+    /// With `Failed` and `Discarded`: the pass has changed the target, and that stays.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept: bool,
+    /// Of a pass that ran to its end or to a limit. It is `Failed` unless it has done all that it should.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<Box<PassResult>>,
+}
+
+/// What a pass did, or found to do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PassResult {
+    pub changes: Changes,
+    pub files: Summary,
+    pub stopped_by: Option<Limit>,
+    /// The root that a scan of the same files finds. Its blocks are not stored.
+    pub listed_as: Option<String>,
+    /// The first few paths of other people's files at the target.
+    pub foreign: Vec<String>,
 }
 
 impl MigrateReport {
     /// The report of a copy that is not done.
     #[must_use]
     pub const fn unfinished(phase: MigratePhase, progress: Progress, problem: Option<Problem>) -> Self {
-        Self { phase, progress, unchanged_bytes: 0, endpoint: None, version: None, problem }
+        Self {
+            phase,
+            progress,
+            unchanged_bytes: 0,
+            endpoint: None,
+            version: None,
+            problem,
+            pass: 0,
+            kept: false,
+            result: None,
+        }
     }
 
     /// Whether the copy was made on another server than the one that `target` names.
@@ -298,6 +335,9 @@ pub struct WrittenSnapshot {
     /// Why retention or the check could not run. The snapshot exists regardless.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub remark: String,
+    /// The files that the snapshot lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<Summary>,
 }
 
 /// The progress of a restore.

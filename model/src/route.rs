@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::desired::{Endpoint, Relay};
 pub use crate::endpoint::mount_endpoints;
 use crate::endpoint::secrets;
-use crate::kinds::{Cluster, ClusterState, Dataset, Storage};
+use crate::kinds::{Cluster, ClusterState, Dataset, Home, Storage};
 use crate::uri::Uri;
 use crate::{dialect, registration};
 
@@ -30,6 +30,8 @@ pub struct Source {
     pub root: Option<String>,
     /// The source is local and in no cluster's Storage, so other machines may see the same files.
     pub maybe_shared: bool,
+    /// The home is updated in place, so its files may move on from `root`.
+    pub is_mirror: bool,
     /// A description for messages: `home in STORAGE` or `the dataset's mounts`.
     pub what: String,
 }
@@ -59,32 +61,47 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
     }
 }
 
+/// A home as a source, whatever its state and version.
+#[must_use]
+pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<Source> {
+    let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage))?;
+    let uri = Uri::parse(&home.uri).ok()?;
+    Some(Source {
+        endpoints: vec![Endpoint { is_home: uri.is_folder(), ..storage_endpoint(storage, uri) }],
+        cluster: Some(home.cluster.clone()),
+        root: Some(home.root.clone()),
+        maybe_shared: false,
+        is_mirror: home.mirror,
+        what: format!("{} in {}", if home.mirror { "mirror" } else { "home" }, home.storage),
+    })
+}
+
+/// [`sources`] for an operation that reads all files. While the dataset's own sources can be listed they come before
+/// mirrors, which may change under it, and before all copies if they have unreadable entries, which no copy accounts for.
+#[must_use]
+pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
+    let mut found = sources(dataset, storages);
+    if let Some(status) = dataset.status.as_ref().filter(|status| status.is_scanned()) {
+        found.retain(|source| source.root.is_none() || !status.has_unreadable_files());
+        found.sort_by_key(|source| source.is_mirror);
+    }
+    found
+}
+
 /// Everywhere that the dataset can be read from: its Ready homes of the current version, then its mounts.
 #[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let status = dataset.status.clone().unwrap_or_default();
-    let mut found: Vec<Source> = status
-        .homes
-        .iter()
-        .filter(|home| status.is_current(home))
-        .filter_map(|home| {
-            let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage))?;
-            let uri = Uri::parse(&home.uri).ok()?;
-            Some(Source {
-                endpoints: vec![Endpoint { is_home: uri.is_folder(), ..storage_endpoint(storage, uri) }],
-                cluster: Some(home.cluster.clone()),
-                root: Some(home.root.clone()),
-                maybe_shared: false,
-                what: format!("home in {}", home.storage),
-            })
-        })
-        .collect();
+    let current = status.homes.iter().filter(|home| status.is_current(home));
+    let mut found: Vec<Source> = current.filter_map(|home| home_source(home, storages)).collect();
+    found.sort_by_key(|source| source.is_mirror);
     let engines = || status.engines.iter().filter(|engine| engine.source);
     found.extend(engines().map(|engine| Source {
         endpoints: vec![Endpoint::engine()],
         cluster: Some(engine.cluster.clone()),
         root: None,
         maybe_shared: false,
+        is_mirror: false,
         what: format!("the mount of {}", engine.name),
     }));
     let endpoints = mount_endpoints(dataset);
@@ -92,7 +109,14 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
         let cluster = status.source_cluster;
         let is_registered = registration::cluster_of(dataset).is_some() || !owners(&endpoints, storages).is_empty();
         let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
-        found.push(Source { endpoints, cluster, root: None, maybe_shared, what: "the dataset's mounts".to_owned() });
+        found.push(Source {
+            endpoints,
+            cluster,
+            root: None,
+            maybe_shared,
+            is_mirror: false,
+            what: "the dataset's mounts".to_owned(),
+        });
     }
     found
 }
@@ -287,7 +311,7 @@ pub fn via_nearest_agent(
     Err(refused)
 }
 
-fn is_available(cluster: &Cluster) -> bool {
+pub(crate) fn is_available(cluster: &Cluster) -> bool {
     let leaving = cluster.metadata.deletion_timestamp.is_some();
     !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
 }
@@ -355,6 +379,7 @@ mod tests {
             cluster: Some(cluster.to_owned()),
             root: None,
             maybe_shared: false,
+            is_mirror: false,
             what: "mounts".to_owned(),
         }
     }

@@ -383,6 +383,7 @@ fn done(work: &Work) -> Option<Report> {
             problem: None,
             skipped: String::new(),
             top_mode: None,
+            files: None,
         })),
         Work::Cache(cache) => Some(Report::Cache(CacheReport {
             phase: CachePhase::Ready,

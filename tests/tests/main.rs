@@ -57,4 +57,5 @@ mod runtime_specs;
 mod schedules;
 mod source_filters;
 mod sources;
+mod sync;
 mod volumes;

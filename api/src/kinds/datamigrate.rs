@@ -1,19 +1,24 @@
 //! ① DataMigrate: copies a dataset into a Storage, as an additional home (`copy`) or a replacement (`move`). It can
 //! also export to an external location, which the hub does not track, or import from one into a dataset's source.
+//! Further modes keep a mirror up to date, verify copies, and make a mirror the dataset's source.
+
+mod sync;
 
 use std::collections::BTreeMap;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::sync::{CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus};
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
 use super::operation::{Operation, OperationKind, OperationStatus, Policy, RunAfter};
 use super::runtime::PodMetadata;
 use super::source::{EncryptOption, validate_options, validate_uri};
 use super::trigger::{self, Trigger};
 use super::{DATA_GROUP, VERSION, operation};
-use crate::catalog::Row;
+use crate::catalog::{Cell, Row};
 use crate::dialect;
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
@@ -22,6 +27,8 @@ use crate::uri::Uri;
 
 /// The finalizer that an operation keeps until its data at the target is removed or belongs to a home.
 pub const MIGRATE_FINALIZER: &str = "fluvial.io/migrate";
+/// The reason of a follower whose last pass was complete.
+pub const FOLLOWING: &str = "Following";
 /// Maximum parallel streams per migration.
 pub const MAX_STREAMS: u32 = 64;
 
@@ -32,15 +39,29 @@ object!(
     DataMigrateStatus
 );
 
-/// Whether the source home is kept.
+/// What the operation does.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MigrateMode {
     /// Add a home.
     #[default]
     Copy,
-    /// Replace every other home.
+    /// Replace every other home, except mirrors.
     Move,
+    /// Make or update a mirror: a home at a fixed path, to which only differences are written.
+    Sync,
+    /// Read the copies in `to.storage`, or all copies, and compare them with their manifests.
+    Verify,
+    /// Sync until source and mirror are equal, then make the mirror the dataset's source.
+    Cutover,
+}
+
+impl MigrateMode {
+    /// Whether it makes a new copy under a name of its own.
+    #[must_use]
+    pub const fn makes_new_copy(self) -> bool {
+        matches!(self, Self::Copy | Self::Move)
+    }
 }
 
 /// How the bytes at the target are compared with those that were read at the source.
@@ -61,7 +82,7 @@ impl MigrateVerify {
 }
 
 /// Fluid's fields, plus `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
-/// `cancel`, `priority`, `trigger`.
+/// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -74,13 +95,29 @@ pub struct DataMigrateSpec {
     /// The cost limit, based on Link prices. If the estimate is higher, the migration fails without copying anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_cost: Option<f64>,
+    /// How many files may have left the source; by default half. With more, a sync stops, and a migration keeps the
+    /// previous copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_delete: Option<u64>,
+    /// With mode `sync`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follow: Option<Follow>,
+    /// With mode `verify`: write damaged files again, from another copy or the source.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repair: bool,
+    /// With mode `cutover`: read from the sources in the dataset's spec again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub undo: bool,
+    /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline_seconds: Option<u32>,
     /// Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
     /// Pauses the operation. Progress is kept, and it resumes when this is unset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
-    /// Set to stop the operation; what it wrote is removed.
+    /// Set to stop the operation; an unfinished new copy is removed, a mirror stays.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
     /// Parallel streams; 16 if not given. The API server of a cluster fills in Fluid's 1, which counts pods there.
@@ -161,6 +198,10 @@ pub struct DatasetRef {
 #[serde(default)]
 pub struct StorageRef {
     pub name: String,
+    /// The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
+    /// or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
 }
 
 /// An external location that is not a Storage. As a target it must not exist yet, and does not become a home of the
@@ -219,6 +260,16 @@ pub struct DataMigrateStatus {
     /// The manifest root of the data at the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
+    /// What the last pass did, or what a dry run found to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Changes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follow: Option<FollowStatus>,
+    /// The copies that were checked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<CheckedCopy>,
+    #[serde(skip_serializing_if = "PassStatus::is_default")]
+    pub passes: PassStatus,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub infos: BTreeMap<String, String>,
 }
@@ -240,7 +291,8 @@ impl DataMigrate {
 
     fn check_target(&self, to: &Path, errors: &mut FieldErrors) {
         let Some(outside) = &self.spec.to.external_storage else {
-            if self.target().is_none_or(str::is_empty) {
+            let is_optional = self.spec.mode == MigrateMode::Verify || self.spec.undo;
+            if self.target().map_or(!is_optional, str::is_empty) {
                 errors.required(&to.key("storage").key("name"), "the Storage to migrate to");
             }
             return;
@@ -253,7 +305,7 @@ impl DataMigrate {
         if Uri::parse(&outside.uri).is_ok_and(|uri| uri.is_read_only()) {
             errors.invalid(&at.key("uri"), &outside.uri, "cannot be written to");
         }
-        if self.spec.mode == MigrateMode::Move {
+        if self.spec.mode != MigrateMode::Copy {
             errors.push(&Path::root("spec").key("mode"), "must be copy: a dataset has no home outside of Storages");
         }
     }
@@ -275,7 +327,7 @@ impl DataMigrate {
             }
             _ => errors.required(&to.key("dataset").key("name"), "the dataset to copy into"),
         }
-        if self.spec.mode == MigrateMode::Move {
+        if self.spec.mode != MigrateMode::Copy {
             errors.push(&spec.key("mode"), "must be copy: data at an external location is never removed");
         }
         if self.spec.max_cost.is_some() {
@@ -283,6 +335,38 @@ impl DataMigrate {
                 &spec.key("maxCost"),
                 "cannot be enforced: the size of an external location is not known in advance",
             );
+        }
+    }
+
+    /// Validates the fields that belong to some modes only.
+    fn check_mode(&self, at: &Path, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        let (path, path_at) =
+            (spec.to.storage.as_ref().map_or("", |to| &to.path), at.key("to").key("storage").key("path"));
+        for (field, is_set, mode, name) in [
+            ("follow", spec.follow.is_some(), MigrateMode::Sync, "sync"),
+            ("repair", spec.repair, MigrateMode::Verify, "verify"),
+            ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
+            ("deadlineSeconds", spec.deadline_seconds.is_some(), MigrateMode::Cutover, "cutover"),
+        ] {
+            if is_set && spec.mode != mode {
+                errors.push(&at.key(field), format!("needs mode {name}"));
+            }
+        }
+        let inner = path.trim_matches('/');
+        if !path.is_empty() && spec.mode.makes_new_copy() {
+            errors.invalid(&path_at, path, "needs mode sync: a migration chooses the path of its copy");
+        } else if let Some(problem) = RelativePath::parse(inner).err().filter(|_| !inner.is_empty()) {
+            errors.invalid(&path_at, path, problem);
+        }
+        if spec.follow.is_some() && (spec.dry_run || self.repetition().is_some()) {
+            errors.push(&at.key("follow"), "never ends, so it cannot be a dry run or have a schedule");
+        }
+        if spec.follow.is_some_and(|follow| follow.interval_seconds == Some(0)) {
+            errors.push(&at.key("follow").key("intervalSeconds"), "must be at least 1");
+        }
+        if spec.dry_run && (spec.undo || spec.mode == MigrateMode::Verify) {
+            errors.push(&at.key("dryRun"), "must not be set for a verification or an undo");
         }
     }
 
@@ -380,6 +464,7 @@ impl Resource for DataMigrate {
                 self.check_target(&spec.key("to"), errors);
             }
         }
+        self.check_mode(&spec, errors);
         if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {
             errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
@@ -395,6 +480,8 @@ impl Resource for DataMigrate {
                 ("to", old.spec.to != self.spec.to),
                 ("mode", old.spec.mode != self.spec.mode),
                 ("verify", old.spec.verify != self.spec.verify),
+                ("repair", old.spec.repair != self.spec.repair),
+                ("undo", old.spec.undo != self.spec.undo),
                 ("dryRun", old.spec.dry_run != self.spec.dry_run),
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),
@@ -407,6 +494,24 @@ impl Resource for DataMigrate {
         let status = self.status.clone().unwrap_or_default();
         let plan = status.plan.clone().unwrap_or_default();
         let dataset = self.dataset().map_or("", |(_, name)| name);
-        vec![status.operation.row(Self::INFO.kind, &self.metadata, dataset, &plan.from_cluster, &plan.to_cluster)]
+        let operation = &status.operation;
+        let mut rows =
+            vec![operation.row(Self::INFO.kind, &self.metadata, dataset, &plan.from_cluster, &plan.to_cluster)];
+        rows.extend(status.follow.as_ref().filter(|_| !operation.phase.is_final()).map(|follow| Row {
+            table: "syncs",
+            cells: vec![
+                Cell::text(&self.metadata.namespace),
+                Cell::text(&self.metadata.name),
+                Cell::text(dataset),
+                Cell::optional(self.target()),
+                Cell::text(&plan.to_uri),
+                Cell::integer(follow.passes),
+                Cell::integer(u64::from(follow.failures)),
+                Cell::time(follow.synced_time),
+                Cell::integer(follow.lag_seconds),
+                Cell::text(&operation.message),
+            ],
+        }));
+        rows
     }
 }

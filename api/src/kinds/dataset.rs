@@ -1,23 +1,25 @@
 //! ① Dataset: what the data is, where it came from, and where its copies of record are.
 
 pub mod annotations;
+mod home;
 pub mod scanned;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::file_report::{Reason, Summary};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+pub use self::home::{Cutover, Home, HomeState};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::source::{EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri};
-use super::storage::Storage;
 use super::{DATA_GROUP, VERSION};
 use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
-use crate::meta::Condition;
+use crate::meta::{Condition, ConditionStatus};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::{Uri, UriError, own_scheme};
@@ -177,58 +179,6 @@ impl DatasetPhase {
     }
 }
 
-/// Whether a home may be read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum HomeState {
-    /// Complete and verified.
-    Ready,
-    /// Being removed: no longer read from.
-    Removing,
-}
-
-impl HomeState {
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ready => "Ready",
-            Self::Removing => "Removing",
-        }
-    }
-}
-
-/// A complete, verified copy of record in a Storage.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Home {
-    pub storage: String,
-    /// The uid of the Storage that it was made in.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub storage_uid: String,
-    pub cluster: String,
-    pub uri: String,
-    /// The manifest root that was verified there.
-    pub root: String,
-    pub bytes: u64,
-    pub files: u64,
-    pub state: HomeState,
-    #[schemars(with = "crate::schema::Time")]
-    pub verified_time: Timestamp,
-    /// The uid of the operation that made it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub operation: String,
-}
-
-impl Home {
-    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
-    #[must_use]
-    pub fn is_in(&self, storage: &Storage) -> bool {
-        self.storage == storage.metadata.name
-            && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
-            && self.cluster == storage.spec.cluster
-            && crate::uri::contains(&storage.spec.uri, &self.uri)
-    }
-}
-
 /// The observed state of the dataset. Sizes and counts are numeric; the string forms that Fluid's clients read are
 /// separate fields.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -268,6 +218,18 @@ pub struct DatasetStatus {
     /// The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
     #[serde(skip_serializing_if = "is_zero")]
     pub listed_changes: u64,
+    /// Counts the scans that operations have asked for.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub scans_requested: u64,
+    /// The value of `scansRequested` when the last scan began that has succeeded or failed.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub scans_answered: u64,
+    /// What the last scan left out or found unreadable; `fluvial dataset report` lists it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<Summary>,
+    /// The mirror that is read in place of `spec.mounts`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cutover: Option<Box<Cutover>>,
     /// The write state reported by writable mounts when it was last counted in `sourceChanges`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,
@@ -332,6 +294,18 @@ impl DatasetStatus {
         home.state == HomeState::Ready && self.root.as_ref() == Some(&home.root)
     }
 
+    /// Whether the last scan of the sources succeeded.
+    #[must_use]
+    pub fn is_scanned(&self) -> bool {
+        self.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True)
+    }
+
+    /// Whether that scan found entries that may not be read, and so may hide changes.
+    #[must_use]
+    pub fn has_unreadable_files(&self) -> bool {
+        self.is_scanned() && self.report.as_ref().is_some_and(|report| report.count(Reason::Unreadable) > 0)
+    }
+
     /// The external engine in a cluster, if any.
     #[must_use]
     pub fn engine_in(&self, cluster: &str) -> Option<&EngineStatus> {
@@ -342,6 +316,28 @@ impl DatasetStatus {
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 fn is_zero(count: &u64) -> bool {
     *count == 0
+}
+
+impl Dataset {
+    /// The cutover that is in force. Other sources in the spec end it.
+    #[must_use]
+    pub fn cutover(&self) -> Option<&Cutover> {
+        self.status.as_ref()?.cutover.as_deref().filter(|cutover| cutover.replaces == self.spec.locations())
+    }
+
+    /// The sources that are read: `spec.mounts`, or the mirror after a cutover.
+    #[must_use]
+    pub fn sources(&self) -> &[Mount] {
+        self.cutover().map_or(&self.spec.mounts, |cutover| std::slice::from_ref(&cutover.source))
+    }
+
+    /// [`DatasetSpec::readable_mounts`] of these sources. A mirror gets none of the spec's options, with which a user could
+    /// send its credentials elsewhere.
+    #[must_use]
+    pub fn readable_sources(&self) -> Vec<(Mount, Uri)> {
+        let Some(Cutover { source, .. }) = self.cutover() else { return self.spec.readable_mounts() };
+        Uri::parse(&source.mount_point).map(|uri| (source.clone(), uri)).into_iter().collect()
+    }
 }
 
 impl Resource for Dataset {
@@ -450,6 +446,7 @@ impl Resource for Dataset {
                 Cell::integer(home.bytes),
                 Cell::text(home.state.as_str()),
                 Cell::time(Some(home.verified_time)),
+                Cell::text(if home.mirror { "mirror" } else { "copy" }),
             ],
         }));
         rows.extend(status.engines.iter().map(|engine| Row {
@@ -509,6 +506,12 @@ fn paths_collide(a: &str, b: &str) -> bool {
 }
 
 impl DatasetSpec {
+    /// Each source as `URI=PATH`.
+    #[must_use]
+    pub fn locations(&self) -> Vec<String> {
+        self.mounts.iter().map(|mount| format!("{}={}", mount.mount_point, mount.tree_path())).collect()
+    }
+
     /// The error for the first mount that Fluvial cannot read, such as one with another engine's scheme.
     #[must_use]
     pub fn unsupported_mount(&self) -> Option<UriError> {

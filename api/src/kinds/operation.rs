@@ -1,5 +1,6 @@
 //! ①⑧ What all operation kinds share: the rules for spec updates, and the common status with its transitions.
 
+use fluvial_base::file_report::Summary;
 use fluvial_base::problem::Problem;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
@@ -269,6 +270,12 @@ pub struct OperationStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub duration: String,
     pub conditions: Vec<Condition>,
+    /// The files that it left out or could not copy; `fluvial op report` lists them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<Summary>,
+    /// The scan of the dataset's sources that it has asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scan: Option<RequestedScan>,
     // Written by Fluid's controllers: run times of the pods, and information for dependent operations.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
@@ -283,6 +290,19 @@ pub struct OperationStatus {
     /// The scheduling state of a recurring operation. The other fields then describe its latest run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunsStatus>,
+}
+
+/// A scan that an operation waits for before it chooses a version.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RequestedScan {
+    /// The value that the dataset's `status.scansAnswered` must reach.
+    pub number: u64,
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub answered_time: Option<Timestamp>,
+    /// For the result of an operation that reads a copy: which version that is, and of when.
+    pub remark: Option<String>,
 }
 
 /// The scheduling state of a recurring operation.

@@ -124,6 +124,9 @@ impl HubOperation for DataMigrate {
         if self.spec.mode == MigrateMode::Move {
             return Err("spec.mode: `move` removes copies that the hub manages: use `copy`, or migrate on the hub");
         }
+        if self.spec.mode == MigrateMode::Cutover {
+            return Err("spec.mode: `cutover` makes a Storage of the hub the source: run `fluvial cutover` on the hub");
+        }
         let is_outside = self.spec.to.external_storage.is_some() || self.spec.to.dataset.is_some();
         let outside = is_outside.then_some(Target::Outside);
         Ok(outside.or_else(|| Some(Target::Storage(&self.spec.to.storage.as_ref()?.name))))
@@ -223,7 +226,8 @@ mod tests {
     fn migration_uses_the_hub_dataset_name_and_cannot_move() {
         let dataset = DatasetRef { name: "set".into(), namespace: "n".into(), ..DatasetRef::default() };
         let from = DataEnd { dataset: Some(dataset), ..DataEnd::default() };
-        let to = DataEnd { storage: Some(StorageRef { name: "west".into() }), ..DataEnd::default() };
+        let to =
+            DataEnd { storage: Some(StorageRef { name: "west".into(), path: String::new() }), ..DataEnd::default() };
         let spec = DataMigrateSpec { from, to, parallelism: Some(1), ..DataMigrateSpec::default() };
         let own = DataMigrate::new("n", "m", spec);
         let mut on_hub: DataMigrate = OperationRegistration::new(&own, "set-a").unwrap().object("a").unwrap();

@@ -72,6 +72,21 @@ impl Entry {
         matches!(self, Self::Directory { .. })
     }
 
+    /// The digest of a file, if it is known.
+    #[must_use]
+    pub const fn digest(&self) -> Option<Digest> {
+        if let Self::File(file) = self { file.digest } else { None }
+    }
+
+    /// The entry as a listing shows it.
+    #[must_use]
+    pub fn without_digest(&self) -> Self {
+        match self {
+            Self::File(file) => Self::File(File { digest: None, ..*file }),
+            other => other.clone(),
+        }
+    }
+
     /// What this entry adds to the totals of its tree.
     #[must_use]
     pub fn totals(&self) -> Totals {

@@ -8,7 +8,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::commands::{
     apply, audit, backup, cluster, completion, dataset, delete, describe, edit, flow, get, hook, kubeconfig, load,
-    migrate, mount, namespace, op, placement, process, query, repository, status, storage, token, user, watch,
+    migrate, mount, namespace, op, placement, process, query, repository, status, storage, sync, token, user, watch,
 };
 use crate::nouns;
 
@@ -42,8 +42,14 @@ pub enum Command {
     /// Choose which datasets are cached in which clusters.
     #[command(subcommand)]
     Placement(placement::Command),
-    /// Copy or move a dataset into a Storage.
+    /// Copy or move a dataset into a Storage, as its sources are now.
     Migrate(migrate::Arguments),
+    /// Keep a plain copy of a dataset up to date at a fixed path in a Storage.
+    Sync(sync::Sync),
+    /// Read a dataset's copies again, name what differs, and repair it.
+    Verify(sync::Verify),
+    /// Sync until both ends are equal, then make the copy the dataset's source.
+    Cutover(sync::Cutover),
     /// Prefetch a dataset into its caches.
     Load(load::Arguments),
     /// Back up a dataset into a repository.
@@ -131,6 +137,9 @@ impl Command {
                 Self::Storage(command) => storage::run(kubeconfig, command).await,
                 Self::Placement(command) => placement::run(kubeconfig, command).await,
                 Self::Migrate(arguments) => migrate::run(kubeconfig, arguments).await,
+                Self::Sync(arguments) => sync::sync(kubeconfig, arguments).await,
+                Self::Verify(arguments) => sync::verify(kubeconfig, arguments).await,
+                Self::Cutover(arguments) => sync::cutover(kubeconfig, arguments).await,
                 Self::Load(arguments) => load::run(kubeconfig, arguments).await,
                 Self::Backup(arguments) => backup::run(kubeconfig, arguments).await,
                 Self::Restore(arguments) => backup::restore(kubeconfig, arguments).await,

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fluvial_api::kinds::{
-    CacheLocation, ClusterChoice, Dataset, DatasetChoice, DatasetStatus, Home, MigrateMode, Mount, PlacementSpec,
-    StorageSpec,
+    CacheLocation, ClusterChoice, DataMigrate, Dataset, DatasetChoice, DatasetStatus, Home, MigrateMode, Mount,
+    PlacementSpec, StorageSpec,
 };
 use futures::future::LocalBoxFuture;
 use kube::Client;
@@ -22,7 +22,7 @@ pub use self::endpoint::Endpoint;
 pub use self::show::Show;
 use crate::commands::options::{self, SplitOptions};
 use crate::commands::progress::Progress;
-use crate::commands::{cluster, dataset, migrate, placement, query, storage};
+use crate::commands::{cluster, dataset, migrate, operation, placement, query, storage};
 use crate::{objects, output};
 
 const NAMESPACE: &str = "default";
@@ -142,14 +142,8 @@ async fn place_cache(client: &Client) -> Result<String> {
 /// Migrates the dataset, with a progress bar on a terminal, and returns a summary.
 async fn move_to_cloud(client: &Client) -> Result<String> {
     let name = format!("{DATASET}-to-cloud");
-    let request = migrate::CreateParams {
-        dataset: DATASET.into(),
-        to: STORE.into(),
-        mode: MigrateMode::Copy,
-        name: name.clone(),
-        ..migrate::CreateParams::default()
-    };
-    retry::create(|| migrate::create(client, NAMESPACE, &request)).await?;
+    let request = DataMigrate::new(NAMESPACE, &name, migrate::spec(DATASET, Some(STORE), None, MigrateMode::Copy));
+    retry::create(|| operation::make(client, &request)).await?;
     let status = migrate::follow(client, NAMESPACE, &name, DATA_LIMIT, &mut Progress::stderr()).await?;
     migrate::complete(&name, &status)?;
     let route = status.plan.map(|plan| format!("{} by {}", plan.route, plan.executor)).unwrap_or_default();

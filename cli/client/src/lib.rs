@@ -12,6 +12,7 @@ pub mod commands;
 pub mod demo;
 pub mod documents;
 pub mod kinds;
+mod lines;
 pub mod nouns;
 pub mod objects;
 pub mod output;

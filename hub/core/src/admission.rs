@@ -254,8 +254,9 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     for kv in objects.store.list(request).await?.items {
         let other = objects.decode::<DataMigrate>(&kv)?.object;
         let same = other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
-        // Dependent and scheduled migrations are queued instead of rejected.
-        let waits = migrate.spec.run_after.is_some()
+        // Dependent and scheduled migrations are queued instead of rejected, as is all work in place.
+        let waits = !(migrate.spec.mode.makes_new_copy() && other.spec.mode.makes_new_copy())
+            || migrate.spec.run_after.is_some()
             || migrate.repetition().is_some()
             || other.is_blocked_by_predecessor()
             || other.repetition().is_some();

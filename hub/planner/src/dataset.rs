@@ -186,8 +186,11 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
     let reports: BTreeMap<NamespacedName, &StoredReport> = reports
         .filter_map(|(cluster, id, piece)| Some(((cluster.to_owned(), id.to_owned()), piece.report.as_deref()?)))
         .collect();
-    let migrations: Vec<String> =
-        informer.migrations_of(name).into_iter().filter(|m| !m.spec.dry_run).map(|m| m.metadata.name.clone()).collect();
+    let running = informer.migrations_of(name);
+    let [migrations, syncs] = [true, false].map(|makes_new_copy| {
+        let chosen = running.iter().filter(|m| !m.spec.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);
+        chosen.map(|m| m.metadata.name.clone()).collect::<Vec<_>>()
+    });
     let mounts: Vec<&DatasetMount> = mounts_of(informer, name).map(|at| &at.value).collect();
     dataset_controller::plan(&Inputs {
         dataset,
@@ -196,6 +199,7 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         placements: &placements,
         reports: &reports,
         migrations: &migrations,
+        syncs: &syncs,
         mounts: &mounts,
         runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
         now: context.clock.now(),

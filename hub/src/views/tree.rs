@@ -150,35 +150,43 @@ pub(super) async fn diff(
     extensions: Extensions,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
+
     let from = comparable_version(&state.objects, &dataset, Some(&query.from), &extensions).await?;
     let to = comparable_version(&state.objects, &dataset, query.to.as_deref(), &extensions).await?;
-    let permit = permit(&state).await?;
-    let (lines, reader) = mpsc::channel(BUFFERED_LINES);
     let get = state.blocks.getter();
     let (compared, known) = tokio::sync::oneshot::channel();
-    // Ends when the diff is complete or the client disconnects.
+    let lines = stream_lines(&state, move |send| {
+        let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
+        compare(from, to, &get, send);
+    });
+    let lines = lines.await?;
+    let compared = if known.await == Ok(true) { "contents" } else { "metadata" };
+    Ok(([("fluvial-compared", compared)], lines).into_response())
+}
+
+/// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has disconnected.
+pub(super) async fn stream_lines(
+    state: &ViewsState,
+    work: impl FnOnce(&dyn Fn(Value) -> bool) + Send + 'static,
+) -> Result<Response, ApiError> {
+    let permit = permit(state).await?;
+    let (lines, reader) = mpsc::channel::<Value>(BUFFERED_LINES);
     fluvial_seams::spawn_blocking(move || {
         let _permit = permit;
-        let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
-        compare(from, to, &get, |line| lines.blocking_send(line).is_ok());
+        work(&|line| lines.blocking_send(line).is_ok());
     });
     let lines = ReceiverStream::new(reader).map(|line| {
         let mut text = line.to_string();
         text.push('\n');
         Ok::<_, Infallible>(Bytes::from(text))
     });
-    let compared = if known.await == Ok(true) { "contents" } else { "metadata" };
-    Ok(([(CONTENT_TYPE, "application/x-ndjson")], [("fluvial-compared", compared)], Body::from_stream(lines))
-        .into_response())
+    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
 
-/// A version has the digests of all its files or of none, so the first file tells.
+/// A version has the digests of all its files or of a few rewritten ones, so its first files tell.
 fn has_digests(root: Root, get: &impl Fn(&fluvial_model::manifest::BlockHash) -> Option<Bytes>) -> bool {
-    let first = walk(root, get).map_while(Result::ok).find_map(|(_, entry)| match entry {
-        Entry::File(file) => Some(file),
-        _ => None,
-    });
-    first.is_none_or(|file| file.digest.is_some())
+    let files = walk(root, get).map_while(Result::ok).filter(|(_, entry)| matches!(entry, Entry::File(_)));
+    files.take(1000).all(|(_, entry)| entry.digest().is_some())
 }
 
 fn compare(

@@ -92,15 +92,15 @@ pub fn save<'a>(
 fn run(
     job: Save,
     scratch: &Path,
-    listing: Listing,
+    mut listing: Listing,
     blocks: BlockStore,
     meter: Arc<Meter>,
     handle: Handle,
     cancel: CancellationToken,
 ) -> Result<Saved, BackupError> {
     if let Some(root) = job.source_root {
-        listing.apply_directory_modes(root, &blocks)?;
-        fluvial_transfer::source_has_manifest(&listing, Detail::Full, root, &blocks)?;
+        listing = listing.of_version(&scratch.join("version"), root, &blocks)?;
+        listing.require_all_files()?;
     }
     let bare = listing.build_undigested(&blocks)?;
     if job.expects_files && bare.totals.files == 0 {
@@ -131,7 +131,7 @@ fn run(
     let catalog = Arc::new(Catalog {
         shared: shared.clone(),
         listing,
-        again: scratch.join("again"),
+
         blocks: blocks.clone(),
         bare,
         dataset: job.dataset.clone(),

@@ -12,7 +12,6 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf as _, Bytes};
 use fluvial_base::manifest::{Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root};
-use fluvial_transfer::backend::Detail;
 use fluvial_transfer::listing::{Listed, Listing, OpenMount};
 use fluvial_transfer::{BlockStore, TransferError};
 use rustic_core::repofile::{Metadata, Node, NodeType};
@@ -26,9 +25,6 @@ use crate::entry::{Dataset, FORMAT};
 use crate::meter::Meter;
 use crate::stop::Stop;
 use crate::tree::{mode_to_restic, time_to_restic};
-
-/// Maximum paths listed in an error.
-const NAMED_PATHS: usize = 100;
 
 /// Bytes per backend request.
 const PART: u64 = 4 << 20;
@@ -461,7 +457,7 @@ impl Read for FileReader {
 pub(crate) struct Catalog {
     pub(crate) shared: Arc<Shared>,
     pub(crate) listing: Listing,
-    pub(crate) again: PathBuf,
+
     pub(crate) blocks: BlockStore,
     /// The manifest without digests.
     pub(crate) bare: Built,
@@ -496,11 +492,6 @@ impl Catalog {
         self.shared.wait();
         if self.shared.stop.stopped() {
             return Err(TransferError::Cancelled { op: "back up" }.into());
-        }
-        let again = self.shared.handle.block_on(Listing::of(&self.again, &self.shared.mounts, Detail::Tags))?;
-        let paths = self.listing.changed(&again, NAMED_PATHS)?;
-        if !paths.is_empty() {
-            return Err(TransferError::SourceChanged { paths }.into());
         }
         let mut number = 0;
         let built = self.listing.build(&self.blocks, |row| {

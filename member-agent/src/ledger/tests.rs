@@ -24,6 +24,7 @@ fn scan(name: &str, assignment_generation: u64, content: i64) -> Assignment {
         generation: content,
         request: String::new(),
         sources: Vec::new(),
+        current_root: None,
     });
     Assignment {
         id: work.id(),
@@ -47,6 +48,7 @@ fn last_report(text: &str) -> Report {
         problem: Some(problem),
         skipped: String::new(),
         top_mode: None,
+        files: None,
     })
 }
 

@@ -61,6 +61,7 @@ mod tests {
                 generation: 1,
                 request: String::new(),
                 sources: sources(uri),
+                current_root: None,
             })
         };
         let reason = |work: &Work, caches| refused(work, Some(&allowed), caches).map(|problem| problem.reason);
@@ -80,9 +81,11 @@ mod tests {
             peer: "b".into(),
             peer_address: String::new(),
             sources: sources(&below),
+            for_mirror: false,
         });
         assert_eq!(reason(&serve, false), None, "its machines read");
-        let remove = Work::Remove(RemoveWork { dataset: dataset(), target: sources(&below).remove(0) });
+        let remove =
+            Work::Remove(RemoveWork { dataset: dataset(), target: sources(&below).remove(0), mirror_root: None });
         assert_eq!(reason(&remove, false).as_deref(), Some("Unreachable"));
         assert_eq!(reason(&remove, true), None);
     }

@@ -11,7 +11,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::desired::Endpoint;
 use fluvial_model::kinds;
 use fluvial_model::manifest::ReadError;
-use fluvial_model::report::{MigratePhase, MigrateReport, MountReport, Problem, Totals, Version};
+use fluvial_model::report::{MigratePhase, MigrateReport, MountReport, PassResult, Problem, Totals, Version};
 use fluvial_mount::fs::Mode;
 use fluvial_transfer::{CopyReport, Phase, Progress, TransferError};
 
@@ -40,6 +40,8 @@ fn reason(error: &TransferError) -> &'static str {
         TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } | TransferError::Refused { .. } => {
             "AccessDenied"
         }
+        TransferError::SourceUnlisted(_) => Problem::SOURCE_UNREADABLE,
+        TransferError::Incomplete { .. } => Problem::INCOMPLETE,
         TransferError::ReadOnly { .. } => "ReadOnly",
         TransferError::NoSpace { .. } => "NoSpace",
         TransferError::Unreachable { .. } | TransferError::Damaged { .. } | TransferError::Server { .. } => {
@@ -210,6 +212,15 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
         problem: None,
         unchanged_bytes: copied.bytes_unchanged,
         endpoint: Some(target.server().to_owned()),
+        pass: 0,
+        kept: false,
+        result: Some(Box::new(PassResult {
+            changes: copied.changes,
+            files: copied.files.clone(),
+            stopped_by: copied.stopped_by,
+            listed_as: copied.listed_root.map(|root| root.to_string()),
+            foreign: copied.foreign.clone(),
+        })),
     }
 }
 

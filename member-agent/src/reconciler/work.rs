@@ -28,7 +28,7 @@ use fluvial_model::report::{
     RemoveReport, Report, RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport, Version,
 };
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{Access, TransferError};
+use fluvial_transfer::{Access, ScanHistory, TransferError};
 use tokio_util::sync::CancellationToken;
 
 use super::folders;
@@ -202,7 +202,7 @@ impl WorkContext {
             Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => self.discard(migrate, &secrets).await.map(Report::Migrate),
             Work::Migrate(migrate) => self.migrate(id, generation, migrate, &secrets, cancel).await,
-            Work::Remove(remove) => self.remove(remove, &secrets).await,
+            Work::Remove(remove) => self.remove(remove, &secrets, cancel).await,
             Work::Backup(backup) => self.backup(id, generation, backup, &secrets, cancel).await,
             Work::Restore(restore) if restore.copy.cancel => {
                 self.discard(&restore.copy, &secrets).await.map(backup::unfinished)
@@ -239,6 +239,7 @@ impl WorkContext {
                     found: None,
                     problem: Some(problem),
                     skipped: String::new(),
+                    files: None,
                     top_mode: None,
                 })
             }
@@ -255,7 +256,12 @@ impl WorkContext {
                     Problem::NOT_CLEANED_UP.clone_into(&mut problem.reason);
                 }
                 let progress = self.last_progress(id);
-                let report = MigrateReport::unfinished(phase, progress, Some(problem));
+                let kept = phase == MigratePhase::Failed && !copy.cancel && self.keep_output(copy);
+                let report = MigrateReport {
+                    pass: copy.pass_number(),
+                    kept,
+                    ..MigrateReport::unfinished(phase, progress, Some(problem))
+                };
                 if matches!(work, Work::Migrate(_)) { Report::Migrate(report) } else { backup::unfinished(report) }
             }
             Work::Backup(_) => {
@@ -294,11 +300,19 @@ impl WorkContext {
         if work.allow_empty {
             mounts = without_empty_prefixes(work, mounts).await;
         }
+        let current = self.pulled(work.current_root.as_deref()).await?;
+        // The tags of an engine's files change whenever it is mounted again.
+        let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
+        let places: Vec<_> =
+            work.sources.iter().map(|source| format!("{} {} {}", source.path, source.uri, source.server())).collect();
+        let listing = self.blocks.scan_listing(&format!("{} {}", work.dataset.uid, places.join(" ")))?;
+        let history = ScanHistory { listing: has_stable_tags.then_some(listing), current };
         let found = {
             let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            fluvial_transfer::scan(&mounts, &self.blocks, cancel.clone()).await?
+            fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone()).await?
         };
         blocks::push(&self.link, &self.blocks, found.root).await?;
+        blocks::push_report(&self.link, &self.blocks, &found.skipped).await?;
         let totals = report::totals(found.totals);
         let version = Version { root: found.root.to_string(), totals, digested: found.digested };
         let (generation, request) = (work.generation, work.request.clone());
@@ -308,6 +322,7 @@ impl WorkContext {
             found: Some(version),
             problem: None,
             skipped: found.skipped.line(),
+            files: found.skipped.non_empty(),
             top_mode: fluvial_transfer::listing::top_mode(&mounts)
                 .await?
                 .filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
@@ -360,13 +375,14 @@ impl WorkContext {
             Work::Migrate(work) | Work::Restore(RestoreWork { copy: work, .. }) => {
                 let last = self.ledger.last_report(id);
                 // The hub may have acted on a `Done` that a later generation has replaced by a progress report.
-                let done = last.as_ref().and_then(copy_of).is_some_and(|copy| copy.phase == MigratePhase::Done)
-                    || (!work.cancel && self.journal.is_done(&work.operation)?);
-                // A finished copy is now a home, so the hub decides on its removal. Its journal stays, to answer a
+                let is_done =
+                    |copy: &MigrateReport| copy.phase == MigratePhase::Done && copy.pass == work.pass_number();
+                let stays = last.as_ref().and_then(copy_of).is_some_and(is_done)
+                    || (!work.cancel
+                        && (self.journal.is_done(&work.operation)? || self.journal.is_kept(&work.operation)?));
+                // A finished or kept copy is now a home, so the hub decides on its removal. Its journal stays, to answer a
                 // repeat of the same operation.
-                if !done {
-                    self.discard(work, &assignment.secrets).await?;
-                }
+                self.release(work, &assignment.secrets, stays).await?;
                 if let Some(kubernetes) = &self.env.kubernetes {
                     kubernetes.forget_migration(&work.operation);
                 }

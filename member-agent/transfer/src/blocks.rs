@@ -28,6 +28,9 @@ pub struct BlockStore {
 const TOUCH_INTERVAL: Duration = Duration::from_hours(24);
 /// The subdirectory for temporary listings.
 const SCRATCH: &str = "scratch";
+/// The subdirectory for the listings that scans keep, and how long one stays: nothing reports that a dataset is gone.
+const SCANS: &str = "scans";
+const SCAN_LIFETIME: Duration = Duration::from_hours(180 * 24);
 
 /// Counter for unique temporary file names.
 static UNFINISHED: AtomicU64 = AtomicU64::new(0);
@@ -57,6 +60,16 @@ impl BlockStore {
         let parent = self.directory.join(SCRATCH);
         let made = fs::create_dir_all(&parent).and_then(|()| TempDir::new_in(&parent));
         made.map_err(|source| failed("make directory", &parent, source))
+    }
+
+    /// The file in which the scans of the sources with this name keep their listing.
+    ///
+    /// # Errors
+    /// When its directory cannot be created.
+    pub fn scan_listing(&self, name: &str) -> Result<PathBuf, TransferError> {
+        let parent = self.directory.join(SCANS);
+        fs::create_dir_all(&parent).map_err(|source| failed("make directory", &parent, source))?;
+        Ok(parent.join(BlockHash::of(name.as_bytes()).to_string()))
     }
 
     /// Removes the temporary directories of a process that was killed, and the listings that earlier releases kept.
@@ -114,6 +127,10 @@ impl BlockStore {
     /// # Errors
     /// When a directory cannot be read or a file cannot be deleted.
     pub fn collect_garbage(&self, roots: &[Root], unused_for: Duration) -> Result<usize, TransferError> {
+        let listings = fs::read_dir(self.directory.join(SCANS)).into_iter().flatten().flatten();
+        for file in listings.map(|entry| entry.path()).filter(|file| is_older(file, SCAN_LIFETIME)) {
+            fs::remove_file(&file).map_err(|source| failed("delete old listing", &file, source))?;
+        }
         let mut kept = HashSet::new();
         let mut unvisited: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
         while let Some(hash) = unvisited.pop() {

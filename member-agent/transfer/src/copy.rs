@@ -1,13 +1,14 @@
 //! A complete, verified, resumable copy of a dataset's tree.
 //!
-//! Each round lists the source, copies what is missing, and lists the source again; changes are copied in the next
-//! round. The target is then listed, checked against the source's manifest, and committed.
+//! A [`pass`] lists the source once and the target, [`plan`]s the difference, applies it, and checks the target against the
+//! journal. What reaches the source after the listing belongs to the next pass. New copies, mirrors and checks differ only
+//! in their [`Mode`].
 //!
-//! Memory: in-flight data is at most `streams × part_size` bytes (default 8 × 8 MiB = 64 MiB), plus one buffer per
+//! Memory: in-flight data is at most `streams × part_size` bytes (default 16 × 8 MiB = 128 MiB), plus one buffer per
 //! local read-back. Every source read and read-back holds 64 KiB permits. Listings and the journal are on disk, paged
 //! 1,000 entries at a time.
 //!
-//! Invariants: a target is never partially visible; each file is read at a single version; nothing counts as done until
+//! Invariants: a new copy is never partially visible; each file is read at a single version; nothing counts as done until
 //! verified by a target-side checksum or a read-back. [`mod@file`] copies one file, and [`record`] makes progress
 //! durable.
 
@@ -15,9 +16,16 @@ mod directories;
 mod discard;
 mod file;
 mod job;
+mod listings;
+mod parts;
+mod pass;
+mod plan;
 mod progress;
 mod record;
-mod round;
+mod removal;
+mod reuse;
+mod shared;
+mod steps;
 mod verify;
 
 use std::sync::Arc;
@@ -25,10 +33,9 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-pub use self::discard::{discard, discard_from_shared};
-pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Verify};
+pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
+pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Verify};
 pub use self::progress::{Clock, Phase, Progress};
-pub use self::verify::source_has_manifest;
 use crate::TransferError;
 use crate::backend::{StorageBackend, TargetState};
 use crate::journal::Stage;
@@ -42,7 +49,7 @@ pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyRep
     async move {
         job.check()?;
         let sources = job.sources.iter().map(SourceMount::open).collect::<Result<_, _>>()?;
-        let target = job.target.open_target()?;
+        let target = job.open_target()?;
         copy_between(job, ctx, sources, target).await
     }
     .boxed()
@@ -72,14 +79,40 @@ pub fn copy_between(
 }
 
 async fn run(
-    job: CopyJob,
+    mut job: CopyJob,
     ctx: CopyContext,
     sources: Vec<crate::listing::OpenMount>,
     target: Arc<dyn StorageBackend>,
 ) -> Result<CopyReport, TransferError> {
+    let _running = ctx.journal.lock(&job.id).lock_owned().await;
+    let shown = job.target.redacted();
+    let kept = if job.mode.is_in_place() { None } else { ctx.journal.kept_at(&shown)? };
+    if job.dry_run {
+        let nothing_there = job.mode == Mode::Create && kept.is_none();
+        job.id = kept.unwrap_or(job.id);
+        return pass::run(job, ctx, sources, target, nothing_there).await;
+    }
     // Also waits for calls that an abandoned run of this process left behind.
     let state = target.target_state().await?;
-    let shown = job.target.redacted();
+    if job.mode == Mode::Check {
+        // One operation checks several copies, and a repair skips only what was read of the same one.
+        let checked = format!("{shown} {}", job.server());
+        if ctx.journal.job(&job.id)?.is_none_or(|(at, root, _)| at != checked || root != job.source_root) {
+            ctx.journal.forget(&job.id, false)?;
+            ctx.journal.start(&job.id, &checked, job.source_root)?;
+        }
+    }
+    if job.mode.is_in_place() {
+        return pass::run(job, ctx, sources, target, false).await;
+    }
+    if (kept.is_some() || job.mode == Mode::Continue) && state == TargetState::Partial {
+        if !ctx.journal.has_started(&job.id)? {
+            ctx.journal.start(&job.id, &shown, job.source_root)?;
+        }
+        if let Some(kept) = kept.filter(|kept| *kept != job.id) {
+            ctx.journal.hand_over(&kept, &job.id)?;
+        }
+    }
     let known = ctx.journal.job(&job.id)?;
     match &known {
         Some((at, _, _)) if *at != shown => {
@@ -104,7 +137,7 @@ async fn run(
         Some((_, _, Stage::Committing(json))) if state == TargetState::Visible => {
             if let Ok(report) = serde_json::from_str(json) {
                 ctx.journal.set_stage(&job.id, &Stage::Done(json.clone()))?;
-                round::remove_listings(&ctx.journal, &job.id);
+                listings::remove_listings(&ctx.journal, &job.id);
                 ctx.journal.finish(&job.id, job.series.as_deref())?;
                 return Ok(report);
             }
@@ -123,5 +156,5 @@ async fn run(
         }
         (Some(_), TargetState::Partial) => {}
     }
-    round::run(job, ctx, sources, target, nothing_there).await
+    pass::run(job, ctx, sources, target, nothing_there).await
 }

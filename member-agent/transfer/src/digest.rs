@@ -1,7 +1,34 @@
 //! BLAKE3 of a file from its parts: every part is a subtree, hashed on its own, merged at the end.
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, left_subtree_len, merge_subtrees_non_root, merge_subtrees_root};
-use fluvial_base::manifest::Digest;
+use fluvial_base::manifest::{Digest, RelativePath};
+
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::backend::{StorageBackend, Tag};
+
+/// Reads one version of a file from front to back, and returns its digest.
+///
+/// # Errors
+/// Backend errors.
+pub async fn read_digest(
+    backend: &dyn StorageBackend,
+    path: &RelativePath,
+    tag: &Tag,
+    size: u64,
+) -> Result<Digest, TransferError> {
+    const STEP: u64 = 2 << 20;
+    let mut hasher = Box::new(blake3::Hasher::new());
+    for offset in (0..size).step_by(STEP as usize) {
+        let data = backend.read(path, Some(tag), offset, STEP.min(size - offset)).await?;
+        hasher = blocking(move || {
+            hasher.update(&data);
+            Ok(hasher)
+        })
+        .await?;
+    }
+    Ok(Digest::from_bytes(*hasher.finalize().as_bytes()))
+}
 
 /// The chaining value of the part at `offset`, a multiple of the part size, which is a power of two of at least 1 KiB.
 pub(crate) fn part_value(offset: u64, data: &[u8]) -> ChainingValue {

@@ -2,7 +2,11 @@
 
 use std::io;
 
+use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
+
+/// Maximum paths listed in an error.
+pub(crate) const NAMED_PATHS: usize = 100;
 
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
@@ -170,11 +174,20 @@ pub enum TransferError {
         /// The path below it.
         path: String,
     },
-    /// The source kept changing while it was copied.
-    #[error("copy: the source changed during every round, last at {}", first_paths(paths))]
+    /// Most of the source vanished while it was copied, as when a volume is unmounted.
+    #[error("copy: most files left the source while it was read, such as {}", first_paths(paths))]
     SourceChanged {
-        /// Some of the paths that changed in the last round.
+        /// Some of the paths.
         paths: Vec<RelativePath>,
+    },
+    /// The source of a mirror cannot be listed, so nothing was written.
+    #[error(transparent)]
+    SourceUnlisted(Box<Self>),
+    /// Files could not be copied, and the job takes all or nothing.
+    #[error("copy: {what}")]
+    Incomplete {
+        /// How many, and the first few.
+        what: String,
     },
     /// The source does not match its manifest.
     #[error("copy: the source differs from its manifest at {}", first_paths(paths))]
@@ -314,6 +327,40 @@ impl TransferError {
             || matches!(self, Self::Server { status, .. } if (*status >= 500 && *status != 501) || matches!(status, 408 | 429))
             || matches!(self, Self::Io { source, .. } if is_transient_io(source))
             || self.lost_part()
+    }
+
+    /// Why a file cannot be read, if this error of a read concerns only that file.
+    #[must_use]
+    pub fn unreadable_file(&self) -> Option<Reason> {
+        match self {
+            Self::Refused { code, .. } if code == "InvalidObjectState" => Some(Reason::Archived),
+            // Each object may have its own key, unlike its clock or region.
+            Self::Refused { advice, .. } => advice.contains("KMS").then_some(Reason::Unreadable),
+            _ if self.is_transient() => None,
+            Self::Denied { .. } | Self::Io { .. } | Self::BadEntry { .. } | Self::Server { status: 400..=499, .. } => {
+                Some(Reason::Unreadable)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether this error of a write concerns only the file's name or size.
+    pub(crate) fn refuses_file(&self) -> bool {
+        use nix::libc::{EFBIG, EILSEQ, EINVAL, EISDIR, ENAMETOOLONG, ENOTDIR, ENOTEMPTY};
+        const CODES: [&str; 6] =
+            ["KeyTooLong", "ObjectName", "ResourceName", "TooLarge", "AsDirectory", "ParentIsObject"];
+        match self {
+            Self::BadEntry { .. } => true,
+            Self::Refused { code, .. } => ["NotADirectory", "DirectoryNotEmpty"].contains(&code.as_str()),
+            Self::Server { status: 400..=499, code, .. } => CODES.iter().any(|part| code.contains(part)),
+            Self::Io { source, .. } => {
+                matches!(
+                    source.raw_os_error(),
+                    Some(EFBIG | EILSEQ | EINVAL | EISDIR | ENAMETOOLONG | ENOTDIR | ENOTEMPTY)
+                )
+            }
+            _ => false,
+        }
     }
 
     /// Whether the store asks for fewer requests.

@@ -1,10 +1,13 @@
 //! The copy progress journal: a SQLite file in WAL mode, synced on every commit.
 //!
-//! A row is written only after its data is durable at the target; target data without a row is copied again. One file
-//! holds all of an agent's jobs.
+//! A row is written only after its data is durable at the target; target data without a row is compared or copied
+//! again. One file holds all of an agent's jobs. A mirror is one job that never ends: its rows say which files are Fluvial's.
 
+mod ownership;
+
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
@@ -20,12 +23,18 @@ use crate::listing::{columns, entry_at, path_at};
 pub struct Journal {
     file: PathBuf,
     connection: Arc<Mutex<Connection>>,
+    /// The locks of the jobs that are running.
+    locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
 }
 
 /// How far a job is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stage {
     Copying,
+    /// It has failed, and its files wait for the next job with the same target.
+    Kept,
+    /// A mirror has been written to since its last recorded pass.
+    Updating,
     /// Verified; the commit was started. With the report as JSON.
     Committing(String),
     /// Committed, with its report as JSON.
@@ -84,7 +93,11 @@ CREATE TABLE IF NOT EXISTS parts (
   job TEXT NOT NULL, key BLOB NOT NULL, number INTEGER NOT NULL, value BLOB NOT NULL, receipt TEXT NOT NULL,
   PRIMARY KEY (job, key, number)
 ) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
+CREATE TABLE IF NOT EXISTS intents (job TEXT NOT NULL, key BLOB NOT NULL, PRIMARY KEY (job, key)) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
+
+/// The tables with rows for single files.
+const FILE_TABLES: [&str; 4] = ["files", "uploads", "parts", "intents"];
 
 /// How long the rows of the last copy of a series are kept, some 250 bytes a file: nothing reports that a series has ended.
 const SERIES_SECONDS: i64 = 180 * 24 * 3600;
@@ -106,7 +119,7 @@ impl Journal {
             file: file.display().to_string(),
             source,
         })?;
-        Ok(Self { file, connection: Arc::new(Mutex::new(connection)) })
+        Ok(Self { file, connection: Arc::new(Mutex::new(connection)), locks: Arc::default() })
     }
 
     /// Its file. Listings of running jobs are kept beside it.
@@ -135,6 +148,8 @@ impl Journal {
                 .query_row("SELECT target, source_root, stage, report FROM jobs WHERE job = ?1", [job], |row| {
                     let stage = match row.get::<_, String>(2)?.as_str() {
                         "committing" => Stage::Committing(row.get(3)?),
+                        "kept" => Stage::Kept,
+                        "updating" => Stage::Updating,
                         "done" => Stage::Done(row.get(3)?),
                         _ => Stage::Copying,
                     };
@@ -148,7 +163,7 @@ impl Journal {
         let root = source_root.map(|root| root.to_string()).unwrap_or_default();
         self.with("start job", |connection| {
             connection
-                .execute("INSERT INTO jobs VALUES (?1, ?2, ?3, 'copying', '')", params![job, target, root])
+                .execute("REPLACE INTO jobs VALUES (?1, ?2, ?3, 'copying', '')", params![job, target, root])
                 .map(drop)
         })
     }
@@ -156,6 +171,8 @@ impl Journal {
     pub(crate) fn set_stage(&self, job: &str, stage: &Stage) -> Result<(), TransferError> {
         let (stage, report) = match stage {
             Stage::Copying => ("copying", ""),
+            Stage::Kept => ("kept", ""),
+            Stage::Updating => ("updating", ""),
             Stage::Committing(report) => ("committing", report.as_str()),
             Stage::Done(report) => ("done", report.as_str()),
         };
@@ -169,7 +186,7 @@ impl Journal {
     pub(crate) fn forget(&self, job: &str, keep_job: bool) -> Result<(), TransferError> {
         self.with("forget job", |connection| {
             let transaction = connection.transaction()?;
-            for table in ["files", "uploads", "parts"] {
+            for table in FILE_TABLES {
                 transaction.execute(&format!("DELETE FROM {table} WHERE job = ?1"), [job])?;
             }
             if !keep_job {
@@ -184,11 +201,11 @@ impl Journal {
         let Some(series) = series else { return self.forget(job, true) };
         self.with("finish job", |connection| {
             let transaction = connection.transaction()?;
-            let old = "FROM series WHERE name = ?1 OR finished < unixepoch() - ?2";
+            let old = "FROM series WHERE (name = ?1 OR finished < unixepoch() - ?2) AND job <> ?3";
             for sql in [format!("DELETE FROM files WHERE job IN (SELECT job {old})"), format!("DELETE {old}")] {
-                transaction.execute(&sql, params![series, SERIES_SECONDS])?;
+                transaction.execute(&sql, params![series, SERIES_SECONDS, job])?;
             }
-            transaction.execute("INSERT INTO series VALUES (?1, ?2, unixepoch())", [series, job])?;
+            transaction.execute("REPLACE INTO series VALUES (?1, ?2, unixepoch())", [series, job])?;
             transaction.commit()
         })
     }
@@ -233,8 +250,8 @@ impl Journal {
     /// When the journal cannot be read.
     pub fn has_progress(&self, job: &str) -> Result<bool, TransferError> {
         self.with("read progress", |connection| {
-            let sql =
-                "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 UNION ALL SELECT 1 FROM uploads WHERE job = ?1)";
+            let sql = "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 AND kind <> 1
+                       UNION ALL SELECT 1 FROM uploads WHERE job = ?1)";
             connection.query_row(sql, [job], |row| row.get(0))
         })
     }
@@ -247,10 +264,7 @@ impl Journal {
                 match done {
                     Done::File(file) => {
                         let (kind, size, mtime, mode, target) = columns(&file.entry);
-                        let digest = match &file.entry {
-                            Entry::File(file) => file.digest.map(|digest| digest.as_bytes().to_vec()),
-                            _ => None,
-                        };
+                        let digest = file.entry.digest().map(|digest| digest.as_bytes().to_vec());
                         let key = file.path.sort_key();
                         transaction
                             .prepare_cached(
@@ -269,7 +283,7 @@ impl Journal {
                                 file.source_tag.0,
                                 file.target_tag.0
                             ])?;
-                        for table in ["uploads", "parts"] {
+                        for table in ["uploads", "parts", "intents"] {
                             transaction
                                 .prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?
                                 .execute(params![job, key])?;
@@ -305,14 +319,32 @@ impl Journal {
         })
     }
 
-    pub(crate) fn forget_file(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
-        self.with("forget file", |connection| {
+    pub(crate) fn forget_files(&self, job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
+        self.delete(&FILE_TABLES, job, paths)
+    }
+
+    /// Forgets an upload, but not the file that it would have replaced.
+    pub(crate) fn forget_upload(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
+        self.delete(&["uploads", "parts"], job, std::slice::from_ref(path))
+    }
+
+    fn delete(&self, tables: &[&str], job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
+        self.with("forget files", |connection| {
             let transaction = connection.transaction()?;
-            for table in ["files", "uploads", "parts"] {
-                let sql = format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2");
-                transaction.execute(&sql, params![job, path.sort_key()])?;
+            for table in tables {
+                let mut delete =
+                    transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?;
+                paths.iter().try_for_each(|path| delete.execute(params![job, path.sort_key()]).map(drop))?;
             }
             transaction.commit()
+        })
+    }
+
+    /// The number of files and links that a job has recorded.
+    pub(crate) fn count_files(&self, job: &str) -> Result<u64, TransferError> {
+        let sql = "SELECT COUNT(*) FROM files WHERE job = ?1 AND kind <> 1";
+        self.with("read progress", |connection| {
+            connection.query_row(sql, [job], |row| row.get(0).map(i64::cast_unsigned))
         })
     }
 

@@ -21,12 +21,13 @@ pub mod remove;
 pub mod scan;
 
 pub use blocks::BlockStore;
-pub use copy::{CopyContext, CopyJob, CopyReport, Phase, Progress, Verify, copy, discard, source_has_manifest};
+pub use copy::{CopyContext, CopyJob, CopyReport, Phase, Progress, Verify, copy, discard};
+pub use digest::read_digest;
 pub use error::TransferError;
 pub use journal::Journal;
 pub use location::{Access, Location, Selection, SourceMount};
 pub use open::probe;
-pub use remove::remove_tree;
-pub use scan::{Scan, scan};
+pub use remove::{remove_mirror, remove_tree};
+pub use scan::{Scan, ScanHistory, scan};
 
 pub use fluvial_base::manifest;

@@ -1,10 +1,15 @@
 //! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
 
+mod reported;
+mod version;
+
+use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use fluvial_base::file_report::{Reason, ReportedFile};
 use fluvial_base::manifest::{
-    BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root, Totals, TreeBuilder, walk,
+    BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Totals, TreeBuilder,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -12,12 +17,11 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 use tokio::sync::mpsc;
 
 use crate::backend::local::blocking;
-use crate::backend::skipped::SkipLog;
 use crate::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use crate::{BlockStore, TransferError};
 
 /// Entries that are read or written together: a few hundred KiB.
-const PAGE: usize = 1000;
+pub(crate) const PAGE: usize = 1000;
 
 /// An opened backend and its path in the dataset.
 #[derive(Clone)]
@@ -26,6 +30,14 @@ pub struct OpenMount {
     pub path: RelativePath,
     /// Where its data are.
     pub backend: Arc<dyn StorageBackend>,
+}
+
+impl OpenMount {
+    /// A path of the dataset as the backend knows it.
+    #[must_use]
+    pub fn below(&self, path: &RelativePath) -> RelativePath {
+        path.strip_prefix(&self.path).unwrap_or_else(|| path.clone())
+    }
 }
 
 impl std::fmt::Debug for OpenMount {
@@ -48,7 +60,7 @@ pub async fn top_mode(mounts: &[OpenMount]) -> Result<Option<u32>, TransferError
 pub struct Listed {
     /// The path in the dataset.
     pub path: RelativePath,
-    /// The entry's metadata, without a digest.
+    /// The entry's metadata. A backend lists no digests.
     pub entry: Entry,
     /// The version token.
     pub tag: Tag,
@@ -56,13 +68,38 @@ pub struct Listed {
     pub mount: usize,
 }
 
+impl Listed {
+    /// The value of [`Listed::mount`] for a file of a version that no mount has.
+    pub(crate) const NOWHERE: usize = usize::MAX;
+
+    /// The size as an object store lists it, where a link is an object that holds its target.
+    pub(crate) fn size(&self) -> u64 {
+        match &self.entry {
+            Entry::Symlink { target } => target.len() as u64,
+            entry => entry.totals().bytes,
+        }
+    }
+
+    /// A token that changes with the contents and with the metadata. An ETag covers only the contents, so a listing of
+    /// [`Detail::Tags`] adds the time of the upload.
+    pub(crate) fn revision(&self, detail: Detail) -> Tag {
+        match (&self.entry, detail) {
+            (Entry::File(file), Detail::Tags) => Tag(format!("{}@{}", self.tag.0, file.mtime_ns)),
+            _ => self.tag.clone(),
+        }
+    }
+}
+
+/// The tag within a [`Listed::revision`].
+pub(crate) fn tag_in(revision: &Tag) -> &str {
+    revision.0.rsplit_once('@').map_or(&revision.0, |(tag, _)| tag)
+}
+
 /// A listing on disk. Calls block the thread, shortly.
 #[derive(Clone)]
 pub struct Listing {
     file: PathBuf,
     connection: Arc<Mutex<Connection>>,
-    /// The entries skipped while listing.
-    pub(crate) skipped: SkipLog,
 }
 
 impl Listing {
@@ -89,8 +126,9 @@ impl Listing {
                  CREATE TABLE entries (
                    key BLOB PRIMARY KEY, path TEXT NOT NULL, kind INTEGER NOT NULL, size INTEGER NOT NULL,
                    mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, tag TEXT NOT NULL,
-                   mount INTEGER NOT NULL
-                 ) WITHOUT ROWID;",
+                   mount INTEGER NOT NULL, digest BLOB
+                 ) WITHOUT ROWID;
+                 CREATE TABLE reported (path TEXT PRIMARY KEY, reason TEXT NOT NULL, message TEXT NOT NULL) WITHOUT ROWID;",
             )
         })?;
         Ok(listing)
@@ -106,7 +144,7 @@ impl Listing {
             file: file.display().to_string(),
             source,
         })?;
-        Ok(Self { file: file.to_owned(), connection: Arc::new(Mutex::new(connection)), skipped: SkipLog::default() })
+        Ok(Self { file: file.to_owned(), connection: Arc::new(Mutex::new(connection)) })
     }
 
     /// Its file.
@@ -115,7 +153,7 @@ impl Listing {
         &self.file
     }
 
-    fn with<T>(
+    pub(crate) fn with<T>(
         &self,
         op: &'static str,
         call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
@@ -137,6 +175,22 @@ impl Listing {
         mounts: &'a [OpenMount],
         detail: Detail,
     ) -> BoxFuture<'a, Result<Self, TransferError>> {
+        Self::list(file, mounts, Some(detail))
+    }
+
+    /// Lists each mount with its [`StorageBackend::source_detail`], which needs no request for single objects.
+    ///
+    /// # Errors
+    /// As [`Listing::of`].
+    pub fn of_sources<'a>(file: &'a Path, mounts: &'a [OpenMount]) -> BoxFuture<'a, Result<Self, TransferError>> {
+        Self::list(file, mounts, None)
+    }
+
+    fn list<'a>(
+        file: &'a Path,
+        mounts: &'a [OpenMount],
+        detail: Option<Detail>,
+    ) -> BoxFuture<'a, Result<Self, TransferError>> {
         async move {
             let path = file.to_owned();
             let listing = blocking(move || Self::create(&path)).await?;
@@ -145,28 +199,34 @@ impl Listing {
                     let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
                     let own =
                         Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
-                    listing.clone().store(mount.path.clone(), number, vec![own]).await?;
+                    listing.clone().store(mount, number, vec![own]).await?;
                 }
                 let (sender, mut receiver) = mpsc::channel(LISTING_QUEUE);
                 let backend = mount.backend.clone();
-                let list = async move { backend.list(detail, sender).await };
+                let list = async move { backend.list(detail.unwrap_or_else(|| backend.source_detail()), sender).await };
                 let store = async {
                     let mut batch = Vec::with_capacity(PAGE);
                     while receiver.recv_many(&mut batch, PAGE).await > 0 {
-                        listing.clone().store(mount.path.clone(), number, std::mem::take(&mut batch)).await?;
+                        listing.clone().store(mount, number, std::mem::take(&mut batch)).await?;
                     }
                     Ok(())
                 };
                 futures::try_join!(list.boxed(), store.boxed())?;
-                listing.skipped.extend(mount.backend.take_skipped());
+                listing.clone().store(mount, number, Vec::new()).await?;
             }
-            blocking(move || listing.drop_shadowed().map(|()| listing)).await
+            blocking(move || listing.make_tree().map(|()| listing)).await
         }
         .boxed()
     }
 
-    async fn store(self, mount: RelativePath, number: usize, batch: Vec<Found>) -> Result<(), TransferError> {
+    /// Stores a batch of entries, and what the backend has skipped so far.
+    async fn store(self, mount: &OpenMount, number: usize, batch: Vec<Found>) -> Result<(), TransferError> {
+        let (skipped, mount) = (mount.backend.take_skipped(), mount.path.clone());
         blocking(move || {
+            for file in skipped {
+                let path = if mount.is_root() { file.path } else { format!("{mount}/{}", file.path) };
+                self.report(&ReportedFile { path, ..file })?;
+            }
             let mut rows = Vec::with_capacity(batch.len());
             for Found { path, entry, tag } in batch {
                 let path = mount.join_path(&path).map_err(|error| TransferError::BadEntry {
@@ -176,61 +236,55 @@ impl Listing {
                 })?;
                 rows.push(Listed { path, entry, tag, mount: number });
             }
-            let conflict = self.with("write listing", |connection| insert(connection, &rows, &self.skipped))?;
+            let conflict = self.with("write listing", |connection| insert(connection, &rows))?;
             conflict.map_or(Ok(()), |path| Err(TransferError::MountConflict { path }))
         })
         .await
     }
 
-    /// Drops each object `a` that its store has beside `a/b`. In path order the two are neighbours, however the store lists.
-    fn drop_shadowed(&self) -> Result<(), TransferError> {
+    /// Adds the directories that only their contents imply, with an empty tag, and drops each object `a` that its store has
+    /// beside `a/b`. In path order the two are neighbours, however the store lists.
+    fn make_tree(&self) -> Result<(), TransferError> {
         let mut rows = Rows::of(self);
-        let mut last_file: Option<Listed> = None;
+        let mut last: Option<Listed> = None;
         while let Some(row) = rows.next()? {
-            if let Some(file) =
-                last_file.filter(|file| file.mount == row.mount && row.path.strip_prefix(&file.path).is_some())
-            {
-                record_shadowed(&self.skipped, file.path.as_str(), file.entry.totals().bytes.cast_signed());
-                let key = file.path.sort_key();
+            let is_shadowed =
+                |last: &&Listed| !last.entry.is_directory() && row.path.strip_prefix(&last.path).is_some();
+            if let Some(file) = last.as_ref().filter(is_shadowed) {
+                if file.mount != row.mount {
+                    return Err(TransferError::MountConflict { path: row.path.to_string() });
+                }
                 self.with("write listing", |connection| {
-                    connection.execute("DELETE FROM entries WHERE key = ?1", [key])
+                    record_shadowed(connection, file.path.as_str(), file.size().cast_signed())?;
+                    put_directory(connection, &file.path, DIRECTORY_MODE, row.mount)
                 })?;
             }
-            last_file = (!row.entry.is_directory()).then_some(row);
+            let is_new = |above: &RelativePath| !above.is_root() && last.as_ref().is_none_or(|last| last.path < *above);
+            for above in std::iter::successors(row.path.parent(), RelativePath::parent).take_while(is_new) {
+                self.with("write listing", |connection| put_directory(connection, &above, DIRECTORY_MODE, row.mount))?;
+            }
+            last = Some(row);
         }
         Ok(())
     }
 
-    /// Gives directories the modes that a manifest records. For a copy, the manifest decides: some stores keep no modes
-    /// of directories, and copies made by earlier releases have those of the agent's umask.
+    /// Adds or replaces entries.
     ///
     /// # Errors
-    /// When the file cannot be written or a block is missing.
-    pub fn apply_directory_modes(&self, root: Root, blocks: &BlockStore) -> Result<(), TransferError> {
-        for entry in walk(root, blocks.getter()) {
-            let entry = entry.map_err(|source| TransferError::Manifest { op: "read directory modes", source })?;
-            if let (path, Entry::Directory { mode }) = entry {
-                self.set_directory_mode(&path, mode)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Sets the mode of a directory that is listed or implied by its contents; any other path stays as it is.
-    pub(crate) fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        let mount = match self.get(path)? {
-            Some(Listed { entry: Entry::Directory { mode: listed }, mount, .. }) if listed != mode => mount,
-            None if mode != DIRECTORY_MODE && self.has_children(path)? => 0,
-            _ => return Ok(()),
-        };
-        self.with("write listing", |connection| put_directory(connection, path, mode, mount))
+    /// When the file cannot be written.
+    pub fn put(&self, rows: &[Listed]) -> Result<(), TransferError> {
+        self.with("write listing", |connection| {
+            let transaction = connection.transaction()?;
+            rows.iter().try_for_each(|row| put_row(&transaction, row))?;
+            transaction.commit()
+        })
     }
 
     /// Up to a page of the directories before `before`, in reverse path order: children come before their parents.
     pub(crate) fn directories(&self, before: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
         self.with("read listing", |connection| {
             let mut statement = connection.prepare_cached(
-                "SELECT path, kind, size, mtime, mode, target, tag, mount FROM entries
+                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
                  WHERE key < ?1 AND kind = ?2 ORDER BY key DESC LIMIT ?3",
             )?;
             // UTF-8 has no byte 0xff.
@@ -246,7 +300,7 @@ impl Listing {
     pub fn page(&self, after: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
         self.with("read listing", |connection| {
             let mut statement = connection.prepare_cached(
-                "SELECT path, kind, size, mtime, mode, target, tag, mount FROM entries WHERE key > ?1 ORDER BY key LIMIT ?2",
+                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key > ?1 ORDER BY key LIMIT ?2",
             )?;
             let key = after.map(RelativePath::sort_key).unwrap_or_default();
             statement.query_map(params![key, PAGE as i64], listed)?.collect()
@@ -260,13 +314,15 @@ impl Listing {
     pub fn get(&self, path: &RelativePath) -> Result<Option<Listed>, TransferError> {
         self.with("read listing", |connection| {
             connection
-                .prepare_cached("SELECT path, kind, size, mtime, mode, target, tag, mount FROM entries WHERE key = ?1")?
+                .prepare_cached(
+                    "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key = ?1",
+                )?
                 .query_row([path.sort_key()], listed)
                 .optional()
         })
     }
 
-    /// How many files and links are listed, and their bytes. Directories that no entry names are not counted.
+    /// How many files and links are listed, and their bytes.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -292,45 +348,6 @@ impl Listing {
             let next = statement.query_row([path.sort_key()], |row| path_at(row, 0)).optional()?;
             Ok(next.is_some_and(|next| next.strip_prefix(path).is_some()))
         })
-    }
-
-    /// Returns up to `limit` paths that have a different version token in `other`, or are in only one listing.
-    /// Directories are compared by existence only.
-    ///
-    /// # Errors
-    /// If either file cannot be read.
-    pub fn changed(&self, other: &Listing, limit: usize) -> Result<Vec<RelativePath>, TransferError> {
-        let (mut left, mut right) = (Rows::of(self), Rows::of(other));
-        let (mut a, mut b) = (left.next()?, right.next()?);
-        let mut changed = Vec::new();
-        while changed.len() < limit {
-            let order = match (&a, &b) {
-                (None, None) => break,
-                (Some(_), None) => std::cmp::Ordering::Less,
-                (None, Some(_)) => std::cmp::Ordering::Greater,
-                (Some(a), Some(b)) => a.path.cmp(&b.path),
-            };
-            match (order, &a, &b) {
-                (std::cmp::Ordering::Less, Some(row), _) => {
-                    changed.push(row.path.clone());
-                    a = left.next()?;
-                }
-                (std::cmp::Ordering::Greater, _, Some(row)) => {
-                    changed.push(row.path.clone());
-                    b = right.next()?;
-                }
-                (_, Some(row), Some(other)) => {
-                    let directories = (row.entry.is_directory(), other.entry.is_directory());
-                    if directories.0 != directories.1 || (!directories.0 && row.tag != other.tag) {
-                        changed.push(row.path.clone());
-                    }
-                    a = left.next()?;
-                    b = right.next()?;
-                }
-                _ => break,
-            }
-        }
-        Ok(changed)
     }
 
     /// Builds the manifest, asking `entry` for what each listed entry is.
@@ -378,22 +395,43 @@ pub(crate) struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     pub(crate) fn of(listing: &'a Listing) -> Self {
-        Self { listing, page: Vec::new().into_iter(), last: None, ended: false }
+        Self::after(listing, None)
     }
 
-    pub(crate) fn next(&mut self) -> Result<Option<Listed>, TransferError> {
+    pub(crate) fn after(listing: &'a Listing, last: Option<RelativePath>) -> Self {
+        Self { listing, page: Vec::new().into_iter(), last, ended: false }
+    }
+
+    fn fill(&mut self) -> Result<(), TransferError> {
         if self.page.len() == 0 && !self.ended {
             let page = self.listing.page(self.last.as_ref())?;
             self.ended = page.len() < PAGE;
             self.last = page.last().map(|row| row.path.clone());
             self.page = page.into_iter();
         }
+        Ok(())
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<Listed>, TransferError> {
+        self.fill()?;
         Ok(self.page.next())
+    }
+
+    /// The entry at `path`, if there is one. Paths must be asked for in order.
+    pub(crate) fn seek(&mut self, path: &RelativePath) -> Result<Option<Listed>, TransferError> {
+        loop {
+            self.fill()?;
+            match self.page.as_slice().first().map(|row| row.path.cmp(path)) {
+                Some(Ordering::Less) => drop(self.page.next()),
+                Some(Ordering::Equal) => return Ok(self.page.next()),
+                Some(Ordering::Greater) | None => return Ok(None),
+            }
+        }
     }
 }
 
 /// Inserts rows; returns a path that another mount has already and that is not a directory both times.
-fn insert(connection: &mut Connection, rows: &[Listed], skipped: &SkipLog) -> rusqlite::Result<Option<String>> {
+fn insert(connection: &mut Connection, rows: &[Listed]) -> rusqlite::Result<Option<String>> {
     let transaction = connection.transaction()?;
     {
         let mut statement = transaction.prepare_cached(
@@ -415,10 +453,10 @@ fn insert(connection: &mut Connection, rows: &[Listed], skipped: &SkipLog) -> ru
                     _ if old_mount != row.mount as i64 => return Ok(Some(row.path.to_string())),
                     // Listed twice while it was replaced.
                     (false, false) => {}
-                    (true, false) => record_shadowed(skipped, path, size),
+                    (true, false) => record_shadowed(&transaction, path, size)?,
                     (false, true) => {
-                        record_shadowed(skipped, path, old_size);
-                        put_directory(&transaction, &row.path, mode, row.mount)?;
+                        record_shadowed(&transaction, path, old_size)?;
+                        put_row(&transaction, row)?;
                     }
                 }
             }
@@ -429,15 +467,33 @@ fn insert(connection: &mut Connection, rows: &[Listed], skipped: &SkipLog) -> ru
 }
 
 fn put_directory(connection: &Connection, path: &RelativePath, mode: u32, mount: usize) -> rusqlite::Result<()> {
-    let mut statement = connection.prepare_cached("REPLACE INTO entries VALUES (?1, ?2, ?3, 0, 0, ?4, '', '', ?5)")?;
-    statement.execute(params![path.sort_key(), path.as_str(), DIRECTORY, mode, mount as i64]).map(drop)
+    put_row(
+        connection,
+        &Listed { path: path.clone(), entry: Entry::Directory { mode }, tag: Tag(String::new()), mount },
+    )
+}
+
+fn put_row(connection: &Connection, Listed { path, entry, tag, mount }: &Listed) -> rusqlite::Result<()> {
+    let (kind, size, mtime, mode, target) = columns(entry);
+    let digest = entry.digest().map(|digest| *digest.as_bytes());
+    let values = params![path.sort_key(), path.as_str(), kind, size, mtime, mode, target, tag.0, *mount as i64, digest];
+    connection
+        .prepare_cached("REPLACE INTO entries VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)")?
+        .execute(values)?;
+    Ok(())
 }
 
 /// An empty object with the name of a directory is another tool's marker for it: nothing is lost with it.
-fn record_shadowed(skipped: &SkipLog, path: &str, size: i64) {
-    if size != 0 {
-        skipped.record(path.escape_debug(), "a directory has the same name");
+fn record_shadowed(connection: &Connection, path: &str, size: i64) -> rusqlite::Result<()> {
+    if size == 0 {
+        return Ok(());
     }
+    put_reported(connection, &ReportedFile::new(path, Reason::Unsupported, "a directory has the same name"))
+}
+
+fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Result<()> {
+    let values = [&file.path, &format!("{:?}", file.reason), &file.message];
+    connection.prepare_cached("REPLACE INTO reported VALUES (?1, ?2, ?3)")?.execute(values).map(drop)
 }
 
 pub(crate) const FILE: i64 = 0;
@@ -476,7 +532,7 @@ pub(crate) fn path_at(row: &Row<'_>, at: usize) -> rusqlite::Result<RelativePath
 fn listed(row: &Row<'_>) -> rusqlite::Result<Listed> {
     Ok(Listed {
         path: path_at(row, 0)?,
-        entry: entry_at(row, 1, None)?,
+        entry: entry_at(row, 1, row.get::<_, Option<[u8; 32]>>(8)?.map(Digest::from_bytes))?,
         tag: Tag(row.get(6)?),
         mount: row.get::<_, i64>(7)? as usize,
     })

@@ -40,7 +40,7 @@ pub struct Selection {
     pub filter: SourceFilter,
     /// The paths at which other sources appear inside this one. A file there fails the listing.
     pub nested: Vec<String>,
-    /// It is a home. Its modes are taken as they were set, whatever ACLs its files inherited in their Storage.
+    /// It is a home, whose manifest decides on files and modes: inherited ACLs and other people's special files do not count.
     pub is_home: bool,
     /// The directory that followed links must not leave. Only the agent that opens the files decides it.
     #[serde(skip)]

@@ -35,9 +35,10 @@ impl SourceMount {
     pub fn open(&self) -> Result<OpenMount, TransferError> {
         let backend: Arc<dyn StorageBackend> = match self.location.split()? {
             ("s3", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
-            ("file", rest) => {
-                Arc::new(LocalBackend::open(&self.location, rest)?.with_acls(!self.location.selection.is_home))
+            ("file", rest) if self.location.selection.is_home => {
+                Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
+            ("file", rest) => Arc::new(LocalBackend::open(&self.location, rest)?.with_acls(true)),
             _ => self.location.open()?,
         };
         Ok(OpenMount { path: self.path.clone(), backend })

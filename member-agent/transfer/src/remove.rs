@@ -1,6 +1,10 @@
 //! Removes a home's tree.
 
+use fluvial_base::manifest::{RelativePath, Root};
+
 use crate::TransferError;
+use crate::backend::Detail;
+use crate::copy::{CopyContext, CopyJob, Mode, copy, forget};
 use crate::location::Location;
 
 /// Removes the tree at a location. Succeeds if it does not exist.
@@ -8,7 +12,27 @@ use crate::location::Location;
 /// # Errors
 /// If the backend fails, or the location is a whole bucket or file system.
 pub async fn remove_tree(location: &Location) -> Result<(), TransferError> {
-    // Opening as a target rejects the file system root.
-    location.open_target()?;
+    // Opening as a target rejects the file system root, and finds a directory that was never committed.
+    location.open_target()?.remove_all().await?;
     location.open()?.remove_all().await
+}
+
+/// Removes Fluvial's files from the mirror of this job, by a pass from no source. Other people's files stay.
+///
+/// # Errors
+/// As [`copy()`].
+pub async fn remove_mirror(
+    job: &str,
+    location: &Location,
+    previous: Option<Root>,
+    ctx: CopyContext,
+) -> Result<(), TransferError> {
+    let (journal, mode) = (ctx.journal.clone(), Mode::Mirror { previous, max_delete: Some(u64::MAX) });
+    let report = copy(CopyJob { mode, ..CopyJob::new(job, Vec::new(), location.clone()) }, ctx).await?;
+    let target = location.open_in_place()?;
+    if report.foreign.is_empty() && target.verify_detail() == Detail::Tags {
+        // The marker of the top directory, if there is one. A real directory may be the user's.
+        let _ = target.remove(&RelativePath::root()).await;
+    }
+    forget(job, &journal).await
 }

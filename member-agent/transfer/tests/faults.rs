@@ -192,7 +192,7 @@ async fn unexpected_file_in_target_fails_verification() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_changes_once_is_copied_in_its_last_version() {
+async fn a_changed_file_is_copied_whole_and_a_new_one_is_left_to_the_next_pass() {
     let bench = Bench::new();
     make_tree(&bench.path("source"));
     let (source, target) = (local(&bench.path("source")), local(&bench.path("target")));
@@ -202,13 +202,13 @@ async fn a_source_that_changes_once_is_copied_in_its_last_version() {
         if path.as_str() == "large/odd" && offset == 4 << 20 && times.fetch_add(1, Ordering::SeqCst) == 0 {
             write(&root, "large/odd", &bytes(9, (13 << 20) + 17), 0o644, 99);
             write(&root, "added", b"new", 0o644, 99);
-            fs::remove_file(root.join("order.c")).unwrap();
         }
     });
     let backend = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));
     let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
     let job = job("1", source, target.clone());
     copy_between(job, bench.context(), mounts, target.open_target().unwrap()).await.unwrap();
+    fs::remove_file(bench.path("source/added")).unwrap();
     assert_same(&bench.path("source"), &bench.path("target"));
 }
 
@@ -229,9 +229,32 @@ async fn constantly_changing_source_fails_naming_the_path() {
     let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
     let refused =
         copy_between(job("1", source, target.clone()), bench.context(), mounts, target.open_target().unwrap()).await;
-    let Err(TransferError::SourceChanged { paths }) = refused else { panic!("{refused:?}") };
-    assert_eq!(paths, [RelativePath::parse("plain.txt").unwrap()]);
+    let Err(TransferError::Incomplete { what }) = refused else { panic!("{refused:?}") };
+    assert!(what.starts_with("1 failed: \"plain.txt\" (it changed"), "{what}");
     discard("1", &target, &bench.journal()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_may_vanish_during_a_copy_but_not_most_of_them() {
+    for (vanishing, fails) in [(2, false), (6, true)] {
+        let bench = Bench::new();
+        let root = bench.path("source");
+        (0..10).for_each(|number| write(&root, &number.to_string(), b"1", 0o644, 1));
+        let (source, target) = (local(&root), local(&bench.path("target")));
+        let vanish: Hook = Box::new(move |path, _| {
+            if path.as_str().parse::<u64>().unwrap() < vanishing {
+                fs::remove_file(root.join(path.as_str())).unwrap();
+            }
+        });
+        let backend = Arc::new(Wrapped::new(source.open().unwrap(), vanish, nothing()));
+        let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
+        match copy_between(job("1", source, target.clone()), bench.context(), mounts, target.open_target().unwrap())
+            .await
+        {
+            Ok(report) => assert_eq!((fails, report.totals.files, report.files.left_out), (false, 8, 2)),
+            Err(error) => assert!(fails && matches!(error, TransferError::SourceChanged { .. }), "{error:?}"),
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

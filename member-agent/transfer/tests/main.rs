@@ -9,6 +9,8 @@ mod copies;
 mod directories;
 mod faults;
 mod in_place;
+mod mirror_model;
+mod mirrors;
 mod object_stores;
 mod quirks;
 mod resume;

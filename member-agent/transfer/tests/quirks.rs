@@ -99,7 +99,10 @@ async fn options_are_sent_or_rejected_with_a_hint() {
         [("InvalidObjectState", "archived"), ("RequestTimeTooSkewed", "clocks"), ("ExpiredToken", "credentials")]
     {
         let proxy = Proxy::start(minio.port, move |asked| if asked.object() { error(403, code) } else { Act::Pass });
-        let refused = scanned(minio.location_at(proxy.port, "x")).await.unwrap_err().to_string();
+        let refused = match scanned(minio.location_at(proxy.port, "x")).await {
+            Ok(found) if expected == "archived" => found.skipped.line(),
+            other => other.unwrap_err().to_string(),
+        };
         assert!(refused.contains(code) && refused.contains(expected), "{refused}");
     }
 }
@@ -113,7 +116,9 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
     copy(job("1", local(&bench.path("source")), minio.location("x")), bench.context()).await.unwrap();
     // MinIO refuses to store such keys, so the proxy adds them.
     let keys = ["z", "a/b", "a//b", "out/", "vanished", "a", "out/x", "out"]
-        .map(|key| format!("<Contents><Key>x/{key}</Key><ETag>old</ETag><Size>1</Size></Contents>"))
+        .map(|key| {
+            format!("<Contents><Key>x/{key}</Key><ETag>old</ETag><Size>{}</Size></Contents>", u8::from(key != "out"))
+        })
         .concat();
     for namespace in ["", r#" xmlns="http://doc.s3.amazonaws.com/2006-03-01""#] {
         let page = format!("<?xml version='1.0'?><ListBucketResult{namespace}>{keys}</ListBucketResult>");

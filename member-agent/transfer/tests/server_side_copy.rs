@@ -52,7 +52,7 @@ const LINKS: usize = 2;
 async fn copy_within_one_store_is_server_side() {
     let minio = Minio::start();
     let seen = copied(&minio, true, Verify::Checksum, |_| Act::Pass).await;
-    assert_eq!((seen.gets, seen.copies), (LINKS, FILES));
+    assert_eq!((seen.gets, seen.copies), (0, FILES));
     assert_eq!(seen.report.bytes_server_side, seen.report.totals.bytes);
     // With `ReadBack`, everything is still read back.
     let seen = copied(&minio, true, Verify::ReadBack, |_| Act::Pass).await;

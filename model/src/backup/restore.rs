@@ -98,7 +98,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     }
     let cluster = Some(repository.spec.cluster.clone()).filter(|cluster| !cluster.is_empty());
     let what = format!("repository {}", repository.metadata.name);
-    let source = Source { endpoints: vec![endpoint], cluster, root: None, maybe_shared: false, what };
+    let source = Source { endpoints: vec![endpoint], cluster, root: None, maybe_shared: false, is_mirror: false, what };
     // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
     // agent.
     let route = match route::direct(&[source], &storage, inputs.clusters) {
@@ -131,6 +131,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
             verify: MigrateVerify::default(),
             streams: spec.parallelism.unwrap_or(DEFAULT_STREAMS),
             cancel: false,
+            pass: None,
         },
         snapshot: if spec.snapshot.is_empty() { "latest".to_owned() } else { spec.snapshot.clone() },
         origin: (namespace.to_owned(), name.to_owned()),
@@ -252,6 +253,7 @@ fn complete(
         bytes: version.totals.bytes,
         files: version.totals.files,
         state: HomeState::Ready,
+        mirror: false,
         verified_time: inputs.now,
         operation: inputs.operation.metadata.uid.clone(),
     };
@@ -266,7 +268,7 @@ fn complete(
             // A Storage holds one version, so an older home there is removed.
             let others = known.homes.into_iter().filter(|other| other.uri != home.uri);
             let retire = |other: Home| {
-                if other.storage == home.storage && !copies::holds_source(&other, &dataset) {
+                if other.storage == home.storage && !other.mirror && !copies::holds_source(&other, &dataset) {
                     Home { state: HomeState::Removing, ..other }
                 } else {
                     other

@@ -220,6 +220,9 @@ fn restored(catalog: Option<String>) -> RestoreReport {
         problem: None,
         unchanged_bytes: 0,
         endpoint: None,
+        kept: false,
+        pass: 0,
+        result: None,
     };
     RestoreReport {
         copy,

@@ -25,6 +25,8 @@ pub struct Inputs<'a> {
     pub reports: &'a BTreeMap<(String, String), &'a StoredReport>,
     /// Names of unfinished migrations of the dataset.
     pub migrations: &'a [String],
+    /// Names of its unfinished syncs, verifications and cutovers.
+    pub syncs: &'a [String],
     /// The mounts of the dataset.
     pub mounts: &'a [&'a DatasetMount],
     /// The runtimes of the same name on the hub, in order of precedence.

@@ -11,8 +11,9 @@ use jiff::{SignedDuration, Timestamp};
 use crate::endpoint::mount_endpoints;
 pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, REQUESTED, every};
 use crate::kinds::dataset::scanned;
+use crate::kinds::operation::{OperationStatus, RequestedScan};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus};
-use crate::meta::ConditionStatus;
+use crate::meta::Condition;
 
 /// How the value of [`REQUESTED`] begins when a DataLoad has set it.
 pub const BY_LOAD: &str = "load ";
@@ -20,6 +21,8 @@ pub const BY_LOAD: &str = "load ";
 pub const BY_HUB_RESTORE: &str = "restored-";
 /// The condition of a dataset whose sources are polled because they were empty or missing.
 pub const AWAITING_FILES: &str = "AwaitingFiles";
+/// How long an operation that has not started may rely on its scan.
+const SCAN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 
 /// The request ID of the scan that is due now; `None` if none is due.
 #[must_use]
@@ -27,7 +30,12 @@ pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
     due(dataset).filter(|due| *due <= now)?;
     let since = dataset.status.as_ref().and_then(|status| status.scanned_time);
     let since = since.map(|time| time.to_string()).unwrap_or_default();
-    Some(format!("{since}/{}", requested(dataset)))
+    let by_operations = dataset.status.as_ref().map(|status| status.scans_requested).filter(|count| *count > 0);
+    Some(format!(
+        "{since}/{}{}",
+        requested(dataset),
+        by_operations.map(|count| format!("/{count}")).unwrap_or_default()
+    ))
 }
 
 /// When [`request`] starts returning a scan if the dataset does not change; `None` if never.
@@ -36,7 +44,10 @@ pub fn due(dataset: &Dataset) -> Option<Timestamp> {
     const IMMEDIATELY: Option<Timestamp> = Some(Timestamp::MIN);
     let Some(status) = &dataset.status else { return IMMEDIATELY };
     let unknown = status.observed_generation != dataset.metadata.generation || status.root.is_none();
-    if unknown || requested(dataset) != status.rescan_handled {
+    // A scan that an operation asked for and that failed is polled like any other.
+    let is_asked_for = status.scans_requested > status.scans_answered
+        || (status.scans_requested > 0 && status.listing_changes.is_some());
+    if unknown || is_asked_for || requested(dataset) != status.rescan_handled {
         return IMMEDIATELY;
     }
     let after = |rest: SignedDuration| status.scanned_time.and_then(|time| time.checked_add(rest).ok());
@@ -92,22 +103,83 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
     news
 }
 
-/// Why an operation must wait before it takes a home for the current version: a scan is about to show whether the sources
-/// have changed since. If the sources cannot be scanned, the homes are the newest data that there is.
-#[must_use]
-pub fn awaited_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
-    pending_scan(status, clusters).filter(|_| status.homes.iter().any(|home| status.is_current(home)))
+/// Has the sources scanned for an operation that might otherwise take an old copy for the current version. Returns why it
+/// waits. If the sources cannot be scanned, the copies are the newest data that there is, and the operation's remark says so.
+pub fn scan_first(
+    operation: &mut OperationStatus,
+    status: &mut DatasetStatus,
+    clusters: &BTreeMap<String, Cluster>,
+    now: Timestamp,
+) -> Option<String> {
+    // An operation may have been queued for hours since.
+    operation.scan.take_if(|scan| scan.answered_time.is_some_and(|time| now.duration_since(time) > SCAN_VALIDITY));
+    let scanner = scanner(status, clusters).map(str::to_owned);
+    let scan = operation.scan.get_or_insert_with(|| {
+        status.scans_requested += u64::from(scanner.is_ok());
+        RequestedScan { number: status.scans_requested, ..RequestedScan::default() }
+    });
+    if scan.answered_time.is_some() {
+        return None;
+    }
+    let problem = match scanner {
+        Ok(scanner) if status.scans_answered < scan.number => {
+            return Some(format!("waiting until {scanner} has listed the dataset's sources"));
+        }
+        Ok(_) => scanned_condition(status).filter(|_| !status.is_scanned()).map(|it| it.message.clone()),
+        Err(why) => Some(why),
+    };
+    (scan.answered_time, scan.remark) = (Some(now), Some(version_remark(status, problem.as_deref())));
+    None
+}
+
+/// Says which version an operation has taken from a copy, and when the sources had it.
+pub(crate) fn version_remark(status: &DatasetStatus, problem: Option<&str>) -> String {
+    let root: String = status.root.iter().flat_map(|root| root.chars().take(12)).collect();
+    let copied = || {
+        status.homes.iter().filter(|home| Some(&home.root) == status.root.as_ref()).map(|home| home.verified_time).min()
+    };
+    // Sources that are unexpectedly empty are still scanned, but have not had this version since.
+    let scanned = status.scanned_time.filter(|_| status.is_scanned() || awaiting_files_since(status).is_none());
+    let time = scanned.or_else(copied).map_or_else(|| "an unknown time".to_owned(), |time| format!("{time:.0}"));
+    match problem {
+        None => format!("the sources had version {root} at {time}"),
+        Some(why) => format!("took version {root} of {time}, because the sources could not be listed ({why})"),
+    }
+}
+
+fn scanned_condition(status: &DatasetStatus) -> Option<&Condition> {
+    status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)
+}
+
+/// The cluster that would scan the sources now, or why none would.
+fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Result<&'a str, String> {
+    if let Some(engine) = status.engines.iter().find(|engine| engine.source && !engine.ready) {
+        return Err(format!("{} is not ready", engine.name));
+    }
+    if let Some(never) =
+        scanned_condition(status).filter(|it| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*it.reason))
+    {
+        return Err(never.message.clone());
+    }
+    let name = status.source_cluster.as_deref().ok_or("no cluster has ever listed them")?;
+    match clusters.get(name).map(Cluster::state) {
+        Some(ClusterState::Ready | ClusterState::Suspect) => Ok(name),
+        _ => Err(format!("cluster {name} is not connected")),
+    }
 }
 
 /// What an operation would wait for if it needs the reported changes; `None` if there are none, or they cannot be scanned.
 #[must_use]
 pub fn pending_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
-    let is_readable =
-        status.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True);
-    let is_engine_down = status.engines.iter().any(|engine| engine.source && !engine.ready);
-    let scanner = clusters.get(status.source_cluster.as_ref()?).filter(|it| it.state() == ClusterState::Ready)?;
-    (has_pending_change(status) && is_readable && !is_engine_down)
-        .then(|| format!("waiting until {} has listed the changes to the dataset's sources", scanner.metadata.name))
+    let scanner = scanner(status, clusters).ok().filter(|_| has_pending_change(status) && status.is_scanned())?;
+    Some(format!("waiting until {scanner} has listed the changes to the dataset's sources"))
+}
+
+/// Why a pass waits for a scan that is under way, whose older listing would otherwise count as the newer one.
+pub(crate) fn running_scan(dataset: &Dataset, clusters: &BTreeMap<String, Cluster>, now: Timestamp) -> Option<String> {
+    let status = dataset.status.as_ref().filter(|status| status.is_scanned() && status.listing_changes.is_some())?;
+    let scanner = request(dataset, now).and(scanner(status, clusters).ok())?;
+    Some(format!("waiting until {scanner} has listed the dataset's sources"))
 }
 
 /// Whether finding no files at the sources is a fault. The mount point of a volume that is not mounted is an empty
@@ -128,6 +200,7 @@ pub(super) fn begin(status: &mut DatasetStatus) {
 
 /// Records the end of the running scan.
 pub(super) fn end(status: &mut DatasetStatus) {
+    status.scans_answered = status.scans_requested;
     if let Some(changes) = status.listing_changes.take() {
         status.listed_changes = changes;
     }

@@ -214,6 +214,7 @@ mod tests {
             mounts: &mounts.iter().collect::<Vec<_>>(),
             runtimes: &[&runtime],
             now: jiff::Timestamp::UNIX_EPOCH,
+            syncs: &[],
         });
         dataset.status.insert(next.status).engines.iter().map(|engine| engine.cluster.clone()).collect()
     }

@@ -85,6 +85,7 @@ impl World {
             migrations: &[],
             mounts: &mounts,
             now: self.now,
+            syncs: &[],
         })
     }
 
@@ -111,6 +112,7 @@ impl World {
                 problem: None,
                 skipped: String::new(),
                 top_mode: None,
+                files: None,
             }),
         );
         self.dataset.status = Some(self.plan().status);
@@ -178,6 +180,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
             problem: Some(problem),
             skipped: String::new(),
             top_mode: None,
+            files: None,
         }),
     );
     assert_eq!(work_by_cluster(&world.plan()).len(), 2);
@@ -193,6 +196,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
             problem: None,
             skipped: String::new(),
             top_mode: None,
+            files: None,
         }),
     );
     let next = world.plan();
@@ -217,6 +221,7 @@ fn unreadable_source_fails_with_each_agents_error() {
             problem: Some(problem),
             skipped: String::new(),
             top_mode: None,
+            files: None,
         }),
     );
     let status = world.plan().status;
@@ -242,6 +247,7 @@ fn only_the_owning_cluster_scans_files_in_a_storage() {
             problem: Some(problem),
             skipped: String::new(),
             top_mode: None,
+            files: None,
         }),
     );
     assert_eq!(work_by_cluster(&world.plan()), [scan], "no other cluster is assigned the scan");
@@ -296,6 +302,7 @@ fn scan_finds(world: &mut World, root: &str, files: u64) -> Plan {
             problem: None,
             skipped: String::new(),
             top_mode: None,
+            files: None,
         }),
     );
     let next = world.plan();
@@ -401,6 +408,7 @@ fn failed_rescan_keeps_the_version() {
             problem,
             skipped: String::new(),
             top_mode: None,
+            files: None,
         }),
     );
     let status = world.plan().status;
@@ -504,6 +512,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
         state: HomeState::Removing,
         verified_time: Timestamp::UNIX_EPOCH,
         operation: String::new(),
+        mirror: false,
     };
     world.dataset.status.as_mut().unwrap().homes.push(home);
     let next = world.plan();
@@ -636,8 +645,15 @@ fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
         let request = rescan::request(&world.dataset, world.now).unwrap();
         let totals = Totals { files, ..Totals::default() };
         let found = Some(Version { root: root.into(), totals, digested: false });
-        let report =
-            ScanReport { generation: 1, request, found, problem: None, skipped: String::new(), top_mode: None };
+        let report = ScanReport {
+            generation: 1,
+            request,
+            found,
+            problem: None,
+            skipped: String::new(),
+            top_mode: None,
+            files: None,
+        };
         world.add_report("a", "scan", Report::Scan(report));
         let next = world.plan();
         assert!(next.assignments.is_empty());
@@ -658,7 +674,7 @@ fn first_scan_moves_on_from_a_cluster_that_cannot_reach_the_server() {
     let mut world = World::new("s3://bucket/x", &["a", "b"]);
     let problem = Some(Problem { reason: Problem::UNREACHABLE.into(), message: "no route".into(), retrying: true });
     let (request, skipped) = ("/".to_owned(), String::new());
-    let report = ScanReport { generation: 1, request, found: None, problem, skipped, top_mode: None };
+    let report = ScanReport { generation: 1, request, found: None, problem, skipped, top_mode: None, files: None };
     world.add_report("a", "scan", Report::Scan(report));
     world.scanned_by("b");
     assert_eq!(world.dataset.status.unwrap().source_cluster.as_deref(), Some("b"));

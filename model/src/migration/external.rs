@@ -43,7 +43,14 @@ fn with_secrets_of(namespace: &str, options: &[EncryptOption]) -> Vec<EncryptOpt
 /// The external source of an import.
 pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
     let endpoints = vec![endpoint(operation, operation.spec.from.external_storage.as_ref()?)?];
-    Some(Source { endpoints, cluster: None, root: None, maybe_shared: false, what: "the location".to_owned() })
+    Some(Source {
+        endpoints,
+        cluster: None,
+        root: None,
+        maybe_shared: false,
+        is_mirror: false,
+        what: "the location".to_owned(),
+    })
 }
 
 /// The target as a synthetic Storage; `None` if the target is a real Storage.
@@ -63,7 +70,7 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     }
     let path = into.path.trim_matches('/');
     // The deepest mount that contains the path owns it.
-    let mounts = dataset.spec.readable_mounts().into_iter();
+    let mounts = dataset.readable_sources().into_iter();
     let above = mounts.filter_map(|(mount, uri)| Some((below(path, mount.tree_path())?.to_owned(), mount, uri)));
     let Some((rest, mount, uri)) = above.max_by_key(|(_, mount, _)| mount.tree_path().len()) else {
         return Err(format!("no mount of the dataset contains the path /{path}"));
@@ -77,7 +84,10 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     let spec = StorageSpec {
         cluster: owner.filter(|_| uri.is_local()).unwrap_or_default(),
         uri: uri.to_string(),
-        encrypt_options: with_secrets_of(&dataset.metadata.namespace, &mount.encrypt_options),
+        encrypt_options: match dataset.cutover() {
+            Some(_) => mount.encrypt_options,
+            None => with_secrets_of(&dataset.metadata.namespace, &mount.encrypt_options),
+        },
         options: mount.options,
         ..StorageSpec::default()
     };

@@ -1,6 +1,10 @@
 //! The migration's state machine, transition by transition.
 
-use jiff::SignedDuration;
+mod passes;
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
 use proptest::prelude::*;
 
 use super::*;
@@ -8,10 +12,10 @@ use crate::desired::Work;
 use crate::kinds::datamigrate::{DataEnd, DataMigrateSpec, DatasetRef, ExternalStorage, StorageRef};
 use crate::kinds::link::LinkSpec;
 use crate::kinds::{
-    ClusterSpec, ClusterState, ClusterStatus, DatasetSpec, DatasetStatus, EncryptOption, Mount, SecretKeySelector,
-    StorageSpec, Window,
+    Cluster, ClusterSpec, ClusterState, ClusterStatus, DataMigrate, Dataset, DatasetSpec, DatasetStatus, EncryptOption,
+    Home, HomeState, Link, Mount, Progress, SecretKeySelector, Storage, StorageSpec, Window,
 };
-use crate::report::{Problem, Totals};
+use crate::report::{MigratePhase, MigrateReport, Problem, Totals, Version};
 
 struct World {
     operation: DataMigrate,
@@ -50,7 +54,7 @@ fn world() -> World {
                 dataset: Some(DatasetRef { name: "d".into(), ..DatasetRef::default() }),
                 ..DataEnd::default()
             },
-            to: DataEnd { storage: Some(StorageRef { name: "st".into() }), ..DataEnd::default() },
+            to: DataEnd { storage: Some(StorageRef { name: "st".into(), path: String::new() }), ..DataEnd::default() },
             ..DataMigrateSpec::default()
         },
     );
@@ -88,6 +92,7 @@ impl World {
             not_served: None,
             dependency_state: None,
             now: NOW,
+            neighbours: &[],
         }
     }
 
@@ -184,7 +189,7 @@ fn export_does_not_create_a_home() {
     assert_eq!((cluster.as_str(), work.target.uri.to_string().as_str()), ("a", "s3://theirs/set"));
     assert!(work.target.secrets.values().all(|secret| secret.namespace == "default"), "{:?}", work.target);
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("full"))));
-    assert_eq!((next.status.operation.phase, next.cut_over), (OperationPhase::Complete, None));
+    assert_eq!((next.status.operation.phase, next.dataset), (OperationPhase::Complete, None));
     world.operation.status = None;
     // The credentials and the data are in different clusters, so no agent reaches both ends.
     world.operation.spec.to = outside("b");
@@ -223,7 +228,7 @@ fn import_writes_to_the_mount_that_contains_the_path() {
     world.operation.spec.to.dataset = Some(DatasetRef { name: "d".into(), ..DatasetRef::default() });
     let (cluster, work) = world.started();
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("theirs"))));
-    assert_eq!((next.status.operation.phase, next.cut_over), (OperationPhase::Complete, None));
+    assert_eq!((next.status.operation.phase, next.dataset), (OperationPhase::Complete, None));
     world.operation.status = Some(next.status);
     let listed = external::arrived(&world.operation, OperationPhase::Executing, &world.dataset).unwrap();
     assert!(listed.source_changes > listed.listed_changes, "the sources are rescanned");
@@ -263,7 +268,7 @@ fn a_dry_run_plans_and_copies_nothing() {
     let mut world = world();
     world.operation.spec.dry_run = true;
     let next = step(&world.inputs(None, None));
-    assert_eq!((next.status.operation.phase, next.assignment, next.cut_over), (OperationPhase::Complete, None, None));
+    assert_eq!((next.status.operation.phase, next.assignment, next.dataset), (OperationPhase::Complete, None, None));
     assert_eq!(next.status.plan.map(|p| (p.bytes, p.files)), Some((100, 2)));
 }
 
@@ -276,29 +281,9 @@ fn a_finished_copy_becomes_a_home_and_the_operation_ends_at_once() {
         (next.status.operation.phase, next.status.root.as_deref(), next.assignment),
         (OperationPhase::Complete, Some("full"), None)
     );
-    let homes = next.cut_over.unwrap().homes;
+    let homes = next.dataset.unwrap().homes;
     assert_eq!(homes.len(), 1);
     assert_eq!((homes[0].storage.as_str(), homes[0].cluster.as_str(), homes[0].state), ("st", "b", HomeState::Ready));
-}
-
-#[test]
-fn a_home_is_not_taken_for_current_while_a_change_can_be_scanned() {
-    let mut world = world();
-    let (cluster, work) = world.started();
-    let homes = step(&world.inputs(Some((&cluster, &work)), Some(&done("listed")))).cut_over.unwrap().homes;
-    world.operation.status = None;
-    let mut phase = |source_changes, readable, scanner| {
-        let status = world.dataset.status.as_mut().unwrap();
-        (status.homes, status.source_changes) = (homes.clone(), source_changes);
-        let condition = serde_json::json!({ "type": scanned::CONDITION, "status": readable });
-        status.conditions = vec![serde_json::from_value(condition).unwrap()];
-        world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = scanner;
-        step(&world.inputs(None, None)).status.operation.phase
-    };
-    assert_eq!(phase(0, "True", ClusterState::Ready), OperationPhase::Complete);
-    assert_eq!(phase(1, "True", ClusterState::Ready), OperationPhase::Pending);
-    assert_eq!(phase(1, "False", ClusterState::Ready), OperationPhase::Complete);
-    assert_eq!(phase(1, "True", ClusterState::Unreachable), OperationPhase::Complete);
 }
 
 #[test]
@@ -311,16 +296,17 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
             storage_uid: String::new(),
             cluster: "a".into(),
             uri: "file:///home".into(),
-            root: "listed".into(),
+            root: "older".into(),
             bytes: 100,
             files: 2,
             state: HomeState::Ready,
             verified_time: NOW,
             operation: String::new(),
+            mirror: false,
         };
         world.dataset.status.as_mut().unwrap().homes.push(other);
         let (cluster, work) = world.started();
-        let homes = step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).cut_over.unwrap().homes;
+        let homes = step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).dataset.unwrap().homes;
         let state = homes.iter().find(|h| h.storage == "elsewhere").map(|h| h.state);
         assert_eq!(state, Some(expected), "{mode:?}");
     }
@@ -333,7 +319,7 @@ fn a_copy_of_a_home_with_another_root_is_removed_and_the_operation_fails() {
     work.root = Some("expected".into());
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("other"))));
     let (_, cancelled) = next.assignment.clone().unwrap();
-    assert!(cancelled.cancel && next.cut_over.is_none());
+    assert!(cancelled.cancel && next.dataset.is_none());
     world.operation.status = Some(next.status);
     let end = step(&world.inputs(Some((&cluster, &cancelled)), Some(&report(MigratePhase::Discarded))));
     assert_eq!((end.status.operation.phase, end.status.operation.reason.as_str()), (OperationPhase::Failed, "Corrupt"));
@@ -406,9 +392,9 @@ proptest! {
             };
             if before.operation.phase.is_final() {
                 prop_assert_eq!(next.status.operation.phase, before.operation.phase);
-                prop_assert!(next.cut_over.is_none());
+                prop_assert!(next.dataset.is_none());
             }
-            prop_assert!(next.cut_over.is_none() || phase == MigratePhase::Done);
+            prop_assert!(next.dataset.is_none() || phase == MigratePhase::Done);
             world.operation.status = Some(next.status);
             assigned = next.assignment;
         }
@@ -477,6 +463,7 @@ fn home(storage: &str, root: &str) -> Home {
         state: HomeState::Ready,
         verified_time: NOW,
         operation: String::new(),
+        mirror: false,
     }
 }
 
@@ -490,9 +477,12 @@ fn copy_of_a_replaced_source_does_not_become_the_current_version() {
     (status.root, status.homes) = (Some("new".into()), vec![home("current", "new"), home("outdated", "older")]);
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("old"))));
     assert!(next.status.operation.message.contains("has a newer version"), "{}", next.status.operation.message);
-    let CutOver { homes, version } = next.cut_over.unwrap();
+    let DatasetStatus { homes, root, .. } = next.dataset.unwrap();
     let states: Vec<_> = homes.iter().map(|home| home.state).collect();
-    assert_eq!((version, &states[..]), (None, &[HomeState::Ready, HomeState::Removing, HomeState::Ready][..]));
+    assert_eq!(
+        (root.as_deref(), &states[..]),
+        (Some("new"), &[HomeState::Ready, HomeState::Removing, HomeState::Ready][..])
+    );
 }
 
 #[test]
@@ -500,11 +490,12 @@ fn copy_of_a_home_does_not_undo_a_later_scan() {
     let mut world = world();
     let (cluster, mut work) = world.started();
     work.root = Some("listed".into());
-    let version =
-        |world: &World| step(&world.inputs(Some((&cluster, &work)), Some(&done("listed")))).cut_over.unwrap().version;
-    assert!(version(&world).is_some());
+    let version = |world: &World| {
+        step(&world.inputs(Some((&cluster, &work)), Some(&done("listed")))).dataset.unwrap().root.unwrap()
+    };
+    assert_eq!(version(&world), "listed");
     world.dataset.status.as_mut().unwrap().root = Some("rescanned".into());
-    assert_eq!(version(&world), None);
+    assert_eq!(version(&world), "rescanned");
 }
 
 #[test]
@@ -516,10 +507,10 @@ fn running_migration_follows_edits_and_needs_a_copy_on_the_new_server() {
     let done_at = |server: &str| MigrateReport { endpoint: Some(server.into()), ..done("full") };
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done_at(""))));
     let (_, edited) = next.assignment.unwrap();
-    assert_eq!((edited.target.server(), &edited.target.uri, next.cut_over), ("https://new", &work.target.uri, None));
+    assert_eq!((edited.target.server(), &edited.target.uri, next.dataset), ("https://new", &work.target.uri, None));
     assert_eq!(edited.sources[0].options["skip_unsupported"], "true");
     let next = step(&world.inputs(Some((&cluster, &edited)), Some(&done_at("https://new"))));
-    assert!(next.cut_over.unwrap().version.is_some());
+    assert_eq!(next.dataset.unwrap().root.unwrap(), "full");
 }
 
 #[test]
@@ -529,13 +520,13 @@ fn empty_copy_of_a_directory_that_had_files_is_refused() {
     let mut empty = done("empty");
     empty.version.as_mut().unwrap().totals = Totals::default();
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&empty)));
-    assert_eq!((next.status.operation.reason.as_str(), next.cut_over), ("SourceEmpty", None));
+    assert_eq!((next.status.operation.reason.as_str(), next.dataset), ("SourceEmpty", None));
     let to = std::mem::take(&mut world.operation.spec.to);
     let export = step(&world.inputs(Some((&cluster, &work)), Some(&empty)));
     assert_eq!(export.status.operation.reason, "SourceEmpty", "also without a Storage");
     world.operation.spec.to = to;
     world.dataset.spec.access_modes = vec!["ReadWriteMany".into()];
-    assert!(step(&world.inputs(Some((&cluster, &work)), Some(&empty))).cut_over.is_some());
+    assert!(step(&world.inputs(Some((&cluster, &work)), Some(&empty))).dataset.is_some());
 }
 
 #[test]
@@ -564,5 +555,5 @@ fn move_keeps_a_home_that_holds_a_source() {
     world.dataset.spec.mounts[0].mount_point = format!("{}/train", old.uri);
     world.dataset.status.as_mut().unwrap().homes.push(old.clone());
     let (cluster, work) = world.started();
-    assert_eq!(step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).cut_over.unwrap().homes[0], old);
+    assert_eq!(step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).dataset.unwrap().homes[0], old);
 }

@@ -117,7 +117,7 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
         (id @ ("cluster" | "clusters" | "dataset" | "datasets" | "kind" | "namespace" | "repository" | "users"), _) => {
             id
         }
-        ("to", ["migrate" | "restore"]) => "storage",
+        ("to", ["migrate" | "restore" | "sync" | "cutover"]) => "storage",
         ("id", ["hub", "remove"]) => "hub",
         ("what", ["unmount"]) => "mounts",
         ("place", ["dataset", _]) => "dataset",

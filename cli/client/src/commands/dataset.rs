@@ -25,6 +25,7 @@ use self::common::{options_secret, wait_for_scan};
 pub(crate) use self::common::{path, scanned, totals};
 pub(crate) use self::mounts::location_uri;
 use super::options::{self, Options, SplitOptions};
+use super::report;
 use crate::args::{Namespace, duration, pair};
 use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
@@ -42,6 +43,14 @@ pub enum Command {
     Diff(tree::Diff),
     /// List the sources again and record a new version if they changed.
     Rescan(Rescan),
+    /// List everything that the last scan left out or found unreadable, with the reason.
+    Report {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: report::Form,
+    },
     /// Empty the caches of a dataset's external engines. They restart, and Vineyard loses its objects.
     Free {
         name: String,
@@ -149,6 +158,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Unshare(arguments) => share::unshare(&client::connect(kubeconfig).await?, arguments).await,
         Command::SetSource(arguments) => change::set_source(&client::connect(kubeconfig).await?, arguments).await,
         Command::Rename(arguments) => change::rename(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Report { name, namespace, output } => {
+            let client = client::connect(kubeconfig).await?;
+            report::print(&client, &[path(namespace.of(&client), &name)?], output).await
+        }
         Command::Rescan(arguments) => rescan(&client::connect(kubeconfig).await?, arguments).await,
     }
 }

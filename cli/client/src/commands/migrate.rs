@@ -10,13 +10,19 @@ use fluvial_api::kinds::{
     OperationStatus, StorageRef,
 };
 use fluvial_api::resource::Resource as _;
+use fluvial_base::transfer::Changes;
+use http::Method;
 use kube::Client;
+use serde_json::json;
 
-use super::operation;
 use super::progress::{CommonStatus, Progress};
+use super::{operation, report};
 use crate::client;
 use crate::kinds::in_path;
 use crate::output;
+
+/// A dry run lists source and target.
+const DRY_RUN_TIMEOUT: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
@@ -62,6 +68,17 @@ pub struct Arguments {
     to: String,
     #[arg(long, value_enum, default_value_t)]
     mode: Mode,
+    #[command(flatten)]
+    copy: CopyArgs,
+    #[command(flatten)]
+    schedule: operation::ScheduleArgs,
+    #[command(flatten)]
+    start: operation::StartArgs,
+}
+
+/// The arguments of all commands that copy a dataset.
+#[derive(Debug, Args)]
+pub(super) struct CopyArgs {
     /// How the copy is verified.
     #[arg(long, value_enum, default_value_t)]
     verify: Verify,
@@ -71,86 +88,86 @@ pub struct Arguments {
     /// The cost limit, computed from the prices of the Links on the route.
     #[arg(long, value_name = "AMOUNT")]
     max_cost: Option<f64>,
-    /// Only show the route, the size and the alternatives considered. --timeout then defaults to 60s.
-    #[arg(long, conflicts_with_all = ["wait", "name"])]
+    /// How many files may have left the source. With more, a sync stops and a migration keeps the previous copy.
+    /// Default: half.
+    #[arg(long, value_name = "N")]
+    max_delete: Option<u64>,
+    /// Only show what would be added, changed and removed, with its route and cost. --timeout then defaults to 1h.
+    #[arg(long, conflicts_with = "name")]
     dry_run: bool,
-    #[command(flatten)]
-    schedule: operation::ScheduleArgs,
-    #[command(flatten)]
-    start: operation::StartArgs,
 }
 
-/// The parameters of a new migration.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CreateParams {
-    pub dataset: String,
-    pub to: String,
-    pub mode: MigrateMode,
-    pub verify: MigrateVerify,
-    pub parallelism: Option<u32>,
-    pub max_cost: Option<f64>,
-    pub priority: Option<i32>,
-    pub dry_run: bool,
-    pub schedule: operation::ScheduleArgs,
-    /// Generated from the dataset's name if empty.
-    pub name: String,
+impl CopyArgs {
+    pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+        let Self { verify, parallelism, max_cost, max_delete, dry_run } = *self;
+        let ttl_seconds_after_finished = dry_run.then_some(operation::DRY_RUN_TTL_SECONDS);
+        DataMigrateSpec {
+            verify: verify.into(),
+            parallelism,
+            max_cost,
+            max_delete,
+            dry_run,
+            ttl_seconds_after_finished,
+            ..spec
+        }
+    }
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
-    let request = CreateParams {
-        dataset: arguments.dataset,
-        to: arguments.to,
-        mode: arguments.mode.into(),
-        verify: arguments.verify.into(),
-        parallelism: arguments.parallelism,
-        max_cost: arguments.max_cost,
-        priority: arguments.start.priority,
-        dry_run: arguments.dry_run,
-        schedule: arguments.schedule,
-        name: arguments.start.name.clone().unwrap_or_default(),
-    };
-    let created = create(&client, &namespace, &request).await?;
-    let name = created.metadata.name.clone();
-    if arguments.dry_run {
-        let named = (&DataMigrate::INFO, namespace.as_str(), name.as_str());
-        let planned = operation::plan(&client, named, arguments.start.timeout).await?;
-        let planned = serde_json::from_value(planned).context("reading the hub's response")?;
-        return show_plan(&planned, arguments.start.output);
-    }
-    let created = serde_json::to_value(&created).context("writing the operation")?;
-    operation::report_created(&client, (&DataMigrate::INFO, &namespace, &name), &created, &arguments.start).await
+    let spec = arguments.copy.apply(spec(&arguments.dataset, Some(&arguments.to), None, arguments.mode.into()));
+    start(kubeconfig, spec, &arguments.schedule, &arguments.start).await
 }
 
-/// Creates a DataMigrate.
-///
-/// # Errors
-/// If the API call fails.
-pub(crate) async fn create(client: &Client, namespace: &str, request: &CreateParams) -> Result<DataMigrate> {
-    let dataset = Some(DatasetRef { name: request.dataset.clone(), ..DatasetRef::default() });
-    let (policy, schedule, trigger) = request.schedule.fields();
-    let spec = DataMigrateSpec {
-        from: DataEnd { dataset, ..DataEnd::default() },
-        to: DataEnd { storage: Some(StorageRef { name: request.to.clone() }), ..DataEnd::default() },
-        mode: request.mode,
-        verify: request.verify,
-        parallelism: request.parallelism,
-        max_cost: request.max_cost,
-        priority: request.priority,
-        dry_run: request.dry_run,
-        policy,
-        schedule,
-        trigger,
-        ttl_seconds_after_finished: request.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+/// The spec of a DataMigrate with the default settings.
+pub(crate) fn spec(dataset: &str, storage: Option<&str>, path: Option<&str>, mode: MigrateMode) -> DataMigrateSpec {
+    let path =
+        path.map_or("", |path| if matches!(path, "" | "." | "./") { "/" } else { path.trim_start_matches("./") });
+    DataMigrateSpec {
+        from: DataEnd {
+            dataset: Some(DatasetRef { name: dataset.to_owned(), ..DatasetRef::default() }),
+            ..DataEnd::default()
+        },
+        to: DataEnd {
+            storage: storage.map(|name| StorageRef { name: name.to_owned(), path: path.to_owned() }),
+            ..DataEnd::default()
+        },
+        mode,
         ..DataMigrateSpec::default()
-    };
-    let mut operation = DataMigrate::new(namespace, &request.name, spec);
-    if request.name.is_empty() {
-        operation.metadata.generate_name = format!("{}-", request.dataset);
     }
-    let (_, created) = operation::make(client, &operation).await?;
-    DataMigrate::from_value(&created).context("reading the hub's response")
+}
+
+/// Creates a DataMigrate, and shows its plan or waits for it if that is asked for.
+pub(super) async fn start(
+    kubeconfig: Option<PathBuf>,
+    spec: DataMigrateSpec,
+    schedule: &operation::ScheduleArgs,
+    start: &operation::StartArgs,
+) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", start.namespace.of(&client))?;
+    let (policy, schedule, trigger) = schedule.fields();
+    let spec = DataMigrateSpec { priority: start.priority, policy, schedule, trigger, ..spec };
+    let mut request = DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec);
+    if request.metadata.name.is_empty() {
+        request.metadata.generate_name = format!("{}-", request.dataset().unwrap_or_default().1);
+    }
+    let (name, created) = operation::make(&client, &request).await?;
+    let path = operation::path(&DataMigrate::INFO, namespace, &name)?;
+    if request.spec.dry_run {
+        let shown = async {
+            let within = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
+            let planned = follow(&client, namespace, &name, within, &mut Progress::silent()).await?;
+            show_plan(&client, &path, &request, &planned, start.output).await
+        };
+        let shown = shown.await;
+        let _ = client::write(&client, Method::DELETE, &path, None).await;
+        return shown;
+    }
+    let outcome = operation::report_created(&client, (&DataMigrate::INFO, namespace, &name), &created, start).await;
+    if request.spec.mode == MigrateMode::Verify && start.wait && start.output == output::Form::Table {
+        return outcome.and(report::print_lines(&client, &path, |reason| reason != "Foreign").await);
+    }
+    outcome
 }
 
 /// Waits until a migration reaches a final phase.
@@ -177,12 +194,29 @@ pub(crate) fn complete(name: &str, status: &DataMigrateStatus) -> Result<()> {
     operation::complete(name, &CommonStatus { phase, reason, message, ..CommonStatus::default() })
 }
 
-fn show_plan(status: &DataMigrateStatus, form: output::Form) -> Result<()> {
+async fn show_plan(
+    client: &Client,
+    path: &str,
+    request: &DataMigrate,
+    status: &DataMigrateStatus,
+    form: output::Form,
+) -> Result<()> {
     let Some(plan) = status.plan.as_ref().filter(|_| status.operation.phase == OperationPhase::Complete) else {
-        bail!("the dataset cannot be migrated: {}: {}", status.operation.reason, status.operation.message);
+        let verb = if request.spec.mode.makes_new_copy() { "migrated" } else { "synced" };
+        bail!("the dataset cannot be {verb}: {}: {}", status.operation.reason, status.operation.message);
     };
     if form != output::Form::Table {
-        return output::value(&serde_json::to_value(plan).context("writing the plan")?, form);
+        let mut shown = serde_json::to_value(plan).context("writing the plan")?;
+        shown["changes"] = json!(status.changes);
+        shown["report"] = json!(status.operation.report);
+        shown["message"] = json!(status.operation.message);
+        return output::value(&shown, form);
+    }
+    // A first migration adds every file.
+    let is_first =
+        request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
+    if status.operation.report.is_some() {
+        report::print_lines(client, path, |reason| !(is_first && reason == "Added")).await?;
     }
     let mut text = format!(
         "Route:      {} by {}{}\nFrom:       {} ({})\nTo:         {} ({})\nBytes:      {} ({})\nFiles:      {}\n",
@@ -197,6 +231,15 @@ fn show_plan(status: &DataMigrateStatus, form: output::Form) -> Result<()> {
         output::bytes(plan.bytes),
         plan.files,
     );
+    if let Some(Changes { added, changed, renamed, removed, compared, unchanged, .. }) = status.changes {
+        text += &format!(
+            "Changes:    {added} added, {changed} changed, {renamed} renamed, {removed} removed, {unchanged} unchanged"
+        );
+        text += &if compared > 0 { format!(", {compared} to compare\n") } else { "\n".to_owned() };
+    }
+    if let Some(report) = status.operation.report.as_ref().filter(|report| report.failed + report.left_out > 0) {
+        text += &format!("Skipped:    {} left out, {} cannot be copied\n", report.left_out, report.failed);
+    }
     if let Some(seconds) = plan.seconds {
         text.push_str(&format!("At least:   {seconds:.0} s\n"));
     }
@@ -207,5 +250,6 @@ fn show_plan(status: &DataMigrateStatus, form: output::Form) -> Result<()> {
     for reason in &plan.reasons {
         text.push_str(&format!("  {}\n", output::plain(reason)));
     }
+    text += &format!("Result:     {}\n", output::plain(&status.operation.message));
     output::print(&text)
 }

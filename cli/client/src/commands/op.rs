@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use fluvial_api::display::age;
-use fluvial_api::kinds::{DataLoad, DataProcess, OPERATIONS};
+use fluvial_api::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, OPERATIONS};
 use fluvial_api::resource::{KindInfo, Resource as _};
 use http::Method;
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use kube::Client;
 use serde_json::{Value, json};
 
 use super::get::{self, ObjectFilter};
-use super::{delete, describe, edit, operation, process};
+use super::{delete, describe, edit, operation, process, report};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::{Kind, Kinds};
@@ -49,6 +49,14 @@ pub enum Command {
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Form,
     },
+    /// List every file that an operation left out, could not copy or found damaged, with the reason.
+    Report {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: report::Form,
+    },
     /// Print the output of a job.
     Logs {
         name: String,
@@ -70,7 +78,7 @@ pub enum Command {
         #[command(flatten)]
         namespace: Namespace,
     },
-    /// Cancel an operation. A migration's partial copy is removed; loaded files stay cached.
+    /// Cancel an operation. A migration's partial copy is removed; a mirror stays, and loaded files stay cached.
     Cancel {
         name: String,
         #[command(flatten)]
@@ -122,6 +130,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let info = operation::find(&client, namespace, &name).await?;
             operation::wait(&client, (info, namespace, &name), timeout, output).await
         }
+        Command::Report { name, namespace, output } => {
+            report::print(&client, &reporters(&client, namespace.of(&client), &name).await?, output).await
+        }
         Command::Logs { name, follow, namespace } => process::logs(&client, namespace.of(&client), &name, follow).await,
         Command::Pause { name, namespace } => {
             change(&client, namespace.of(&client), &name, "pause", true).await?;
@@ -137,11 +148,30 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let what = match info.kind {
                 kind if kind == DataLoad::INFO.kind => "data already loaded stays cached",
                 kind if kind == DataProcess::INFO.kind => "its process is stopped",
-                _ => "its partial output is removed",
+                _ => "its partial output is removed, unless it is a mirror",
             };
             output::print(&format!("operation \"{name}\" is being cancelled: {what}"))
         }
     }
+}
+
+/// The API paths of the operations that have this one's report: itself, or the steps of a flow. Other kinds take all files
+/// or fail.
+async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<String>> {
+    let info = operation::find(client, namespace, name).await?;
+    let object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
+    let steps = |part: &str| object[part]["steps"].as_array().into_iter().flatten();
+    let started = steps("status").filter_map(|step| {
+        Some((
+            steps("spec").find(|declared| declared["name"] == step["name"])?["kind"].as_str()?,
+            step["operation"].as_str()?,
+        ))
+    });
+    let path = |(kind, name)| {
+        let info = [&DataMigrate::INFO, &DataBackup::INFO].into_iter().find(|info| info.kind == kind)?;
+        Some(operation::path(info, namespace, name))
+    };
+    started.chain([(info.kind, name)]).filter_map(path).collect()
 }
 
 /// Prints the operations of all kinds in one table.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_api::kinds::datamigrate::FOLLOWING;
 use fluvial_api::kinds::{DataProcess, OPERATIONS, OperationPhase, Trigger};
 use fluvial_api::resource::{KindInfo, Resource};
 use http::Method;
@@ -22,7 +23,7 @@ use crate::{objects, output};
 /// The poll interval while waiting for an operation.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default timeout when waiting for an operation.
-const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The default timeout for a dry run, which may have to wait for an agent or a scan.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,6 +63,10 @@ pub(crate) struct ScheduleArgs {
 }
 
 impl ScheduleArgs {
+    pub(crate) const fn is_set(&self) -> bool {
+        self.schedule.is_some()
+    }
+
     /// The spec fields `policy`, `schedule` and `trigger`.
     pub(crate) fn fields(&self) -> (String, String, Option<Trigger>) {
         let Some(schedule) = self.schedule.clone() else { return Default::default() };
@@ -232,7 +237,7 @@ pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
 /// # Errors
 /// The phase and reason, if it did not.
 pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
-    if status.phase == OperationPhase::Complete {
+    if status.phase == OperationPhase::Complete || status.reason == FOLLOWING {
         return Ok(());
     }
     bail!("operation \"{name}\" is {}: {}: {}", status.phase.as_str(), status.reason, status.message)
@@ -259,6 +264,7 @@ pub(crate) async fn follow(
     let path = path(info, namespace, name)?;
     let deadline = Instant::now() + within;
     let mut reason = String::new();
+    let mut passes_before = None;
     let ended = loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
@@ -273,7 +279,9 @@ pub(crate) async fn follow(
                 }
                 reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
                 progress.show(&now);
-                if now.phase.is_final() {
+                // A sync that follows its source never ends, so the result is that of its next pass.
+                let passes = status["follow"]["passes"].as_u64().unwrap_or(0);
+                if now.phase.is_final() || passes > *passes_before.get_or_insert(passes) {
                     break Ok(status);
                 }
             }
@@ -319,6 +327,9 @@ fn summary(name: &str, status: &CommonStatus) -> String {
         0 => String::new(),
         files => format!(", {}, {}", output::count(files, "file", "files"), output::bytes(done.bytes_done)),
     };
+    if !status.phase.is_final() {
+        return format!("{name}: {}{moved}: {}", status.reason, status.message);
+    }
     format!("{name}: {}{moved}{took}: {}", status.phase.as_str(), status.message)
 }
 

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use fluvial_api::kinds::BackupRepository;
 use fluvial_api::meta::ConditionStatus;
+use jiff::SignedDuration;
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -26,7 +27,7 @@ const HUB_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The key in the JSON output, the title, and the query of each section.
-const SECTIONS: [(&str, &str, &str); 8] = [
+const SECTIONS: [(&str, &str, &str); 9] = [
     (
         "clusters",
         "Clusters",
@@ -48,7 +49,14 @@ const SECTIONS: [(&str, &str, &str); 8] = [
         "Running and waiting operations",
         "select namespace, name, kind, phase, \
          case when kind != 'DataProcess' then 100.0 * bytes_done / bytes_total end as done_percent, message as reason \
-         from operations where phase in ('Executing', 'Paused', 'Pending') order by phase, started_at desc",
+         from operations where phase in ('Executing', 'Paused', 'Pending') \
+         and not (kind = 'DataMigrate' and phase = 'Pending' and (namespace, name) in (select namespace, name from syncs)) \
+         order by phase, started_at desc",
+    ),
+    (
+        "syncs",
+        "Syncs that follow their source",
+        "select namespace, name, dataset, storage, lag_seconds, message as reason from syncs order by lag_seconds desc",
     ),
     (
         "failed",
@@ -76,6 +84,8 @@ const SECTIONS: [(&str, &str, &str); 8] = [
          union all select namespace, dataset || '.' || cluster, 'CacheLocation', \
            case phase when 'Partial' then 'the cache has no room for all of it' else 'filling the cache failed' end \
            from cache_locations where phase in ('Failed', 'Partial') \
+         union all select namespace, dataset, 'Dataset', 'its copy at ' || uri || ' is ' || lower(state) from homes \
+         where state = 'Damaged' or (state = 'Incomplete' and (kind = 'copy' or root != '')) \
          union all select namespace, name, 'Placement', 'no cluster is chosen: ' || reasons from placements \
            where clusters = '[]'",
     ),
@@ -199,11 +209,12 @@ async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {
     Ok(repositories.into_iter().filter_map(problem).collect())
 }
 
-/// A titled table; nothing without rows. The suffixes `_bytes` and `_percent` of a column choose its format.
+/// A titled table; nothing without rows. The suffixes `_bytes`, `_seconds` and `_percent` of a column choose its format.
 fn section(title: &str, rows: &[Value]) -> String {
     let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
     let cell = |column: &str, value: &Value| match column.split_once('_') {
         Some((_, "bytes")) => output::size(value.as_u64().unwrap_or(0)),
+        Some((_, "seconds")) => format!("{:#}", SignedDuration::from_secs(value.as_i64().unwrap_or(0))),
         Some((_, "percent")) => value.as_f64().map_or_else(|| "-".to_owned(), |share| format!("{}%", share.floor())),
         _ => output::cell(value),
     };

@@ -18,6 +18,7 @@ const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Home {
     storage: Arc<str>,
+    uri: Arc<str>,
     bytes: u64,
 }
 
@@ -41,6 +42,8 @@ pub(crate) struct Datasets {
     due: BTreeSet<(Timestamp, DatasetName)>,
     /// Homes and bytes in each Storage.
     usage: BTreeMap<Arc<str>, (u64, u64)>,
+    /// Every home: URI, Storage and dataset.
+    locations: BTreeSet<(Arc<str>, Arc<str>, DatasetName)>,
 }
 
 /// The datasets that a Placement selects.
@@ -82,6 +85,18 @@ impl Datasets {
         self.usage.get(storage).copied().unwrap_or_default()
     }
 
+    /// The homes of other datasets at or above `uri`, and the first few below it: dataset, Storage and URI.
+    pub(crate) fn homes_around(&self, uri: &str, own: &DatasetName) -> Vec<(String, String, String)> {
+        const MAX_BELOW: usize = 1000;
+        let from = |uri: &str| self.locations.range((Arc::from(uri), Arc::from(""), DatasetName::new("", ""))..);
+        let inside = format!("{}/", uri.trim_end_matches('/'));
+        let above = inside.match_indices('/').map(|(end, _)| &inside[..end]);
+        let above = above.flat_map(|above| from(above).take_while(move |(at, ..)| **at == *above));
+        let below = from(&inside).take_while(|(at, ..)| at.starts_with(&inside)).take(MAX_BELOW);
+        let others = above.chain(below).filter(|(.., name)| name != own);
+        others.map(|(at, storage, name)| (name.as_str().to_owned(), storage.to_string(), at.to_string())).collect()
+    }
+
     /// The namespace's datasets that a Placement selects, consistent with `DatasetChoice::includes`.
     pub(crate) fn chosen(&self, namespace: &str, choice: &DatasetChoice) -> Chosen<'_> {
         let selected = |labels: &Labels| choice.selector.as_ref().is_some_and(|selector| selector.matches(labels));
@@ -96,15 +111,16 @@ impl Datasets {
     pub(super) fn put(&mut self, name: DatasetName, dataset: &Dataset) -> DatasetChanges {
         let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
-        let homes: Box<[Home]> =
-            homes.map(|home| Home { storage: self.storage(&home.storage), bytes: home.bytes }).collect();
+        let homes: Box<[Home]> = homes
+            .map(|home| Home { storage: self.storage(&home.storage), uri: home.uri.as_str().into(), bytes: home.bytes })
+            .collect();
         let due = rescan::due(dataset);
         let old = self.known.remove_entry(&name);
         let (name, labels) = match old {
             Some((name, old)) => {
                 changes.labels = *old.labels != dataset.metadata.labels;
                 if old.homes != homes {
-                    changes.storages = self.account(&old.homes, &homes);
+                    changes.storages = self.account(&name, &old.homes, &homes);
                 }
                 if changes.labels {
                     self.part(&name, &old.labels);
@@ -116,7 +132,7 @@ impl Datasets {
                 (name, labels)
             }
             None => {
-                changes.storages = self.account(&[], &homes);
+                changes.storages = self.account(&name, &[], &homes);
                 let labels = self.join(&name, &dataset.metadata.labels);
                 (name, labels)
             }
@@ -133,7 +149,7 @@ impl Datasets {
         if let Some(due) = old.due {
             self.due.remove(&(due, name.clone()));
         }
-        self.account(&old.homes, &[])
+        self.account(name, &old.homes, &[])
     }
 
     /// Returns up to `max` datasets whose scan is due, most overdue first, and requeues them at the back.
@@ -164,12 +180,14 @@ impl Datasets {
     }
 
     /// Moves usage from the `old` homes to the `new` ones and returns the affected Storages.
-    fn account(&mut self, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
+    fn account(&mut self, name: &DatasetName, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
         for home in old {
+            self.locations.remove(&(home.uri.clone(), home.storage.clone(), name.clone()));
             let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
             (*homes, *bytes) = (homes.saturating_sub(1), bytes.saturating_sub(home.bytes));
         }
         for home in new {
+            self.locations.insert((home.uri.clone(), home.storage.clone(), name.clone()));
             let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
             (*homes, *bytes) = (*homes + 1, bytes.saturating_add(home.bytes));
         }
@@ -223,6 +241,7 @@ mod tests {
             state: HomeState::Ready,
             verified_time: NOW,
             operation: String::new(),
+            mirror: false,
         };
         let homes = homes.iter().map(home).collect();
         dataset.status = Some(DatasetStatus { root: Some("r".into()), homes, ..DatasetStatus::default() });

@@ -31,7 +31,13 @@ impl Handler for DataBackup {
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataBackup, self).as_ref(),
             now: context.clock.now(),
         });
-        Ok(Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Backup))
+        let mut plan =
+            Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Backup);
+        if let Some((status, mut stored)) = next.dataset.zip(dataset) {
+            stored.object.status = Some(status);
+            plan.change.put(context, &stored.object, Some(stored.revision))?;
+        }
+        Ok(plan)
     }
 
     fn dependent(&self) -> Option<Dependent> {

@@ -104,7 +104,11 @@ async fn commit<O: Handler>(
         change.put(context, &operation, Some(current.revision))?;
     }
     change.set_work(informer, &operation.meta().uid, &work)?;
-    if let Some(status) = operation.operation_status()
+    // An operation of many passes starts only once.
+    let has_started = current.value.operation_status().is_some_and(|status| status.started_time.is_some());
+    let is_next_pass = has_started
+        && (current.value.phase(), operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing);
+    if let Some(status) = operation.operation_status().filter(|_| !is_next_pass)
         && ![current.value.phase(), OperationPhase::Pending].contains(&status.phase)
     {
         let is_warning = status.phase == OperationPhase::Failed;

@@ -34,6 +34,9 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
         None
     }
 
+    /// Updates what changes with time alone, since a paused operation is not planned.
+    fn update_while_paused(&mut self, _now: Timestamp) {}
+
     /// Why it must pause without a user's request.
     fn pause_reason(&self, _informer: &InformerCache, _now: Timestamp) -> Option<String> {
         None

@@ -1,13 +1,13 @@
-//! ③⑧ DataMigrate: one agent copies a dataset, through a relay if necessary; the dataset cuts over when the copy is
-//! verified.
+//! ③⑧ DataMigrate: one agent copies a dataset, through a relay if necessary; the copy enters the catalog when
+//! it is verified.
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_model::bandwidth;
 use fluvial_model::dataset_controller::record_migration_end;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
-use fluvial_model::migration::{self, Inputs, external};
-use fluvial_model::{bandwidth, copies};
+use fluvial_model::migration::{self, Inputs, external, follow, order};
 use jiff::Timestamp;
 
 use super::dependencies;
@@ -21,6 +21,11 @@ impl Handler for DataMigrate {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let assigned = assignments!(informer, &self.metadata.uid, Migrate).next();
+        let target = dataset.as_ref().zip(self.target().and_then(|name| informer.storages.get(name)));
+        let target = target.and_then(|(dataset, storage)| migration::target_uri(self, &dataset.object, storage).ok());
+        let (namespace, name) = self.dataset().unwrap_or_default();
+        let neighbours =
+            target.map(|uri| informer.datasets.homes_around(&uri.to_string(), &DatasetName::new(namespace, name)));
         let next = migration::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
@@ -33,6 +38,7 @@ impl Handler for DataMigrate {
             not_served: assignments!(informer, &self.metadata.uid, Serve)
                 .find_map(|relay| relay.report?.problem.as_ref()),
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataMigrate, self).as_ref(),
+            neighbours: &neighbours.unwrap_or_default(),
             now: context.clock.now(),
         });
         let cost = next.status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
@@ -42,13 +48,7 @@ impl Handler for DataMigrate {
         let mut plan = Plan { cost, remove_finalizer: next.remove_finalizer, ..plan };
         let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
         let before = dataset.status.clone();
-        if let Some(cut_over) = next.cut_over {
-            let status = dataset.status.get_or_insert_default();
-            status.homes = cut_over.homes;
-            if let Some(version) = &cut_over.version {
-                copies::make_current(status, version);
-            }
-        } else if let Some(status) = external::arrived(&plan.operation, self.phase(), &dataset) {
+        if let Some(status) = next.dataset.or_else(|| external::arrived(&plan.operation, self.phase(), &dataset)) {
             dataset.status = Some(status);
         }
         let has_ended = plan.operation.phase().is_final() && !self.phase().is_final();
@@ -73,6 +73,13 @@ impl Handler for DataMigrate {
         self.dataset().map(|(namespace, name)| Dependent::Dataset(DatasetName::new(namespace, name)))
     }
 
+    fn update_while_paused(&mut self, now: Timestamp) {
+        if let Some(mut status) = self.status.clone().filter(|_| self.spec.follow.is_some()) {
+            follow::update_lag(self, &mut status, now);
+            self.status = Some(status);
+        }
+    }
+
     /// A running migration pauses while a Link on its route is closed.
     fn pause_reason(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
         let (from, to) = self
@@ -83,11 +90,12 @@ impl Handler for DataMigrate {
     }
 }
 
-/// The name of the migration that this one waits for: those of one dataset run one at a time, oldest first.
+/// The name of the migration of the same dataset that this one waits for.
 fn earlier_migration<'a>(informer: &'a InformerCache, migration: &DataMigrate) -> Option<&'a str> {
-    let (namespace, name) = migration.dataset().filter(|_| !migration.spec.dry_run)?;
-    let mut all = informer.migrations_of(&DatasetName::new(namespace, name)).into_iter();
-    let first =
-        all.find(|other| !other.spec.dry_run && dependencies::is_due(informer, OperationKind::DataMigrate, *other))?;
-    (first.metadata.uid != migration.metadata.uid).then_some(&first.metadata.name)
+    let (namespace, name) = migration.dataset()?;
+    let is_running =
+        |uid: &str| informer.work_of(uid).next().is_some() || informer.operations.starting.contains_key(uid);
+    let all = informer.migrations_of(&DatasetName::new(namespace, name)).into_iter();
+    let due = all.filter(|other| dependencies::is_due(informer, OperationKind::DataMigrate, *other));
+    order::earlier(migration, &due.map(|other| (other, is_running(&other.metadata.uid))).collect::<Vec<_>>())
 }

@@ -29,6 +29,14 @@ pub(super) async fn reconcile<O: Handler>(
     };
     let is_paused = operation.phase() == OperationPhase::Paused;
     if is_paused == reason.is_some() {
+        if is_paused {
+            let (mut updated, mut change) = (operation.clone(), Change::default());
+            updated.update_while_paused(context.clock.now());
+            if updated != *operation {
+                change.put(context, &updated, Some(current.revision))?;
+                change.commit(context).await?;
+            }
+        }
         return Ok(is_paused);
     }
     let (mut desired, mut ends_pods) = (Vec::new(), false);

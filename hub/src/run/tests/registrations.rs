@@ -145,6 +145,7 @@ async fn dataset_with_homes_survives_deregistration() {
         state: HomeState::Ready,
         verified_time: jiff::Timestamp::UNIX_EPOCH,
         operation: String::new(),
+        mirror: false,
     };
     migrated.status = Some(DatasetStatus { homes: vec![home], ..DatasetStatus::default() });
     hub.put(&migrated.key(), serde_json::to_vec(&migrated).unwrap()).await;
@@ -218,7 +219,7 @@ async fn registered_load_is_created_once_and_deleted_on_deregistration() {
 fn migration(to: &str) -> OperationRegistration {
     let from =
         DataEnd { dataset: Some(DatasetRef { name: "set".into(), ..DatasetRef::default() }), ..DataEnd::default() };
-    let to = DataEnd { storage: Some(StorageRef { name: to.into() }), ..DataEnd::default() };
+    let to = DataEnd { storage: Some(StorageRef { name: to.into(), path: String::new() }), ..DataEnd::default() };
     let mut own = DataMigrate::new("team", "away", DataMigrateSpec { from, to, ..DataMigrateSpec::default() });
     own.metadata.uid = "one".to_owned();
     OperationRegistration::new(&own, "set").unwrap()

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, RelativePath, Root};
-use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
+use fluvial_transfer::{TransferError, read_digest};
 
 use super::blocking::blocking;
 use super::config::PART_BYTES;
@@ -36,7 +36,7 @@ pub(super) struct Origin {
     unseen: bool,
     /// Set if the file has a digest but may change before that is checked. Its version is looked up on the first read from
     /// a backend, so that peers can supply the file without the source.
-    pinned: Option<Mutex<Option<Pinned>>>,
+    pinned: Option<tokio::sync::Mutex<Option<Pinned>>>,
 }
 
 /// A file's version at one backend.
@@ -68,7 +68,7 @@ impl Origin {
         };
         if origin.file.digest.is_some() {
             // A file of one part is verified before anybody reads it.
-            origin.pinned = (sources.may_change && origin.file.bytes > PART_BYTES).then(Mutex::default);
+            origin.pinned = (sources.may_change && origin.file.bytes > PART_BYTES).then(Default::default);
             return Ok(origin);
         }
         let listed = match origin.file.listed.take() {
@@ -97,15 +97,22 @@ impl Origin {
     /// The version to read from a backend; `None` if any will do.
     async fn tag_at(&self, backend: &Arc<dyn StorageBackend>) -> Result<Option<Tag>, EngineError> {
         let Some(pinned) = &self.pinned else { return Ok(self.tag.clone()) };
-        let lock = || pinned.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock().clone().filter(|(at, _)| Arc::ptr_eq(at, backend));
+        let mut pinned = pinned.lock().await;
+        let known = pinned.clone().filter(|(at, _)| Arc::ptr_eq(at, backend));
         if let Some((_, tag)) = known {
             return Ok(Some(tag));
         }
         let found = self.stat(backend.as_ref()).await?;
-        self.check(found.bytes, found.mtime_ns)?;
         let tag = Tag(found.tag);
-        *lock() = Some((backend.clone(), tag.clone()));
+        if let Err(differs) = self.check(found.bytes, found.mtime_ns) {
+            // An object that a mirror took over from another tool has the time of its upload.
+            let may_be_equal = found.bytes == self.file.bytes && backend.keeps_attributes();
+            let digest = read_digest(backend.as_ref(), &self.path, &tag, found.bytes);
+            if !may_be_equal || Some(digest.await.map_err(|error| self.of_source(error))?) != self.file.digest {
+                return Err(differs);
+            }
+        }
+        *pinned = Some((backend.clone(), tag.clone()));
         Ok(Some(tag))
     }
 

@@ -1,15 +1,19 @@
-//! Migration work: creates, discards and removes copies of datasets.
+//! Migration work: creates, updates, checks, discards and removes copies of datasets.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use fluvial_model::desired::{MigrateWork, RemoveWork};
+use fluvial_model::budget::OVER_BUDGET;
+use fluvial_model::desired::{DatasetKey, Endpoint, MigrateWork, RemoveWork, Task};
+use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{self, MigrateVerify};
+use fluvial_model::manifest::Root;
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
+use fluvial_model::transfer;
 use fluvial_transfer::backend::limited::{Limit, Limited};
-use fluvial_transfer::copy::{discard, discard_from_shared};
+use fluvial_transfer::copy::{Mode, abort_uploads, copy_between, discard, discard_from_shared, forget};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{CopyContext, CopyJob, Progress, TransferError, Verify};
+use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Progress, TransferError, Verify};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -17,6 +21,36 @@ use super::super::report::{self, WorkError};
 use super::context::{WorkContext, ticker};
 use crate::ledger::Secrets;
 use crate::{blocks, locate};
+
+/// The journal's name for a mirror, which all operations on it share.
+fn mirror_job(dataset: &DatasetKey, target: &Endpoint) -> String {
+    format!("mirror {} {} {}", dataset.uid, target.uri, target.server())
+}
+
+fn check_job(work: &MigrateWork) -> String {
+    format!("check {}", work.operation)
+}
+
+fn job_id(work: &MigrateWork) -> String {
+    match work.task() {
+        Task::Create | Task::Continue => work.operation.clone(),
+        Task::Mirror { .. } => mirror_job(&work.dataset, &work.target),
+        Task::Check => check_job(work),
+    }
+}
+
+/// Refuses a mirror that links lead into a source, or around one. The hub sees only the paths as written.
+fn check_overlap(work: &MigrateWork) -> Result<(), WorkError> {
+    let target = Path::new(work.target.uri.path());
+    let overlaps = |source: &&Endpoint| {
+        let path = Path::new(source.uri.path());
+        source.uri.is_folder() && (locate::is_below(path, target) || locate::is_below(target, path))
+    };
+    let is_here = work.relay.is_none() && work.target.uri.is_folder();
+    let Some(source) = work.sources.iter().filter(|_| is_here).find(overlaps) else { return Ok(()) };
+    let message = format!("{} overlaps the dataset's source {}; choose another --path", work.target.uri, source.uri);
+    Err(WorkError::Problem(Problem { reason: "Overlap".to_owned(), message, retrying: false }))
+}
 
 impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation.
@@ -36,14 +70,25 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let source_root = work.root.as_deref().map(str::parse).transpose()?;
         let target = locate::location(&work.target, secrets)?;
         let (mounts, sources) = self.sources(work, secrets)?;
-        let to = target.open_target()?;
-        let mut job = CopyJob::new(work.operation.clone(), mounts, target);
+        let mut job = CopyJob::new(job_id(work), mounts, target);
+        job.source_root = self.pulled(work.root.as_deref()).await?;
+        job.mode = match work.task() {
+            Task::Create => Mode::Create,
+            Task::Continue => Mode::Continue,
+            Task::Mirror { previous_root, max_delete } => {
+                check_overlap(work)?;
+                Mode::Mirror { previous: self.pulled(previous_root.as_deref()).await?, max_delete: *max_delete }
+            }
+            Task::Check => Mode::Check,
+        };
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
-        job.source_root = source_root;
+        if let Some(pass) = &work.pass {
+            (job.reports_failures, job.dry_run, job.max_bytes) = (true, pass.dry_run, pass.max_bytes);
+        }
+        let to = job.open_target()?;
         job.shares_target = work.shares_target;
         job.verify = match work.verify {
             MigrateVerify::Checksum => Verify::Checksum,
@@ -53,26 +98,70 @@ impl WorkContext {
         if work.streams > 0 {
             job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
         }
-        if let Some(root) = source_root {
-            blocks::pull(&self.link, &self.blocks, root).await?;
-        }
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
-            let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            let sources = self.limited(&work.operation, sources).await;
-            fluvial_transfer::copy::copy_between(job, context, sources, to)
-                .await
-                .map_err(|error| self.copy_error(work, error))
+            // An estimate is a listing, and must not wait for copies to end.
+            let permits = if job.dry_run { &self.scans } else { &self.copies };
+            let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let sources =
+                if job.dry_run || sources.is_empty() { sources } else { self.limited(&work.operation, sources).await };
+            copy_between(job, context, sources, to).await.map_err(|error| self.copy_error(work, error))
         };
-        let copied = self.follow_copy(id, generation, changes, copy, Report::Migrate).await?;
+        let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
+        let copied = self.follow_copy(id, generation, changes.clone(), copy, numbered).await?;
         blocks::push(&self.link, &self.blocks, copied.root).await?;
-        Ok(Report::Migrate(report::copied(&copied, &work.target)))
+        blocks::push_report(&self.link, &self.blocks, &copied.files).await?;
+        let progress = report::progress(&changes.borrow());
+        Ok(numbered(self.result(work, &copied, progress)))
+    }
+
+    /// A root whose blocks are on this machine.
+    pub(super) async fn pulled(&self, root: Option<&str>) -> Result<Option<Root>, WorkError> {
+        let Some(root) = root.map(str::parse).transpose()? else { return Ok(None) };
+        blocks::pull(&self.link, &self.blocks, root).await?;
+        Ok(Some(root))
+    }
+
+    /// The final report of a pass that has run to its end or to a limit.
+    fn result(&self, work: &MigrateWork, copied: &CopyReport, progress: kinds::Progress) -> MigrateReport {
+        let mut report = report::copied(copied, &work.target);
+        let has_no_version = work.pass.is_some() && copied.listed_root.is_none();
+        if has_no_version {
+            report.version = None;
+        }
+        if has_no_version || !copied.is_complete() {
+            report.progress = progress;
+        }
+        if !copied.is_complete() {
+            let (reason, message) = if copied.stopped_by == Some(transfer::Limit::Bytes) {
+                let bytes = human_bytes(copied.changes.bytes + copied.changes.compared_bytes);
+                (OVER_BUDGET, format!("nothing was copied: the {bytes} to transfer by now exceed the cost limit"))
+            } else {
+                (Problem::INCOMPLETE, "some files could not be copied".to_owned())
+            };
+            report.problem = Some(Problem { reason: reason.to_owned(), message, retrying: false });
+            (report.phase, report.kept) = (MigratePhase::Failed, self.keep_output(work));
+        }
+        report
+    }
+
+    /// Keeps what a failed pass has written, for the next one. Returns whether there is anything.
+    pub(super) fn keep_output(&self, work: &MigrateWork) -> bool {
+        match work.task() {
+            _ if work.pass.is_none() || work.is_dry_run() => false,
+            Task::Create | Task::Continue => self.journal.keep(&work.operation).unwrap_or(false),
+            Task::Mirror { previous_root, .. } => {
+                let previous = previous_root.as_ref().and_then(|root| root.parse().ok());
+                self.journal.has_written_since(&job_id(work), previous).unwrap_or(true)
+            }
+            Task::Check => false,
+        }
     }
 
     /// Losing access in mid-copy is retried: failing would throw away what was copied, and could not even remove it.
-    /// Credentials that never worked, and single files of the source that cannot be read, still fail at once.
+    /// Credentials that never worked still fail at once, and so does a pass in place, which loses nothing by it.
     /// A full target is retried too.
     pub(super) fn copy_error(&self, work: &MigrateWork, error: TransferError) -> WorkError {
         let lost_access = match &error {
@@ -110,7 +199,7 @@ impl WorkContext {
         generation: u64,
         mut changes: watch::Receiver<Progress>,
         copy: impl Future<Output = Result<T, WorkError>>,
-        reported: fn(MigrateReport) -> Report,
+        reported: impl Fn(MigrateReport) -> Report,
     ) -> Result<T, WorkError> {
         tokio::pin!(copy);
         let mut tick = ticker();
@@ -121,7 +210,8 @@ impl WorkContext {
                     let report = {
                         let now = changes.borrow_and_update();
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
-                        MigrateReport::unfinished(phase, progress, None)
+                        let skipped = Problem { reason: "Skipping".to_owned(), message: now.skipped.clone(), retrying: true };
+                        MigrateReport::unfinished(phase, progress, Some(skipped).filter(|it| !it.message.is_empty()))
                     };
                     self.publish(id, generation, reported(report)).await?;
                 }
@@ -130,10 +220,23 @@ impl WorkContext {
     }
 
     pub(super) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, WorkError> {
+        self.release(work, secrets, false).await?;
         let discarded = MigrateReport::unfinished(MigratePhase::Discarded, kinds::Progress::default(), None);
-        if !self.journal.has_started(&work.operation)? {
-            return Ok(discarded);
+        Ok(MigrateReport { pass: work.pass_number(), kept: self.keep_output(work), ..discarded })
+    }
+
+    /// Ends a pass for good: aborts its uploads, and removes a new copy unless it `stays`.
+    pub(super) async fn release(&self, work: &MigrateWork, secrets: &Secrets, stays: bool) -> Result<(), WorkError> {
+        let job = job_id(work);
+        // A copy that is continued is a home already, which the hub has removed if need be.
+        let discards = !stays && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
+        if (discards && self.journal.has_started(&job)?) || self.journal.has_uploads(&job)? {
+            self.clean_target(work, secrets, discards).await?;
         }
+        Ok(forget(&check_job(work), &self.journal).await?)
+    }
+
+    async fn clean_target(&self, work: &MigrateWork, secrets: &Secrets, discards: bool) -> Result<(), WorkError> {
         let mut secrets = secrets.clone();
         if let Some(kubernetes) = &self.env.kubernetes {
             kubernetes.complete_for_discard(work, &mut secrets).await.map_err(|problem| {
@@ -143,15 +246,41 @@ impl WorkContext {
             })?;
         }
         let target = locate::location(&work.target, &secrets)?;
-        let discard = if work.shares_target { discard_from_shared } else { discard };
-        discard(&work.operation, &target, &self.journal).await.map_err(|error| self.copy_error(work, error))?;
-        Ok(discarded)
+        let (job, journal) = (&job_id(work), &self.journal);
+        let cleaned = match work.task() {
+            _ if discards && work.shares_target => discard_from_shared(job, &target, journal).await,
+            _ if discards => discard(job, &target, journal).await,
+            Task::Create | Task::Continue => abort_uploads(job, &*target.open_target()?, journal).await,
+            Task::Mirror { .. } | Task::Check => abort_uploads(job, &*target.open_in_place()?, journal).await,
+        };
+        cleaned.map_err(|error| self.copy_error(work, error))
     }
 
-    pub(super) async fn remove(&self, work: &RemoveWork, secrets: &Secrets) -> Result<Report, WorkError> {
+    pub(super) async fn remove(
+        &self,
+        work: &RemoveWork,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets)?;
+        let removed = match work.mirror_root.as_deref() {
+            Some(root) => {
+                let previous = self.pulled(Some(root).filter(|root| !root.is_empty())).await?;
+                let context = CopyContext::new(
+                    self.journal.clone(),
+                    self.blocks.clone(),
+                    watch::Sender::default(),
+                    cancel.clone(),
+                );
+                fluvial_transfer::remove_mirror(&mirror_job(&work.dataset, &work.target), &target, previous, context)
+                    .await
+            }
+            None => fluvial_transfer::remove_tree(&target)
+                .await
+                .and_then(|()| self.journal.forget_copies_at(&target.redacted())),
+        };
         // Retry every error, since the copy must eventually be removed; the dataset shows the problem meanwhile.
-        fluvial_transfer::remove_tree(&target).await.map_err(|error| match WorkError::from(error) {
+        removed.map_err(|error| match WorkError::from(error) {
             WorkError::Problem(problem) => WorkError::Problem(Problem { retrying: true, ..problem }),
             cancelled => cancelled,
         })?;

@@ -56,7 +56,8 @@ impl WorkContext {
 
     /// Writes and deletes a small file at a location.
     pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
-        let work = Work::Remove(RemoveWork { dataset: DatasetKey::default(), target: target.clone() });
+        let work =
+            Work::Remove(RemoveWork { mirror_root: None, dataset: DatasetKey::default(), target: target.clone() });
         self.admit_request(&work, &mut secrets).await?;
         Ok(fluvial_transfer::probe(&locate::location(target, &secrets)?, Access::Write).await?)
     }

@@ -17,6 +17,7 @@ mod copy;
 mod list;
 pub mod live;
 mod options;
+mod probe;
 mod response;
 
 use std::any::Any;
@@ -190,10 +191,7 @@ impl S3Backend {
         if response != sent {
             return Err(TransferError::DigestMismatch { backend: self.name.clone(), path: path.to_string() });
         }
-        self.compares
-            .get_or_try_init(|| async { self.client.refuses_wrong_sums(&self.probe_key()).await })
-            .await
-            .copied()
+        self.compares.get_or_try_init(|| self.probe_checksums()).await.copied()
     }
 
     /// Writes the marker object of a directory, with its mode.

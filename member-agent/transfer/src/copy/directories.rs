@@ -5,74 +5,98 @@
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::shared::Shared;
 use crate::TransferError;
-use crate::backend::local::blocking;
-use crate::backend::{Detail, StorageBackend};
-use crate::listing::{Listed, Listing, OpenMount, top_mode};
+use crate::backend::{Detail, Tag};
+use crate::journal::{Done, DoneFile};
+use crate::listing::{Listed, top_mode};
 
 /// Read, write and search for the owner.
 const OWNER: u32 = 0o700;
-/// Directories of a store that are asked for their modes together.
-const CONCURRENT_LOOKUPS: usize = 32;
+/// Directories of a store that are looked up or made together.
+const CONCURRENT_REQUESTS: usize = 32;
 
-/// Makes a directory that the copy can write into.
-pub(super) async fn create(
-    target: Arc<dyn StorageBackend>,
-    path: RelativePath,
-    mode: u32,
-    empty: bool,
-) -> Result<(), TransferError> {
-    target.make_directory(&path, empty).await?;
-    target.set_directory_mode(&path, mode | OWNER).await
+/// Whether the target's directories restrict access. A marker object does not.
+fn has_real_directories(shared: &Shared) -> bool {
+    shared.target.verify_detail() == Detail::Full
 }
 
-/// Gives the top directory, which no manifest describes, the mode of the source's.
-pub(super) async fn create_top(sources: &[OpenMount], target: &Arc<dyn StorageBackend>) -> Result<(), TransferError> {
-    let Some(mode) = top_mode(sources).await? else { return Ok(()) };
-    create(target.clone(), RelativePath::root(), mode, false).await
-}
-
-/// Adds the modes that a listing of [`Detail::Tags`] lacks.
-pub(super) async fn read_modes(listing: &Listing, sources: &[OpenMount]) -> Result<(), TransferError> {
-    let mut cursor = None;
-    while let Some(page) = next_page(listing, &mut cursor).await? {
-        let lookups: Vec<_> = page.iter().map(|row| read_mode(listing, &sources[row.mount], &row.path)).collect();
-        stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect::<()>().await?;
-    }
-    Ok(())
-}
-
-async fn read_mode(listing: &Listing, mount: &OpenMount, path: &RelativePath) -> Result<(), TransferError> {
-    if mount.backend.source_detail() == Detail::Tags
-        && let Some(below) = path.strip_prefix(&mount.path)
-        && let Some(mode) = mount.backend.directory_mode(&below).await?
+/// Gives the top directory, which no manifest describes, the mode of the source's. One that exists is never opened wider.
+pub(super) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
+    let (target, top) = (&shared.target, RelativePath::root());
+    let Some(mut mode) = top_mode(&shared.sources).await? else { return Ok(()) };
+    if shared.job.mode.is_in_place()
+        && let Some(existing) = target.directory_mode(&top).await?
     {
-        listing.set_directory_mode(path, mode)?;
+        // Who may write there is up to its owner.
+        mode = existing & (mode | 0o7222);
+        if mode == existing {
+            return Ok(());
+        }
     }
-    Ok(())
+    target.make_directory(&top, false).await?;
+    target.set_directory_mode(&top, mode | OWNER).await
+}
+
+/// Makes directories that the copy can write into, and records them.
+pub(super) async fn create(shared: &Arc<Shared>, rows: Vec<Listed>) -> Result<(), TransferError> {
+    let lookups: Vec<_> = rows.into_iter().map(|row| with_mode(shared, row)).collect();
+    let rows: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    shared.steps.writes.put(&rows)?;
+    let together = if has_real_directories(shared) { 1 } else { CONCURRENT_REQUESTS };
+    let writes: Vec<_> = rows.into_iter().map(|row| create_one(shared, row)).collect();
+    let made: Vec<_> = stream::iter(writes).buffered(together).try_collect().await?;
+    let made: Vec<_> = made.into_iter().flatten().collect();
+    shared.blocking(move |shared| shared.journal.record(&shared.job.id, &made)).await
+}
+
+/// Adds the mode of a marker object, which a listing of [`Detail::Tags`] lacks.
+async fn with_mode(shared: &Shared, mut row: Listed) -> Result<Listed, TransferError> {
+    if shared.detail(&row) == Detail::Tags && !row.tag.0.is_empty() {
+        let (backend, path) = shared.source(&row);
+        row.entry = Entry::Directory { mode: backend.directory_mode(&path).await?.unwrap_or(DIRECTORY_MODE) };
+    }
+    Ok(row)
+}
+
+async fn create_one(shared: &Shared, Listed { path, entry, tag, .. }: Listed) -> Result<Option<Done>, TransferError> {
+    let Entry::Directory { mode } = entry else { return Ok(None) };
+    let there = shared.at_target.get(&path)?.filter(|there| there.entry.is_directory());
+    let is_real = has_real_directories(shared);
+    if !(is_real && mode & OWNER == OWNER && there.as_ref().is_some_and(|there| there.entry == entry)) {
+        // An existing marker is written again, since it may hold another mode.
+        let needs_marker = there.is_some_and(|there| !there.tag.0.is_empty()) || !shared.listing.has_children(&path)?;
+        let write = async {
+            if is_real || needs_marker {
+                shared.target.make_directory(&path, needs_marker).await?;
+            }
+            shared.target.set_directory_mode(&path, if is_real { mode | OWNER } else { mode }).await
+        };
+        if let Err(error) = write.await {
+            return shared.report_refusal(&path, error).await.map(|()| None);
+        }
+    }
+    Ok(Some(Done::File(DoneFile { path, entry, source_tag: tag, target_tag: Tag(String::new()) })))
 }
 
 /// Takes back the access that [`create`] added.
-pub(super) async fn restrict(listing: &Listing, target: &dyn StorageBackend) -> Result<(), TransferError> {
-    let mut cursor = None;
-    while let Some(page) = next_page(listing, &mut cursor).await? {
+pub(super) async fn restrict(shared: &Arc<Shared>) -> Result<(), TransferError> {
+    let mut before = None;
+    while has_real_directories(shared) {
+        let page = shared.blocking(move |shared| shared.steps.writes.directories(before.as_ref())).await?;
+        let Some(last) = page.last() else { break };
+        before = Some(last.path.clone());
         for row in page {
             if let Entry::Directory { mode } = row.entry
                 && mode & OWNER != OWNER
+                && shared.journal.done_file(&shared.job.id, &row.path)?.is_some()
             {
-                target.set_directory_mode(&row.path, mode).await?;
+                shared.target.set_directory_mode(&row.path, mode).await?;
             }
         }
     }
     Ok(())
-}
-
-async fn next_page(listing: &Listing, cursor: &mut Option<RelativePath>) -> Result<Option<Vec<Listed>>, TransferError> {
-    let (listing, before) = (listing.clone(), cursor.take());
-    let page = blocking(move || listing.directories(before.as_ref())).await?;
-    *cursor = page.last().map(|row| row.path.clone());
-    Ok(cursor.is_some().then_some(page))
 }

@@ -6,7 +6,7 @@ use fluvial_base::manifest::RelativePath;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
-use super::round::{listing_file, remove_listings};
+use super::listings::{listing_file, remove_listings};
 use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::{Detail, StorageBackend, TargetState};
 use crate::journal::Stage;
@@ -70,9 +70,31 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
         None => backend.remove_all().await?,
     }
     // After the rename the copy is under its own name.
-    if state == TargetState::Visible && stage != Stage::Copying {
+    if state == TargetState::Visible && matches!(stage, Stage::Committing(_) | Stage::Done(_)) {
         target.open()?.remove_all().await?;
     }
+    forget(job, journal).await
+}
+
+/// Aborts the unfinished uploads of a job whose files stay, unless a run of it is under way.
+///
+/// # Errors
+/// As [`discard()`].
+pub async fn abort_uploads(job: &str, target: &dyn StorageBackend, journal: &Journal) -> Result<(), TransferError> {
+    let Ok(_idle) = journal.lock(job).try_lock_owned() else { return Ok(()) };
+    remove_listings(journal, job);
+    for upload in journal.uploads(job)? {
+        target.abort(&upload.path, &upload.upload).await?;
+        journal.forget_upload(job, &upload.path)?;
+    }
+    Ok(())
+}
+
+/// Drops what this machine keeps about a job, and leaves its target alone.
+///
+/// # Errors
+/// When the journal cannot be written.
+pub async fn forget(job: &str, journal: &Journal) -> Result<(), TransferError> {
     let (job, journal) = (job.to_owned(), journal.clone());
     blocking(move || {
         remove_listings(&journal, &job);
@@ -91,15 +113,13 @@ async fn own_files_among_others(
     let at_target = Listing::of(&listing_file(journal, job, "target"), &[mount], Detail::Tags).await?;
     let (job, journal) = (job.to_owned(), journal.clone());
     blocking(move || {
-        // The journal lacks the files written last, and the source's listing may have been lost in a crash.
-        let source = Listing::open(&listing_file(&journal, &job, "source"))?;
         let (mut rows, mut own) = (Rows::of(&at_target), Vec::new());
-        let mut has_others = !at_target.skipped.take().is_empty();
+        let mut has_others = at_target.has_report()?;
         while let Some(row) = rows.next()? {
             if row.entry.is_directory() {
                 continue;
             }
-            if matches!(source.get(&row.path), Ok(Some(_))) || journal.done_file(&job, &row.path)?.is_some() {
+            if journal.has_intent(&job, &row.path)? || journal.done_file(&job, &row.path)?.is_some() {
                 own.push(row.path);
             } else {
                 has_others = true;

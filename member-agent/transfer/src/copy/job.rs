@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{Root, Totals};
+use fluvial_base::transfer::{Changes, Limit};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::progress::{Clock, Progress};
+use crate::backend::StorageBackend;
 use crate::location::{Location, SourceMount};
 use crate::{BlockStore, Journal, TransferError};
 
@@ -26,8 +29,36 @@ pub enum Verify {
     /// By checksum where the target confirms that it verified one; otherwise by reading back.
     #[default]
     Checksum,
-    /// By reading every byte back.
+    /// By reading every byte back, in a mirror also of the files that have not changed.
     ReadBack,
+}
+
+/// What a job does to its target.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Makes a new copy, which appears when it is whole.
+    #[default]
+    Create,
+    /// Continues a new copy that another job has left incomplete, also one that this journal does not know.
+    Continue,
+    /// Updates a mirror in place. Without sources, removes Fluvial's files from it.
+    Mirror {
+        /// The manifest of its last pass, which says whose the files are if the journal does not.
+        previous: Option<Root>,
+        /// How many files may be removed; by default half.
+        max_delete: Option<u64>,
+    },
+    /// Compares a copy with [`CopyJob::source_root`], and repairs it from the sources if there are any. With
+    /// [`Verify::Checksum`] it reads only the files whose tags are known to have changed.
+    Check,
+}
+
+impl Mode {
+    /// Whether the target is in use while it is written.
+    #[must_use]
+    pub const fn is_in_place(self) -> bool {
+        matches!(self, Self::Mirror { .. } | Self::Check)
+    }
 }
 
 /// What to copy.
@@ -54,6 +85,15 @@ pub struct CopyJob {
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
     /// series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
+    /// What it does to the target.
+    pub mode: Mode,
+    /// Files that cannot be copied go into [`CopyReport::files`] instead of failing the job. A new copy then stays
+    /// uncommitted.
+    pub reports_failures: bool,
+    /// Only plan: nothing is written.
+    pub dry_run: bool,
+    /// Stop before the first byte if the plan reads more from the sources.
+    pub max_bytes: Option<u64>,
 }
 
 impl CopyJob {
@@ -71,7 +111,28 @@ impl CopyJob {
             part_size: DEFAULT_PART_SIZE,
             verify: Verify::default(),
             series: None,
+            mode: Mode::Create,
+            reports_failures: false,
+            dry_run: false,
+            max_bytes: None,
         }
+    }
+
+    /// Opens the target as the mode needs it.
+    ///
+    /// # Errors
+    /// As [`Location::open`].
+    pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+        if self.mode.is_in_place() { self.target.open_in_place() } else { self.target.open_target() }
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.dry_run || (self.mode == Mode::Check && self.sources.is_empty())
+    }
+
+    /// Whether files that an earlier pass has verified are read again.
+    pub(super) fn rereads(&self) -> bool {
+        matches!(self.mode, Mode::Mirror { .. }) && self.verify == Verify::ReadBack
     }
 
     pub(super) fn server(&self) -> String {
@@ -83,7 +144,7 @@ impl CopyJob {
         if self.id.is_empty() {
             return bad("a job needs an id".to_owned());
         }
-        if self.sources.is_empty() {
+        if self.sources.is_empty() && !self.mode.is_in_place() {
             return bad("a job needs a source".to_owned());
         }
         if !(1..=MAX_STREAMS).contains(&self.streams) {
@@ -127,7 +188,7 @@ impl CopyContext {
 /// The result of a finished copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
-    /// The manifest of source and copy, with digests.
+    /// The manifest of the copy, with digests. A job that wrote nothing by design or by a limit gives that of no files.
     pub root: Root,
     /// The manifest's totals.
     pub totals: Totals,
@@ -146,4 +207,27 @@ pub struct CopyReport {
     /// The target's option `endpoint`; `None` in the journals of earlier releases.
     #[serde(default)]
     pub server: Option<String>,
+    /// The root that a scan of the same files finds.
+    #[serde(default)]
+    pub listed_root: Option<Root>,
+    /// What was done; if nothing was, what is to be done.
+    #[serde(default)]
+    pub changes: Changes,
+    /// The limit that stopped the job.
+    #[serde(default)]
+    pub stopped_by: Option<Limit>,
+    /// The files that it names; the rows are in the block store.
+    #[serde(default)]
+    pub files: Summary,
+    /// The first few paths of other people's files and directories at the target.
+    #[serde(default)]
+    pub foreign: Vec<String>,
+}
+
+impl CopyReport {
+    /// Whether the target has every file.
+    #[must_use]
+    pub const fn is_complete(&self) -> bool {
+        self.files.failed == 0 && self.stopped_by.is_none()
+    }
 }

@@ -46,6 +46,8 @@ pub struct Progress {
     pub bytes_per_second: f64,
     /// Estimated seconds remaining, once the rate is known.
     pub eta_seconds: Option<f64>,
+    /// The files that the plan has to leave out, in a line; empty if there are none.
+    pub skipped: String,
 }
 
 /// The counters of one copy.
@@ -82,7 +84,11 @@ impl Meter {
         self.sender.send_modify(|progress| progress.phase = phase);
     }
 
-    /// Resets the counters for a new round.
+    pub(super) fn found(&self, skipped: String) {
+        self.sender.send_modify(|progress| progress.skipped = skipped);
+    }
+
+    /// Resets the counters for a pass.
     pub(super) fn start(&self, totals: Totals) {
         self.sender.send_modify(|progress| {
             progress.phase = Phase::Copying;

@@ -36,10 +36,11 @@ impl Recorder {
 }
 
 /// The recorder, and the loop that must run alongside its users; it ends when all recorders are gone.
+/// A job that writes nothing has no `target` to sync.
 pub(super) fn recorder(
     job: String,
     journal: Journal,
-    target: Arc<dyn StorageBackend>,
+    target: Option<Arc<dyn StorageBackend>>,
 ) -> (Recorder, impl Future<Output = Result<(), TransferError>>) {
     let (sender, mut receiver) = mpsc::channel::<Waiting>(QUEUE);
     let run = async move {
@@ -54,7 +55,7 @@ pub(super) fn recorder(
                     Done::Part(_) => None,
                 })
                 .collect();
-            if !files.is_empty() {
+            if let Some(target) = target.as_ref().filter(|_| !files.is_empty()) {
                 target.sync(&files).await?;
             }
             let (journal, job) = (journal.clone(), job.clone());

@@ -20,6 +20,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{
     BlockStore, CopyContext, CopyJob, CopyReport, Journal, Location, Progress, Scan, SourceMount, TransferError, copy,
     discard, remove_tree,
@@ -133,7 +134,7 @@ pub async fn scan(
     cancel: CancellationToken,
 ) -> Result<Scan, TransferError> {
     let mounts: Vec<_> = mounts.iter().map(SourceMount::open).collect::<Result<_, _>>()?;
-    fluvial_transfer::scan(&mounts, blocks, cancel).await
+    fluvial_transfer::scan(&mounts, blocks, fluvial_transfer::ScanHistory::default(), cancel).await
 }
 
 pub fn at_root(location: Location) -> Vec<SourceMount> {
@@ -315,4 +316,10 @@ pub async fn assert_interrupted_round_trip(bench: &Bench, target: Location, long
     assert_eq!(report.root, back.root);
     assert_same(&bench.path("source"), &bench.path("back"));
     discard("1", &target, &bench.journal()).await.unwrap();
+}
+
+/// A pass over a mirror, with no limit on deletions.
+pub fn mirror(source: &Location, target: &Location, previous: Option<&CopyReport>) -> CopyJob {
+    let mode = Mode::Mirror { previous: previous.map(|report| report.root), max_delete: Some(u64::MAX) };
+    CopyJob { mode, reports_failures: true, ..job(&format!("mirror {}", target.uri), source.clone(), target.clone()) }
 }

@@ -162,6 +162,7 @@ impl Filler {
             problem: None,
             skipped: String::new(),
             top_mode: None,
+            files: None,
         };
         let mut status = DatasetStatus {
             root: Some(version.root.clone()),
@@ -189,6 +190,7 @@ impl Filler {
                 migrations: &[],
                 mounts: &[],
                 now: self.now,
+                syncs: &[],
             });
             let missing: Vec<_> =
                 next.assignments.iter().filter(|(c, w)| !reports.contains_key(&(c.clone(), w.0.id()))).collect();

@@ -98,8 +98,13 @@ pub(crate) async fn scanned(
 /// A one-line summary of a dataset's size.
 pub(crate) fn totals(name: &str, status: &DatasetStatus) -> String {
     let by = status.source_cluster.as_deref().map(|cluster| format!(", listed by {cluster}")).unwrap_or_default();
+    let skipped = status
+        .report
+        .as_ref()
+        .map(|report| format!("; {}; see `fluvial dataset report {name}`", output::plain(&report.line())));
+    let skipped = skipped.unwrap_or_default();
     format!(
-        "{name}: {}, {}, {} ({}){by}",
+        "{name}: {}, {}, {} ({}){by}{skipped}",
         output::count(status.files, "file", "files"),
         output::count(status.directories, "directory", "directories"),
         output::bytes(status.total_bytes),

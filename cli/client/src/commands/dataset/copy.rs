@@ -15,9 +15,10 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
 use serde_json::{Value, json};
 
-use super::tree::{PAGE, chunk, joined, open, split_dataset_path, text};
+use super::tree::{PAGE, joined, open, split_dataset_path, text};
 use crate::args::Namespace;
 use crate::client::{self, JSON};
+use crate::lines::chunk;
 use crate::output;
 
 /// Files fetched at once. An agent serves only a few reads from the hub at a time.

@@ -4,7 +4,6 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_base::manifest::Root;
 use http::Method;
-use http_body_util::BodyExt as _;
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 use super::common::{path, root};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
+use crate::lines::{self, chunk};
 use crate::output::{self, Listing};
 
 /// Entries per page: the hub's maximum.
@@ -173,18 +173,6 @@ pub(super) async fn open(client: &Client, url: &str) -> Result<Body, Failure> {
     Ok(client::open(client, call).await?.into_body())
 }
 
-/// The next bytes of a body; none at its end.
-pub(super) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>, Failure> {
-    loop {
-        let frame = tokio::time::timeout(client::RESPONSE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
-        let Some(frame) = frame else { return Ok(None) };
-        let frame = frame.map_err(|error| Failure::Answer { path: url.to_owned(), source: error.into() })?;
-        if let Ok(data) = frame.into_data() {
-            return Ok(Some(data.into()));
-        }
-    }
-}
-
 pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
     match print_diff(client, &arguments).await {
         Ok(true) if arguments.exit_code => std::process::exit(1),
@@ -214,27 +202,15 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
             "note: contents were not compared, only names, sizes, times and modes: a version has digests once it is migrated"
         );
     }
-    let (mut body, mut differs) = (response.into_body(), false);
-    let mut held: Vec<u8> = Vec::new();
-    while let Some(data) = chunk(&mut body, &url).await? {
-        held.extend_from_slice(&data);
-        let Some(end) = held.iter().rposition(|byte| *byte == b'\n') else { continue };
-        let lines: Vec<u8> = held.drain(..=end).collect();
-        let mut shown = String::new();
-        for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            let change: Value = serde_json::from_slice(line).context("reading a line of the diff")?;
-            if let Some(error) = change.get("error") {
-                output::print(&shown)?;
-                bail!("the diff was interrupted: {}", output::cell(error));
-            }
-            differs = true;
-            shown.push_str(&match arguments.output {
-                Listing::Json => format!("{change}\n"),
-                Listing::Table => format!("{}\n", difference(&change)),
-            });
-        }
-        output::print(&shown)?;
-    }
+    let mut differs = false;
+    let show = |change: &Value| {
+        differs = true;
+        Ok(match arguments.output {
+            Listing::Json => format!("{change}\n"),
+            Listing::Table => format!("{}\n", difference(change)),
+        })
+    };
+    lines::print(response.into_body(), &url, "diff", show).await?;
     Ok(differs)
 }
 

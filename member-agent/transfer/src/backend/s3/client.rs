@@ -445,6 +445,10 @@ impl Client {
         self.endpoint == other.endpoint && self.bucket.region() == other.bucket.region() && keys(self) == keys(other)
     }
 
+    pub(super) fn bucket_url(&self) -> &str {
+        self.bucket.base_url().as_str()
+    }
+
     pub(super) fn bucket_name(&self) -> &str {
         self.bucket.name()
     }

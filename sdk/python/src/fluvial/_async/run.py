@@ -139,6 +139,18 @@ class AsyncRun(AsyncResource):
                             yield text.removesuffix("\n")
                 return
 
+    async def report(self) -> list[dict[str, str]]:
+        """The files that were left out, could not be copied or are damaged, each with `path`, `reason` and `message`."""
+        rows: list[dict[str, str]] = []
+        for name in (await self.refresh())._operations():
+            rows += await (await self.step(name)).report()
+        if self._kind in (kinds.MIGRATE, kinds.BACKUP):
+            response = await self._hub.send("GET", f"{self._path}/report")
+            rows = [json.loads(line) for line in response.content.splitlines()]
+            if rows and "error" in rows[-1]:
+                raise FluvialError(f"the report of {self.name!r} cannot be read whole: {rows[-1]['error']}")
+        return rows
+
     async def step(self, name: str) -> AsyncRun:
         """The latest operation of a flow's step."""
         await self.refresh()

@@ -47,6 +47,7 @@ class Steps(ABC):
         verify: Literal["checksum", "read-back"] = "checksum",
         parallelism: int | None = None,
         max_cost: float | None = None,
+        max_delete: int | None = None,
         **options: Unpack[StepOptions],
     ) -> Flow:
         """Makes a verified copy of the dataset.
@@ -57,13 +58,93 @@ class Steps(ABC):
             verify: Trust the store's checksums, or read every byte back.
             parallelism: The number of streams. Default: 16.
             max_cost: Fail without copying if the prices of the route's links add up to more.
+            max_delete: Keep the previous copy if more files have left the source. Default: half.
             options: See `StepOptions`.
 
         """
-        flow = self._flow()
         target = {"externalStorage": {"uri": to}} if is_uri(to) else {"storage": {"name": name_of(to)}}
-        spec = compact(to=target, mode=mode, verify=verify, parallelism=parallelism, maxCost=max_cost)
-        return flow._then("migrate", kinds.MIGRATE, {"from": {"dataset": flow._reference}, **spec}, options)
+        spec = compact(
+            to=target, mode=mode, verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete
+        )
+        return self._migration("migrate", spec, options)
+
+    def sync(
+        self,
+        to: str | Named,
+        path: str | None = None,
+        *,
+        follow: bool = False,
+        interval: int | None = None,
+        max_delete: int | None = None,
+        verify: Literal["checksum", "read-back"] = "checksum",
+        parallelism: int | None = None,
+        max_cost: float | None = None,
+        dry_run: bool = False,
+        **options: Unpack[StepOptions],
+    ) -> Flow:
+        """Brings a plain copy at a fixed path up to date, writing only what has changed.
+
+        Args:
+            to: A storage or its name.
+            path: The directory in it. Default: that of the last sync, or the dataset's name.
+            follow: Keep going until cancelled, so that no later step ever starts.
+            interval: The seconds between the passes of `follow`. Default: by how long a pass takes.
+            max_delete: Stop if more files would be removed. Default: half.
+            verify: Trust the store's checksums and the earlier passes, or read every byte back.
+            parallelism: The number of streams. Default: 16.
+            max_cost: Fail without copying if the changes cost more on the route's links.
+            dry_run: Write nothing; the run's `report()` lists what would change.
+            options: See `StepOptions`.
+
+        """
+        if interval is not None and not follow:
+            raise ValueError("interval needs follow=True")
+        spec = compact(mode="sync", verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete)
+        spec |= {"to": _in_storage(to, path), "dryRun": dry_run}
+        if follow:
+            spec["follow"] = compact(intervalSeconds=interval)
+        return self._migration("sync", spec, options)
+
+    def verify(
+        self, storage: str | Named | None = None, *, repair: bool = False, **options: Unpack[StepOptions]
+    ) -> Flow:
+        """Reads the dataset's copies again, and fails if one differs. The run's `report()` names the files.
+
+        Args:
+            storage: Only the copies in this one.
+            repair: Write missing and damaged files again, from another copy or the source.
+            options: See `StepOptions`.
+
+        """
+        return self._migration("verify", {"to": _in_storage(storage), "mode": "verify", "repair": repair}, options)
+
+    def cutover(
+        self,
+        to: str | Named | None = None,
+        path: str | None = None,
+        *,
+        deadline: int | None = None,
+        max_delete: int | None = None,
+        undo: bool = False,
+        **options: Unpack[StepOptions],
+    ) -> Flow:
+        """Syncs until both ends are equal, then makes the copy the dataset's source.
+
+        Args:
+            to: A storage or its name.
+            path: As for `sync`.
+            deadline: Fail if the source still changes this many seconds after the first pass. Default: 30.
+            max_delete: As for `sync`.
+            undo: Read from the original sources again.
+            options: See `StepOptions`.
+
+        """
+        spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
+        return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
+
+    def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> Flow:
+        flow = self._flow()
+        return flow._then(name, kinds.MIGRATE, {"from": {"dataset": flow._reference}, **spec}, options)
 
     def preload(
         self,
@@ -321,3 +402,7 @@ class Flow(Steps):
                 namespace, None, spec, generateName=f"{dataset.name[:40]}-preload-", ownerReferences=dataset._as_owner
             )
             Resource._create(hub, kinds.PLACEMENT, manifest)
+
+
+def _in_storage(storage: str | Named | None, path: str | None = None) -> dict[str, Any]:
+    return {} if storage is None else {"storage": compact(name=name_of(storage), path=path)}

@@ -140,6 +140,18 @@ class Run(Resource):
                             yield text.removesuffix("\n")
                 return
 
+    def report(self) -> list[dict[str, str]]:
+        """The files that were left out, could not be copied or are damaged, each with `path`, `reason` and `message`."""
+        rows: list[dict[str, str]] = []
+        for name in (self.refresh())._operations():
+            rows += (self.step(name)).report()
+        if self._kind in (kinds.MIGRATE, kinds.BACKUP):
+            response = self._hub.send("GET", f"{self._path}/report")
+            rows = [json.loads(line) for line in response.content.splitlines()]
+            if rows and "error" in rows[-1]:
+                raise FluvialError(f"the report of {self.name!r} cannot be read whole: {rows[-1]['error']}")
+        return rows
+
     def step(self, name: str) -> Run:
         """The latest operation of a flow's step."""
         self.refresh()

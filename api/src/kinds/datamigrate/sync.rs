@@ -1,0 +1,84 @@
+//! ①⑧ The settings and the status of syncs, verifications and cutovers.
+
+use fluvial_base::file_report::Summary;
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
+
+/// Keeps a sync going until it is cancelled or the dataset is cut over to its mirror.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Follow {
+    /// The pause between passes. By default five times as long as the last pass took, from 10 s to 10 min. A change
+    /// notification or a rescan ends it early.
+    pub interval_seconds: Option<u32>,
+}
+
+/// How far behind its source a followed mirror is.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FollowStatus {
+    /// When the last complete pass began: the mirror has every change from before.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub synced_time: Option<Timestamp>,
+    /// The seconds since then, or since the operation was created, to within 10 s or a tenth.
+    pub lag_seconds: u64,
+    /// The passes that have ended, and how many of the last ones have failed.
+    pub passes: u64,
+    pub failures: u32,
+    /// Identifies the notifications and rescans that the last pass covers.
+    pub seen: String,
+}
+
+/// The result of checking one copy.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CheckedCopy {
+    pub storage: String,
+    pub uri: String,
+    pub result: CheckResult,
+    /// The files that were written again.
+    pub repaired: u64,
+    /// The sources that a repair was tried from.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub repaired_from: Vec<String>,
+    /// Why it could not be checked, or repaired.
+    pub message: Option<String>,
+    pub report: Option<Summary>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum CheckResult {
+    #[default]
+    NotChecked,
+    Intact,
+    Damaged,
+}
+
+/// What the controller remembers between the passes of an operation.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PassStatus {
+    /// The passes that have ended, estimates and checks included.
+    pub ended: u32,
+    /// Whether `status.changes` is an estimate for the next pass.
+    pub estimated: bool,
+    /// Why the sources could not be listed, so that the next pass reads a copy.
+    pub source_problem: Option<String>,
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub next_time: Option<Timestamp>,
+    /// When a cutover gives up.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub deadline: Option<Timestamp>,
+}
+
+impl PassStatus {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}

@@ -1,0 +1,88 @@
+//! ⑧ A dataset's copies in Storages, and the cutover that makes one of them its source.
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::kinds::source::Mount;
+use crate::kinds::storage::Storage;
+
+/// Whether a home may be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum HomeState {
+    /// Complete and verified.
+    Ready,
+    /// Some files were not copied. The next migration or sync to its Storage continues it.
+    Incomplete,
+    /// A check found files missing or different.
+    Damaged,
+    /// Being removed: no longer read from.
+    Removing,
+}
+
+impl HomeState {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ready => "Ready",
+            Self::Incomplete => "Incomplete",
+            Self::Damaged => "Damaged",
+            Self::Removing => "Removing",
+        }
+    }
+}
+
+/// A copy of record in a Storage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Home {
+    pub storage: String,
+    /// The uid of the Storage that it was made in.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub storage_uid: String,
+    pub cluster: String,
+    pub uri: String,
+    /// The manifest root that was verified there; empty until one is.
+    pub root: String,
+    pub bytes: u64,
+    pub files: u64,
+    pub state: HomeState,
+    #[schemars(with = "crate::schema::Time")]
+    pub verified_time: Timestamp,
+    /// The uid of the operation that made it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub operation: String,
+    /// Whether it is updated in place, and may share its directory with other files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mirror: bool,
+}
+
+impl Home {
+    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
+    #[must_use]
+    pub fn is_in(&self, storage: &Storage) -> bool {
+        self.storage == storage.metadata.name
+            && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
+            && self.cluster == storage.spec.cluster
+            && crate::uri::contains(&storage.spec.uri, &self.uri)
+    }
+}
+
+/// A mirror that has become the dataset's source.
+///
+/// It is in the status, which only the hub writes: it refers to the Storage's Secrets, and a manifest that is applied again
+/// must not undo it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Cutover {
+    pub storage: String,
+    /// The mirror, with the options and Secrets of its Storage.
+    pub source: Mount,
+    /// The sources of the spec at the time, each as `URI=PATH`.
+    pub replaces: Vec<String>,
+    /// The cluster that read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_cluster: Option<String>,
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
+}

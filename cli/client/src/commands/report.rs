@@ -1,0 +1,91 @@
+//! `fluvial op report` and `dataset report`: every file that an operation or a scan names, with its reason.
+
+use anyhow::{Context as _, Result};
+use clap::ValueEnum;
+use http::Method;
+use kube::Client;
+use serde_json::Value;
+
+use crate::client::{self, Call};
+use crate::output;
+
+const COLUMNS: [&str; 4] = ["path", "reason", "message", "copy"];
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Form {
+    #[default]
+    Table,
+    /// A cell that a spreadsheet would take for a formula starts with an added '.
+    Csv,
+    Json,
+}
+
+/// Prints the reports of the objects at these API paths as one, without holding it in memory.
+pub(crate) async fn print(client: &Client, paths: &[String], form: Form) -> Result<()> {
+    let mut rows = 0_u64;
+    if form == Form::Csv {
+        output::write(csv_line(COLUMNS)?.as_bytes())?;
+    }
+    for path in paths {
+        print_rows(client, path, |row| {
+            rows += 1;
+            match form {
+                Form::Table => Ok(line(row)),
+                Form::Csv => csv_line(COLUMNS.map(|column| text(row, column))),
+                Form::Json => Ok(format!("{}\n  {row}", if rows == 1 { "[" } else { "," })),
+            }
+        })
+        .await?;
+    }
+    match (form, rows) {
+        (Form::Json, 0) => output::print("[]")?,
+        (Form::Json, _) => output::print("\n]")?,
+        (Form::Table, 0) => eprintln!("no files to report"),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Prints the rows with the chosen reasons beside a command's result; nothing for a user who may not list files.
+pub(super) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&str) -> bool) -> Result<()> {
+    match print_rows(client, path, |row| Ok(if is_shown(text(row, "reason")) { line(row) } else { String::new() }))
+        .await
+    {
+        Err(error) if client::is_forbidden(&error) => Ok(()),
+        printed => printed,
+    }
+}
+
+async fn print_rows(client: &Client, path: &str, show: impl FnMut(&Value) -> Result<String>) -> Result<()> {
+    let url = format!("{path}/report");
+    let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
+    crate::lines::print(response.into_body(), &url, "report", show).await
+}
+
+fn text<'a>(row: &'a Value, column: &str) -> &'a str {
+    row[column].as_str().unwrap_or_default()
+}
+
+fn line(row: &Value) -> String {
+    let [path, reason, message, copy] = COLUMNS.map(|column| output::plain(text(row, column)));
+    let (slash, colon) = (if copy.is_empty() { "" } else { "/" }, if message.is_empty() { "" } else { ": " });
+    format!("{reason:<11} {copy}{slash}{path}{colon}{message}\n")
+}
+
+fn csv_line(cells: [&str; 4]) -> Result<String> {
+    let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());
+    let as_text =
+        |cell: &str| format!("{}{cell}", if cell.starts_with(['=', '+', '-', '@', '\t', '\r']) { "'" } else { "" });
+    writer.write_record(cells.map(as_text)).context("writing the report")?;
+    Ok(String::from_utf8(writer.into_inner().context("writing the report")?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_in_csv() {
+        assert_eq!(csv_line(["=1+1", "a,\"b\"", "x\ny", ""]).unwrap(), "'=1+1,\"a,\"\"b\"\"\",\"x\ny\",\n");
+    }
+}

@@ -1,0 +1,105 @@
+//! `fluvial sync`, `verify` and `cutover`: the DataMigrates that work on a copy in place.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::builder::Resettable;
+use clap::{Args, Id};
+use fluvial_api::kinds::datamigrate::Follow;
+use fluvial_api::kinds::{DataMigrateSpec, MigrateMode};
+
+use super::migrate::{self, CopyArgs};
+use super::operation::{ScheduleArgs, StartArgs};
+use crate::args::duration;
+
+#[derive(Debug, Args)]
+pub struct Sync {
+    dataset: String,
+    /// The target Storage.
+    #[arg(long, value_name = "STORAGE")]
+    to: String,
+    /// The directory in the Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
+    #[arg(long, value_name = "DIR")]
+    path: Option<String>,
+    /// Keep going until cancelled: after each change notification, and at an interval. --wait waits for the first pass.
+    #[arg(long, conflicts_with_all = ["dry_run", "schedule"])]
+    follow: bool,
+    /// The pause between the passes of --follow. Default: five times as long as the last pass took, from 10s to 10m.
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
+    interval: Option<Duration>,
+    #[command(flatten)]
+    copy: CopyArgs,
+    #[command(flatten)]
+    schedule: ScheduleArgs,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+#[derive(Debug, Args)]
+// --schedule excludes --dry-run, which a verification does not have.
+#[command(mut_arg("schedule", |schedule| schedule.conflicts_with(Resettable::<Id>::Reset).conflicts_with("wait")))]
+pub struct Verify {
+    dataset: String,
+    /// Only the copies in this Storage.
+    #[arg(long)]
+    storage: Option<String>,
+    /// Write missing and damaged files again, from another copy or the source.
+    #[arg(long)]
+    repair: bool,
+    /// Return at once. By default it waits, and exits with 1 if a copy differs.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    #[command(flatten)]
+    schedule: ScheduleArgs,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct Cutover {
+    dataset: String,
+    /// The Storage of the copy.
+    #[arg(long, value_name = "STORAGE", required_unless_present = "undo")]
+    to: Option<String>,
+    /// The directory in the Storage, as for `sync`.
+    #[arg(long, value_name = "DIR", requires = "to")]
+    path: Option<String>,
+    /// Read from the original sources again.
+    #[arg(long, conflicts_with = "dry_run")]
+    undo: bool,
+    /// Give up if the source still changes this long after the first pass. Default: 30s.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    deadline: Option<Duration>,
+    /// Return at once. By default it waits.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    #[command(flatten)]
+    copy: CopyArgs,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+fn seconds(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
+}
+
+pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
+    let Sync { dataset, to, path, follow, interval, copy, schedule, start } = arguments;
+    let spec = copy.apply(migrate::spec(&dataset, Some(&to), path.as_deref(), MigrateMode::Sync));
+    let follow = follow.then(|| Follow { interval_seconds: interval.map(seconds) });
+    migrate::start(kubeconfig, DataMigrateSpec { follow, ..spec }, &schedule, &start).await
+}
+
+pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
+    let Verify { dataset, storage, repair, no_wait, schedule, start } = arguments;
+    let spec = DataMigrateSpec { repair, ..migrate::spec(&dataset, storage.as_deref(), None, MigrateMode::Verify) };
+    migrate::start(kubeconfig, spec, &schedule, &StartArgs { wait: !no_wait && !schedule.is_set(), ..start }).await
+}
+
+pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> Result<()> {
+    let Cutover { dataset, to, path, undo, deadline, no_wait, copy, start } = arguments;
+    let spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
+    let spec = DataMigrateSpec { undo, deadline_seconds: deadline.map(seconds), ..spec };
+    migrate::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
+}

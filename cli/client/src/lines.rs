@@ -1,0 +1,47 @@
+//! Responses that are printed as they arrive.
+
+use anyhow::{Context as _, Result, bail};
+use http_body_util::BodyExt as _;
+use kube::client::Body;
+use serde_json::Value;
+
+use crate::client::{self, Failure};
+use crate::output;
+
+/// The next bytes of a body; none at its end.
+pub(crate) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>, Failure> {
+    loop {
+        let frame = tokio::time::timeout(client::RESPONSE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
+        let Some(frame) = frame else { return Ok(None) };
+        let frame = frame.map_err(|error| Failure::Answer { path: url.to_owned(), source: error.into() })?;
+        if let Ok(data) = frame.into_data() {
+            return Ok(Some(data.into()));
+        }
+    }
+}
+
+/// Prints what `show` makes of each line of JSON. The hub ends a response that it cannot finish with `{"error": …}`.
+pub(crate) async fn print(
+    mut body: Body,
+    url: &str,
+    what: &str,
+    mut show: impl FnMut(&Value) -> Result<String>,
+) -> Result<()> {
+    let mut held: Vec<u8> = Vec::new();
+    while let Some(data) = chunk(&mut body, url).await? {
+        held.extend_from_slice(&data);
+        let Some(end) = held.iter().rposition(|byte| *byte == b'\n') else { continue };
+        let lines: Vec<u8> = held.drain(..=end).collect();
+        let mut shown = String::new();
+        for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            let row: Value = serde_json::from_slice(line).with_context(|| format!("reading a line of the {what}"))?;
+            if let Some(error) = row.get("error") {
+                output::write(shown.as_bytes())?;
+                bail!("the {what} was interrupted: {}", output::cell(error));
+            }
+            shown += &show(&row)?;
+        }
+        output::write(shown.as_bytes())?;
+    }
+    Ok(())
+}

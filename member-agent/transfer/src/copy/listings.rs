@@ -1,0 +1,21 @@
+//! The files in which a job keeps its listings and its plan.
+
+use std::path::PathBuf;
+
+use crate::Journal;
+
+/// Where the listings of a job are, beside the journal.
+pub(super) fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {
+    let mut name = journal.file().as_os_str().to_owned();
+    let hash = blake3::hash(job.as_bytes()).to_hex();
+    name.push(format!(".{}-{which}", &hash[..16]));
+    name.into()
+}
+
+/// Removes the listings of a job; they are recreated when needed.
+pub(super) fn remove_listings(journal: &Journal, job: &str) {
+    for which in ["source", "version", "target", "after", "steps", "again"] {
+        // Best effort: missing or leftover files are harmless.
+        let _ = std::fs::remove_file(listing_file(journal, job, which));
+    }
+}

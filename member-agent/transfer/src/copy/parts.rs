@@ -1,0 +1,166 @@
+//! Copies a file in parts, each of which is journaled, so that the upload can be resumed.
+
+use std::sync::Arc;
+
+use blake3::hazmat::ChainingValue;
+use fluvial_base::manifest::{Entry, File, RelativePath};
+
+use super::shared::{FileError, Shared, hash, part_length};
+use crate::TransferError;
+use crate::backend::{Attributes, Tag, Written};
+use crate::digest::{merge, part_value};
+use crate::journal::{Done, DonePart, Upload};
+use crate::listing::Listed;
+
+impl Shared {
+    /// Copies a multipart file.
+    pub(super) async fn large(
+        self: &Arc<Self>,
+        row: &Listed,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<(), FileError> {
+        match self.in_parts(row, file, attributes).await {
+            // A late part from an earlier run overwrote ours. Retry with a fresh upload id.
+            Err(FileError::Other(error)) if error.lost_part() => self.in_parts(row, file, attributes).await,
+            done => done,
+        }
+    }
+
+    async fn in_parts(self: &Arc<Self>, row: &Listed, file: &File, attributes: &Attributes) -> Result<(), FileError> {
+        let part_size = self.part_size(file.size);
+        let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
+        let (upload, known, adopt) = self.open_upload(row, file, attributes, count).await?;
+        let mut parts: Vec<Option<DonePart>> = vec![None; count];
+        for part in known {
+            let number = part.number as usize;
+            let length = part_length(file.size, part_size, number);
+            if let Some(slot) = parts.get_mut(number) {
+                self.meter.reused(0, length);
+                self.meter.parts_reused.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                *slot = Some(part);
+            }
+        }
+        let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
+        // Copy sequentially if the target requires parts in order.
+        let together = if self.target.part_limits().in_order { 1 } else { count };
+        for numbers in missing.chunks(together) {
+            let copied = self
+                .for_parts(numbers.to_vec(), |shared, number| {
+                    let (row, upload) = (row.clone(), upload.clone());
+                    let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
+                    async move { shared.copy_part(&row, &upload, number, offset, length).await }
+                })
+                .await?;
+            for part in copied {
+                let number = part.number as usize;
+                parts[number] = Some(part);
+            }
+        }
+        let parts: Vec<DonePart> = parts.into_iter().flatten().collect();
+        let values: Arc<Vec<ChainingValue>> = Arc::new(parts.iter().map(|part| part.value).collect());
+        let digest = merge(file.size, part_size, &values);
+        if row.entry.digest().is_some_and(|expected| expected != digest) {
+            return Err(FileError::Changed);
+        }
+        let Written { tag: target_tag, checked } = match adopt {
+            Some(tag) => Written { tag, checked: false },
+            None => {
+                let receipts: Vec<_> = parts.iter().map(|part| part.receipt.clone()).collect();
+                let completed = self.target.complete_checked(&row.path, &upload, file, &receipts).await;
+                if completed.as_ref().is_err_and(TransferError::lost_part) {
+                    self.give_up(&row.path, &upload).await?;
+                    self.meter.subtract_done(file.size);
+                }
+                completed?
+            }
+        };
+        let again = if self.trusts(checked) { 0 } else { count };
+        let same = self
+            .for_parts((0..again).collect(), |shared, number| {
+                let (path, tag, value) = (row.path.clone(), target_tag.clone(), values[number]);
+                let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
+                async move { shared.same_part(&path, &tag, offset, length, value).await }
+            })
+            .await?;
+        if same.contains(&false) {
+            // Nothing of it can be trusted: the next run starts the file again.
+            self.give_up(&row.path, &upload).await?;
+            return Err(self.mismatch(&row.path).into());
+        }
+        Ok(self.done(row, Entry::File(File { digest: Some(digest), ..*file }), target_tag).await?)
+    }
+
+    pub(super) async fn give_up(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
+        self.target.abort(path, upload).await?;
+        self.journal.forget_upload(&self.job.id, path)
+    }
+
+    /// Resumes an upload, returning its finished parts, or starts a new one. The last value is the ETag of a file that
+    /// was completed but not journaled, which is then verified by read-back.
+    async fn open_upload(
+        &self,
+        row: &Listed,
+        file: &File,
+        attributes: &Attributes,
+        count: usize,
+    ) -> Result<(String, Vec<DonePart>, Option<Tag>), TransferError> {
+        let part_size = self.part_size(file.size);
+        let known = self.journal.upload(&self.job.id, &row.path)?;
+        if let Some(known) = known {
+            let parts = self.journal.parts(&self.job.id, &row.path)?;
+            if known.source_tag == row.tag && known.part_size == part_size {
+                if self.target.can_continue(&row.path, &known.upload).await? {
+                    return Ok((known.upload, parts, None));
+                }
+                // In a mirror, a file of this size may be the one that the upload was to replace.
+                let there = self.at_target.get(&row.path)?.filter(|_| !self.job.mode.is_in_place());
+                let complete = there.filter(|there| there.size() == file.size);
+                if let (Some(there), true) = (complete, parts.len() == count) {
+                    return Ok((known.upload, parts, Some(there.tag)));
+                }
+            }
+            self.target.abort(&row.path, &known.upload).await?;
+        }
+        let upload = self.target.begin(&row.path, file, attributes).await?;
+        let (path, source_tag) = (row.path.clone(), row.tag.clone());
+        self.journal.begin(&self.job.id, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
+        Ok((upload, Vec::new(), None))
+    }
+
+    /// Copies one part.
+    async fn copy_part(
+        &self,
+        row: &Listed,
+        upload: &str,
+        number: usize,
+        offset: u64,
+        length: u64,
+    ) -> Result<DonePart, FileError> {
+        let _memory = self.memory(length).await?;
+        let data = self.read(row, offset, length).await?;
+        let value = hash(data.clone(), move |data| part_value(offset, data)).await?;
+        self.meter.copied(length);
+        let number = u32::try_from(number).map_err(|_| TransferError::BadJob {
+            what: format!("{:?} has too many parts; use a larger part size", row.path.as_str()),
+        })?;
+        let receipt = self.target.put_part(&row.path, upload, number, offset, data).await?;
+        let part = DonePart { path: row.path.clone(), number, value, receipt };
+        self.recorder.record(Done::Part(part.clone())).await?;
+        Ok(part)
+    }
+
+    /// Whether a part read back from the target has the source's hash.
+    async fn same_part(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        offset: u64,
+        length: u64,
+        value: ChainingValue,
+    ) -> Result<bool, TransferError> {
+        let _memory = self.memory(length).await?;
+        let back = self.target.read(path, Some(tag), offset, length).await?;
+        Ok(back.len() as u64 == length && hash(back, move |data| part_value(offset, data)).await? == value)
+    }
+}

@@ -1,0 +1,301 @@
+//! One pass: list both ends, plan, check the limits, write, remove, verify and commit.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use fluvial_base::file_report::Reason;
+use fluvial_base::manifest::{Built, RelativePath, Root, TreeBuilder};
+use fluvial_base::transfer::{Changes, Limit};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use super::file::copy_entry;
+use super::job::{CopyContext, CopyJob, CopyReport, Mode};
+use super::listings::{listing_file, remove_listings};
+use super::progress::{Meter, Phase};
+use super::record::recorder;
+use super::shared::{MEMORY_UNIT, Previous, Shared, settle};
+use super::steps::Steps;
+use super::{directories, plan, removal, verify};
+use crate::backend::local::blocking;
+use crate::backend::{Detail, StorageBackend};
+use crate::error::NAMED_PATHS;
+use crate::journal::{Journal, Stage};
+use crate::listing::{Listing, OpenMount, built};
+use crate::{Access, Location, TransferError};
+
+/// Small files under way for each stream: they wait for round trips and syncs, not for bandwidth. Memory permits bound
+/// their bytes.
+const FILES_PER_STREAM: usize = 4;
+
+pub(super) async fn run(
+    job: CopyJob,
+    ctx: CopyContext,
+    sources: Vec<OpenMount>,
+    target: Arc<dyn StorageBackend>,
+    nothing_there: bool,
+) -> Result<CopyReport, TransferError> {
+    let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
+    let file = |which| listing_file(&ctx.journal, &job.id, which);
+    let at_target = async {
+        if nothing_there { Listing::create(&file("target")) } else { list_target(&target, file("target")).await }
+    };
+    let (listing, at_target) = tokio::try_join!(list_source(&job, &ctx, &sources), at_target)?;
+    meter.start(listing.sums()?);
+
+    let memory = (job.streams as u64).saturating_mul(job.part_size);
+    let memory = job.memory.map_or(memory, |max| memory.min(max.max(job.part_size)));
+    let memory_units = u32::try_from(memory.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX);
+    let synced = (!job.is_read_only()).then(|| target.clone());
+    let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced);
+    let shared = Arc::new(Shared {
+        steps: Steps::create(&file("steps"))?,
+        previous: previous(&job, &ctx.journal)?,
+        streams: Arc::new(Semaphore::new(job.streams)),
+        memory: Arc::new(Semaphore::new(memory_units as usize)),
+        memory_units,
+        tally: Mutex::default(),
+        journal: ctx.journal,
+        blocks: ctx.blocks,
+        job,
+        sources,
+        target,
+        recorder,
+        meter,
+        listing,
+        at_target,
+    });
+    // The recorder ends only with an error, which is the one that matters.
+    let report = tokio::select! {
+        biased;
+        Err(error) = record => Err(error),
+        report = Box::pin(plan_and_apply(&shared)) => report,
+    };
+    remove_listings(&shared.journal, &shared.job.id);
+    report
+}
+
+async fn list_source(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Listing, TransferError> {
+    let file = |which| listing_file(&ctx.journal, &job.id, which);
+    // A prefix goes away with its last object. Only an explicit limit on deletions takes that for an empty source.
+    let may_be_empty = matches!(job.mode, Mode::Mirror { max_delete: Some(_), .. })
+        && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
+    let listing = match Listing::of_sources(&file("source"), sources).await {
+        Err(TransferError::NotFound { .. }) if may_be_empty => Listing::create(&file("source"))?,
+        Err(error) if error.is_transient() || !matches!(job.mode, Mode::Mirror { .. }) => return Err(error),
+        listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
+    };
+    let Some(root) = job.source_root else { return Ok(listing) };
+    let (file, blocks, mode) = (file("version"), ctx.blocks.clone(), job.mode);
+    blocking(move || {
+        let version = listing.of_version(&file, root, &blocks)?;
+        if mode != Mode::Check {
+            version.require_all_files()?;
+        }
+        Ok(version)
+    })
+    .await
+}
+
+/// Lists the target, treating a missing one as empty.
+async fn list_target(target: &Arc<dyn StorageBackend>, file: PathBuf) -> Result<Listing, TransferError> {
+    let mount = OpenMount { path: RelativePath::root(), backend: target.clone() };
+    match Listing::of(&file, &[mount], target.verify_detail()).await {
+        Err(TransferError::NotFound { .. }) => Listing::create(&file),
+        result => result,
+    }
+}
+
+/// The last complete copy of the job's series. For a check it counts only if it is the target.
+fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, TransferError> {
+    let last = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
+    let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
+    last.map(|(id, uri)| Ok(Previous { job: id, backend: Location { uri, ..job.target.clone() }.open()? })).transpose()
+}
+
+async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferError> {
+    let job = &shared.job;
+    let mut planned = shared.blocking(plan::plan).await?;
+    let removes_too_many =
+        |changes: &Changes| matches!(job.mode, Mode::Mirror { max_delete, .. } if changes.removes_too_many(max_delete));
+    let mut stopped_by = if removes_too_many(&planned) {
+        Some(Limit::Deletions)
+    } else {
+        job.max_bytes.filter(|max| planned.bytes + planned.compared_bytes > *max).map(|_| Limit::Bytes)
+    };
+    if job.dry_run || stopped_by.is_some() {
+        return shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await;
+    }
+    if shared.listing.has_report()? {
+        shared.meter.found(shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?.line());
+    }
+
+    if let Mode::Mirror { previous, .. } = job.mode
+        && (!planned.is_empty() || planned.compared > 0)
+    {
+        shared.journal.start(&job.id, &job.target.redacted(), previous)?;
+        shared.journal.set_stage(&job.id, &Stage::Updating)?;
+    }
+    let has_written = write(shared).await?;
+    planned.removed += shared.steps.wrong_pairs()?;
+    let has_removals = !shared.steps.removals(false, None)?.is_empty();
+    let files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
+    check_vanished(shared, files.count(Reason::Vanished)).await?;
+    if removes_too_many(&planned) {
+        stopped_by = Some(Limit::DeletionsAfterCopying);
+    } else {
+        removal::remove(shared, false).await?;
+    }
+    let mut changes = Changes { previous_files: planned.previous_files, ..*shared.tally() };
+    if stopped_by.is_some() || !job.mode.is_in_place() {
+        changes.removed = planned.removed;
+    }
+    if job.mode == Mode::Check {
+        if !job.is_read_only() {
+            directories::restrict(shared).await?;
+        }
+        return shared.blocking(move |shared| report(shared, None, changes, None)).await;
+    }
+
+    shared.meter.phase(Phase::Verifying);
+    let at_target = if has_written || has_removals {
+        list_target(&shared.target, listing_file(&shared.journal, &job.id, "after")).await?
+    } else {
+        shared.at_target.clone()
+    };
+    let verify = move |shared: &Shared| {
+        let manifest = verify::manifest(shared, &at_target, files.failed == 0 && stopped_by.is_none())?;
+        shared.journal.retain_intents(&shared.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;
+        report(shared, Some(manifest), changes, stopped_by)
+    };
+    let report = shared.blocking(verify).await?;
+    shared.meter.phase(Phase::Finishing);
+    commit(shared, &report).await?;
+    Ok(report)
+}
+
+/// Carries out the planned writes. Returns whether there were any.
+async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
+    let Shared { job, journal, .. } = &**shared;
+    for upload in journal.uploads(&job.id)? {
+        if shared.steps.writes.get(&upload.path)?.is_none_or(|row| row.tag != upload.source_tag) {
+            shared.give_up(&upload.path, &upload.upload).await?;
+        }
+    }
+    removal::remove(shared, true).await?;
+    let is_new = match job.mode {
+        Mode::Create | Mode::Continue => true,
+        Mode::Mirror { previous, .. } => previous.is_none() || shared.at_target.page(None)?.is_empty(),
+        Mode::Check => shared.at_target.page(None)?.is_empty(),
+    };
+    if is_new {
+        directories::create_top(shared).await?;
+    }
+    if !job.sources.is_empty() && shared.listing.page(None)?.is_empty() {
+        // So that a tree without entries exists too.
+        shared.target.make_directory(&RelativePath::root(), true).await?;
+    }
+
+    let (mut set, mut after) = (JoinSet::new(), None);
+    loop {
+        let cursor = after.clone();
+        let next_page = move |shared: &Shared| {
+            let page = shared.steps.writes.page(cursor.as_ref())?;
+            if shared.job.shares_target || matches!(shared.job.mode, Mode::Mirror { .. }) {
+                let paths: Vec<_> = page.iter().map(|row| row.path.clone()).collect();
+                shared.journal.record_intents(&shared.job.id, &paths)?;
+            }
+            Ok(page)
+        };
+        let page = shared.blocking(next_page).await?;
+        let Some(last) = page.last() else { break };
+        after = Some(last.path.clone());
+        let (folders, files): (Vec<_>, Vec<_>) = page.into_iter().partition(|row| row.entry.is_directory());
+        directories::create(shared, folders).await?;
+        for row in files {
+            if set.len() >= job.streams * FILES_PER_STREAM
+                && let Some(joined) = set.join_next().await
+            {
+                settle(joined)?;
+            }
+            set.spawn(copy_entry(shared.clone(), row));
+        }
+    }
+    while let Some(joined) = set.join_next().await {
+        settle(joined)?;
+    }
+    Ok(after.is_some())
+}
+
+/// Files come and go in a source that is in use, but one that is unmounted or deleted must not become a smaller version.
+async fn check_vanished(shared: &Shared, vanished: u64) -> Result<(), TransferError> {
+    if vanished == 0 {
+        return Ok(());
+    }
+    for mount in &shared.sources {
+        if mount.backend.source_detail() == Detail::Full {
+            mount.backend.probe(Access::Read).await?;
+        }
+    }
+    if vanished <= shared.listing.sums()?.files / 2 {
+        return Ok(());
+    }
+    let files = shared.listing.reported_as(Reason::Vanished, NAMED_PATHS as u32)?;
+    Err(TransferError::SourceChanged { paths: files.iter().flat_map(|file| RelativePath::parse(&file.path)).collect() })
+}
+
+fn report(
+    shared: &Shared,
+    manifest: Option<(Built, Root)>,
+    changes: Changes,
+    stopped_by: Option<Limit>,
+) -> Result<CopyReport, TransferError> {
+    let Built { root, totals } = match manifest {
+        Some((tree, _)) => tree,
+        None => TreeBuilder::new(|_, bytes: Vec<u8>| shared.blocks.put(&bytes).map(drop)).finish().map_err(built)?,
+    };
+    let meter = &shared.meter;
+    let foreign = shared.listing.reported_as(Reason::Foreign, NAMED_PATHS as u32)?;
+    Ok(CopyReport {
+        root,
+        totals,
+        bytes_copied: meter.copied.load(Ordering::Relaxed),
+        bytes_server_side: meter.server_side.load(Ordering::Relaxed),
+        bytes_unchanged: meter.unchanged.load(Ordering::Relaxed),
+        bytes_reused: meter.reused.load(Ordering::Relaxed),
+        parts_reused: meter.parts_reused.load(Ordering::Relaxed),
+        server: Some(shared.job.server()),
+        listed_root: manifest.map(|(_, listed)| listed),
+        changes,
+        stopped_by,
+        files: shared.listing.store_report(&shared.blocks)?,
+        foreign: foreign.into_iter().map(|file| file.path).collect(),
+    })
+}
+
+/// Records a mirror's new version, or makes a whole new copy visible.
+async fn commit(shared: &Arc<Shared>, report: &CopyReport) -> Result<(), TransferError> {
+    let Shared { job, journal, target, .. } = &**shared;
+    if !report.is_complete() && !job.reports_failures {
+        return Err(TransferError::Incomplete { what: report.files.line() });
+    }
+    if job.mode.is_in_place() {
+        target.remove_leftovers().await?;
+        directories::restrict(shared).await?;
+        journal.start(&job.id, &job.target.redacted(), Some(report.root))?;
+        return shared.blocking(|shared| shared.journal.finish(&shared.job.id, Some(&shared.job.id))).await;
+    }
+    if !report.is_complete() {
+        return Ok(());
+    }
+    if let Some(expected) = job.source_root.filter(|root| *root != report.root && Some(*root) != report.listed_root) {
+        return Err(TransferError::RootMismatch { backend: target.name().to_owned(), expected, found: report.root });
+    }
+    directories::restrict(shared).await?;
+    let json = serde_json::to_string(report).map_err(|error| TransferError::Build { why: error.to_string() })?;
+    journal.set_stage(&job.id, &Stage::Committing(json.clone()))?;
+    target.commit().await?;
+    journal.set_stage(&job.id, &Stage::Done(json))?;
+    shared.blocking(|shared| shared.journal.finish(&shared.job.id, shared.job.series.as_deref())).await
+}

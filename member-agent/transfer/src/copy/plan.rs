@@ -1,0 +1,294 @@
+//! Plans a pass from the two listings and the journal, without a request: what to write, rename and remove, and which files
+//! cannot be copied.
+
+use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
+use fluvial_base::transfer::Changes;
+
+use super::job::{Mode, Verify};
+use super::shared::Shared;
+use super::steps::Resemblance;
+use crate::TransferError;
+use crate::backend::{Detail, Tag};
+use crate::journal::{Done, DoneFile};
+use crate::listing::{Listed, PAGE, Rows, tag_in};
+
+const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
+const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
+
+/// Fills [`Shared::steps`] and returns their sums.
+pub(super) fn plan(shared: &Shared) -> Result<Changes, TransferError> {
+    if let Mode::Mirror { previous: Some(root), .. } = shared.job.mode {
+        record_manifest(shared, root)?;
+    }
+    let mut planner = Planner { shared, changes: Changes::default(), in_previous: 0 };
+    planner.removals()?;
+    planner.writes()?;
+    let Planner { mut changes, in_previous, .. } = planner;
+    if let Some(previous) = shared.previous.as_ref().filter(|_| !shared.job.mode.is_in_place()) {
+        changes.previous_files = shared.journal.count_files(&previous.job)?;
+        changes.removed = changes.previous_files.saturating_sub(in_previous);
+    }
+    Ok(changes)
+}
+
+/// Records the files of a pass that this journal has not seen. They get no tags, so each is read before it is trusted.
+fn record_manifest(shared: &Shared, root: Root) -> Result<(), TransferError> {
+    let (journal, job) = (&shared.journal, &shared.job.id);
+    if journal.job(job)?.is_some_and(|(_, recorded, _)| recorded == Some(root)) && journal.has_progress(job)? {
+        return Ok(());
+    }
+    let (mut at_target, mut page) = (Rows::of(&shared.at_target), Vec::new());
+    for entry in walk(root, shared.blocks.getter()) {
+        let (path, entry) =
+            entry.map_err(|source| TransferError::Manifest { op: "read a mirror's manifest", source })?;
+        let is_same_kind = |there: &Listed| there.entry.is_directory() == entry.is_directory();
+        let Some(there) = at_target.seek(&path)?.filter(is_same_kind) else { continue };
+        // The journal may also be ahead of the manifest, if the result of a pass was lost.
+        if !journal.has_intent(job, &path)?
+            && journal.done_file(job, &path)?.is_none_or(|done| done.entry != entry && done.target_tag != there.tag)
+        {
+            let (source_tag, target_tag) = (Tag(String::new()), Tag(String::new()));
+            page.push(Done::File(DoneFile { path, entry, source_tag, target_tag }));
+        }
+        if page.len() == PAGE {
+            journal.record(job, &std::mem::take(&mut page))?;
+        }
+    }
+    journal.record(job, &page)?;
+    journal.start(job, &shared.job.target.redacted(), Some(root))
+}
+
+/// Forgets `top` once the walk has left it.
+fn leave(top: &mut Option<RelativePath>, path: &RelativePath) {
+    top.take_if(|top| path.strip_prefix(top).is_none());
+}
+
+struct Planner<'a> {
+    shared: &'a Shared,
+    changes: Changes,
+    /// The source's files whose paths the previous copy has.
+    in_previous: u64,
+}
+
+impl Planner<'_> {
+    /// Goes through what the target has and the source does not.
+    fn removals(&mut self) -> Result<(), TransferError> {
+        let shared @ Shared { job, journal, .. } = self.shared;
+        let (mut at_target, mut wanted) = (Rows::of(&shared.at_target), Rows::of(&shared.listing));
+        // The topmost path that is a file at one end and a directory at the other, that is foreign, and that is unknown.
+        let (mut conflict, mut foreign, mut unknown) = (None, None, None);
+        let has_report = shared.listing.has_report()?;
+        while let Some(there) = at_target.next()? {
+            let (path, is_directory) = (&there.path, there.entry.is_directory());
+            [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| leave(top, path));
+            let row = wanted.seek(path)?;
+            let reported = if has_report && unknown.is_none() { shared.listing.reported(path)? } else { None };
+            if reported.is_some_and(|reason| reason.is_failure() || (row.is_none() && job.mode.is_in_place())) {
+                unknown = Some(path.clone());
+            }
+            match row {
+                Some(row) if row.entry.is_directory() == is_directory => continue,
+                Some(_) => conflict = Some(path.clone()),
+                None => {}
+            }
+            // What the source could not show may still be there.
+            if unknown.is_some() {
+                continue;
+            }
+            let done = journal.done_file(&job.id, path)?;
+            let is_ours = done.as_ref().is_some_and(|done| done.entry.is_directory() == is_directory)
+                || !(job.mode.is_in_place() || job.shares_target)
+                || journal.has_intent(&job.id, path)?;
+            if is_ours {
+                shared.steps.remove(
+                    &there,
+                    done.filter(|done| done.target_tag == there.tag).as_ref(),
+                    conflict.is_some(),
+                )?;
+                if !is_directory {
+                    self.changes.previous_files += 1;
+                    self.count(&there, Reason::Removed, "")?;
+                }
+            } else if let Some(top) = &conflict {
+                shared.report(top, Reason::Refused, OBSTRUCTED)?;
+            } else if foreign.is_none() && job.mode.is_in_place() {
+                shared.report(path, Reason::Foreign, FOREIGN)?;
+                foreign = Some(there.path);
+            }
+        }
+        for skipped in shared.at_target.reported_as(Reason::Unsupported, PAGE as u32)? {
+            let row =
+                RelativePath::parse(&skipped.path).ok().map(|path| shared.listing.get(&path)).transpose()?.flatten();
+            if row.is_none() && job.mode.is_in_place() {
+                shared.listing.report(&ReportedFile::new(skipped.path, Reason::Foreign, FOREIGN))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Goes through the source.
+    fn writes(&mut self) -> Result<(), TransferError> {
+        let shared = self.shared;
+        let (mut rows, mut at_target) = (Rows::of(&shared.listing), Rows::of(&shared.at_target));
+        let (has_report, target_has_report) = (shared.listing.has_report()?, shared.at_target.has_report()?);
+        let (mut page, mut obstructed) = (Vec::new(), None);
+        while let Some(row) = rows.next()? {
+            leave(&mut obstructed, &row.path);
+            let (listed, is_directory) = (at_target.seek(&row.path)?, row.entry.is_directory());
+            let reported = if has_report { shared.listing.reported(&row.path)? } else { None };
+            // The target's listing leaves out special files and links that lead elsewhere.
+            let is_hidden = is_directory
+                && target_has_report
+                && listed.is_none()
+                && shared.at_target.reported(&row.path)?.is_some();
+            if obstructed.is_some() || is_hidden || reported == Some(Reason::Refused) {
+                shared.report(&row.path, Reason::Refused, OBSTRUCTED)?;
+                obstructed.get_or_insert(row.path);
+                continue;
+            }
+            let there = listed.filter(|there| there.entry.is_directory() == is_directory);
+            let done = if there.is_some() { shared.journal.done_file(&shared.job.id, &row.path)? } else { None };
+            let refusal = if there.is_none() { shared.target.refuses_name(&row.path) } else { None };
+            let is_step = match refusal {
+                // A store needs no object for a directory with contents, whose names are checked in turn.
+                Some(why) if !is_directory || !shared.listing.has_children(&row.path)? => {
+                    shared.report(&row.path, Reason::Refused, &why).map(|()| false)?
+                }
+                _ if is_directory => self.directory(&row, there, done)?,
+                _ => self.file(&row, there, done, reported.is_some_and(Reason::is_failure))?,
+            };
+            page.extend(is_step.then_some(row));
+            if page.len() == PAGE {
+                shared.steps.writes.put(&std::mem::take(&mut page))?;
+            }
+        }
+        shared.steps.writes.put(&page)
+    }
+
+    /// Whether a directory has to be made, or given its mode.
+    fn directory(&self, row: &Listed, there: Option<Listed>, done: Option<DoneFile>) -> Result<bool, TransferError> {
+        let shared = self.shared;
+        let is_empty = || shared.listing.has_children(&row.path).map(|has| !has);
+        match (shared.job.mode, there, done) {
+            (Mode::Check, None, _) if shared.job.is_read_only() && is_empty()? => {
+                shared.report(&row.path, Reason::Missing, "the directory is missing").map(|()| false)
+            }
+            (Mode::Check, there, _) => Ok(there.is_none() && !shared.job.is_read_only()),
+            (Mode::Mirror { .. }, Some(there), Some(done)) => Ok(!shared.is_unchanged(row, &done)
+                || match shared.target.verify_detail() {
+                    Detail::Full => there.entry != done.entry,
+                    // A store keeps a directory that has lost its last file only if it gets a marker.
+                    Detail::Tags => there.tag.0.is_empty() && is_empty()?,
+                }),
+            _ => Ok(true),
+        }
+    }
+
+    /// Whether a file or link needs any work.
+    fn file(
+        &mut self,
+        row: &Listed,
+        there: Option<Listed>,
+        done: Option<DoneFile>,
+        is_bad: bool,
+    ) -> Result<bool, TransferError> {
+        let shared = self.shared;
+        let previous = shared.in_previous(&row.path)?;
+        self.in_previous += u64::from(previous.is_some());
+        self.changes.previous_files += u64::from(done.is_some());
+        let is_intact = |done: &DoneFile| there.as_ref().is_some_and(|there| there.tag == done.target_tag);
+        let is_unchanged = |done: &DoneFile| shared.is_unchanged(row, done);
+        let same_size = there.as_ref().filter(|there| there.size() == row.size());
+        let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
+        let is_in_previous = !shared.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
+        if is_bad && !(is_copied || is_in_previous) {
+            // It may be a file under a new name, and the old one its only readable copy.
+            if there.is_none() && self.pair(row)?.is_some() {
+                shared.steps.keep_old_name(&row.path)?;
+            }
+            return Ok(false);
+        } else if is_bad {
+            shared.listing.clear_report(&row.path)?;
+        }
+        let looks_whole = (shared.job.mode, shared.job.verify) == (Mode::Check, Verify::Checksum)
+            && same_size.is_some()
+            && previous.as_ref().is_none_or(is_intact);
+        let has_digest = done.as_ref().is_some_and(|done| done.entry.digest().is_some());
+        if looks_whole || (is_copied && !(shared.job.rereads() && has_digest)) {
+            self.changes.unchanged += 1;
+            shared.tally().unchanged += 1;
+            shared.meter.reused(1, row.entry.totals().bytes);
+            return Ok(false);
+        }
+        let is_known =
+            done.as_ref().is_some_and(|done| tag_in(&done.source_tag) == row.tag.0) || row.entry.digest().is_some();
+        match same_size {
+            _ if is_in_previous => self.changes.unchanged += 1,
+            Some(there) if is_copied || !done.as_ref().is_some_and(is_intact) => {
+                if !is_known && !shared.has_same_checksum(row, there) {
+                    self.changes.compared_bytes += row.size();
+                }
+                self.count(row, Reason::Compared, "the target has a file of this name and size")?;
+            }
+            _ if there.is_some() || previous.is_some() => self.count(row, Reason::Changed, "")?,
+            _ => match self.pair(row)? {
+                Some((old, true)) => self.count(row, Reason::Renamed, &format!("from {old}"))?,
+                Some((old, false)) => {
+                    self.changes.compared_bytes += row.size();
+                    self.count(row, Reason::Compared, &format!("it may be {old} renamed, which is removed otherwise"))?;
+                }
+                None => self.count(row, Reason::Added, "")?,
+            },
+        }
+        Ok(true)
+    }
+
+    /// Looks for the old name of a new file among the removals. Also returns whether more than its size speaks for it.
+    fn pair(&mut self, row: &Listed) -> Result<Option<(RelativePath, bool)>, TransferError> {
+        let shared = self.shared;
+        let (Entry::File(file), 1.., Mode::Mirror { .. }) = (&row.entry, self.changes.removed, shared.job.mode) else {
+            return Ok(None);
+        };
+        let has_checksum = shared.sources[row.mount].backend.tag_identifies_contents(&row.tag);
+        let likes = match (file.digest, shared.detail(row)) {
+            (Some(digest), _) => [Some(Resemblance::Digest(digest)), None],
+            (None, detail) => [
+                has_checksum.then_some(Resemblance::SourceTag(&row.tag.0)),
+                match detail {
+                    Detail::Full => Some(Resemblance::SizeAndTime(file.size, file.mtime_ns)),
+                    // An object in parts gets another checksum when it is copied.
+                    Detail::Tags => {
+                        (!has_checksum || file.size > shared.job.part_size).then_some(Resemblance::Size(file.size))
+                    }
+                },
+            ],
+        };
+        for like in likes.into_iter().flatten() {
+            if shared.steps.plan_rename(&row.path, like)?
+                && let Some(old) = shared.steps.old_name(&row.path)?
+            {
+                self.changes.removed -= 1;
+                shared.listing.clear_report(&old)?;
+                return Ok(Some((old, !matches!(like, Resemblance::Size(_)))));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Counts a step, and names it in the report of a dry run.
+    fn count(&mut self, row: &Listed, reason: Reason, message: &str) -> Result<(), TransferError> {
+        let changes = &mut self.changes;
+        *match reason {
+            Reason::Added => &mut changes.added,
+            Reason::Changed => &mut changes.changed,
+            Reason::Renamed => &mut changes.renamed,
+            Reason::Removed => &mut changes.removed,
+            _ => &mut changes.compared,
+        } += 1;
+        if matches!(reason, Reason::Added | Reason::Changed) {
+            changes.bytes += row.entry.totals().bytes;
+        }
+        if self.shared.job.dry_run { self.shared.report(&row.path, reason, message) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,314 @@
+//! Gives the target a file without a transfer: it is there already, under an old name, or in another copy in the store.
+//!
+//! Invariant: contents are reused only on the strength of a digest, or of a tag that was recorded with one.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::Reason;
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use tokio::sync::OnceCell;
+
+use super::job::Mode;
+use super::shared::{FileError, Shared, hash};
+use crate::TransferError;
+use crate::backend::{Attributes, Detail, Tag, Written};
+use crate::journal::DoneFile;
+use crate::listing::{Listed, tag_in};
+
+/// Where the contents of a file may be already.
+pub(super) struct Candidates {
+    /// The file or link at its path in the target.
+    pub(super) there: Option<Listed>,
+    /// The digest of that file, once it is known; `None` if it has another size or cannot be read.
+    there_digest: OnceCell<Option<Digest>>,
+    /// What the job has recorded for the path.
+    recorded: Option<DoneFile>,
+    /// The record of the file that the plan takes for its old name.
+    old_name: Option<DoneFile>,
+    /// What the previous copy of the series has at the path.
+    pub(super) in_previous: Option<DoneFile>,
+}
+
+impl Candidates {
+    /// The job's record, if nobody has touched the target's file since.
+    fn intact(&self) -> Option<&DoneFile> {
+        self.recorded.as_ref().filter(|done| self.there.as_ref().is_some_and(|there| there.tag == done.target_tag))
+    }
+}
+
+/// The result of a copy inside the store. After any error but an outage the file is transferred like any other.
+fn optional(written: Result<Option<Written>, TransferError>) -> Result<Option<Written>, TransferError> {
+    match written {
+        Err(error) if error.is_throttled() || matches!(error, TransferError::Unreachable { .. }) => Err(error),
+        written => Ok(written.unwrap_or_default()),
+    }
+}
+
+impl Shared {
+    pub(super) fn candidates(&self, row: &Listed) -> Result<Candidates, TransferError> {
+        let recorded = |path: &RelativePath| self.journal.done_file(&self.job.id, path);
+        let there = self.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory());
+        Ok(Candidates {
+            recorded: if there.is_some() { recorded(&row.path)? } else { None },
+            there,
+            there_digest: OnceCell::new(),
+            old_name: self.steps.old_name(&row.path)?.as_ref().map(recorded).transpose()?.flatten(),
+            in_previous: self.in_previous(&row.path)?,
+        })
+    }
+
+    pub(super) fn in_previous(&self, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
+        let Some(previous) = &self.previous else { return Ok(None) };
+        Ok(self.journal.done_file(&previous.job, path)?.filter(|done| !done.entry.is_directory()))
+    }
+
+    /// A row's entry with the metadata that its listing lacks.
+    pub(super) async fn describe(&self, row: &Listed) -> Result<Entry, FileError> {
+        if self.detail(row) == Detail::Full {
+            return Ok(row.entry.clone());
+        }
+        let (backend, path) = self.source(row);
+        let found = backend.stat(&path).await.map_err(|error| self.source_error(error))?;
+        if found.tag == row.tag { Ok(found.entry) } else { Err(FileError::Changed) }
+    }
+
+    /// The attributes of a source's object, if the target can keep any.
+    pub(super) async fn attributes(&self, row: &Listed) -> Result<Attributes, FileError> {
+        let (backend, path) = self.source(row);
+        if !self.target.keeps_attributes() || backend.source_detail() == Detail::Full {
+            return Ok(Attributes::default());
+        }
+        backend.attributes(&path).await.map_err(|error| self.source_error(error))
+    }
+
+    /// Whether a file of one part at the target has the digest of `file`. The caller holds the memory for it.
+    pub(super) async fn reads_back(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<bool, TransferError> {
+        // One extra byte shows trailing data.
+        let back = self.target.read(path, Some(tag), 0, file.size + 1).await?;
+        Ok(Some(hash(back, Digest::of).await?) == file.digest)
+    }
+
+    async fn is_verified(
+        self: &Arc<Self>,
+        row: &Listed,
+        file: &File,
+        written: &Written,
+    ) -> Result<bool, TransferError> {
+        Ok(self.trusts(written.checked)
+            || self.digest_at(&self.target, &row.path, &written.tag, file.size).await? == file.digest)
+    }
+
+    /// Reuses contents if the file's digest is known, or is cheaper to find than to transfer the file.
+    pub(super) async fn reuse_without_download(
+        self: &Arc<Self>,
+        row: &Listed,
+        candidates: &Candidates,
+    ) -> Result<bool, FileError> {
+        if !matches!(row.entry, Entry::File(_)) {
+            return self.adopt_link(row, candidates).await;
+        }
+        // An unfinished upload is resumed.
+        let has_any = candidates.there.is_some() || candidates.old_name.is_some() || candidates.in_previous.is_some();
+        if !has_any || self.journal.upload(&self.job.id, &row.path)?.is_some() {
+            return Ok(false);
+        }
+        let at_target = *candidates.there_digest.get_or_try_init(|| self.digest_there(row, candidates)).await?;
+        let is_unchanged = |done: &&DoneFile| self.is_unchanged(row, done);
+        if let Some(done) = candidates.recorded.as_ref().filter(is_unchanged)
+            && let (Entry::File(file), Some(there)) = (done.entry.clone(), &candidates.there)
+            && file.digest == at_target
+        {
+            return self.adopt(row, &file, &there.tag).await;
+        }
+        if at_target.is_none() && candidates.old_name.is_none() {
+            return Ok(self.copy_from_previous(row, candidates.in_previous.as_ref().filter(is_unchanged)).await?);
+        }
+        let Some(digest) = self.source_digest(row, candidates, at_target).await? else { return Ok(false) };
+        let Entry::File(file) = self.describe(row).await? else { return Ok(false) };
+        let file = File { digest: Some(digest), ..file };
+        let attributes =
+            if self.job.mode == Mode::Check { Attributes::default() } else { self.attributes(row).await? };
+        self.reuse(row, &file, &attributes, candidates, false).await
+    }
+
+    async fn digest_there(
+        self: &Arc<Self>,
+        row: &Listed,
+        candidates: &Candidates,
+    ) -> Result<Option<Digest>, FileError> {
+        let fits = |there: &&Listed| matches!(there.entry, Entry::File(file) if file.size == row.size());
+        let Some(there) = candidates.there.as_ref().filter(fits) else { return Ok(None) };
+        if let Some(done) = candidates.intact().filter(|done| !self.job.rereads() || done.entry.digest().is_none()) {
+            return Ok(done.entry.digest());
+        }
+        // What a killed run left in a new copy may lack its metadata, and is quicker to write again.
+        if self.job.mode == Mode::Create {
+            return Ok(None);
+        }
+        match self.digest_at(&self.target, &row.path, &there.tag, row.size()).await {
+            Ok(digest) => Ok(digest),
+            Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(None),
+            Err(error) => match error.unreadable_file() {
+                Some(reason) if self.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),
+                Some(_) => Ok(None),
+                None => Err(error.into()),
+            },
+        }
+    }
+
+    /// The digest of the source's file; `None` if it is better found by copying the file.
+    async fn source_digest(
+        self: &Arc<Self>,
+        row: &Listed,
+        candidates: &Candidates,
+        at_target: Option<Digest>,
+    ) -> Result<Option<Digest>, FileError> {
+        if self.job.source_root.is_some() {
+            return Ok(row.entry.digest());
+        }
+        let (backend, path) = self.source(row);
+        let old_name = candidates.old_name.as_ref().filter(|_| backend.tag_identifies_contents(&row.tag));
+        if let Some(done) =
+            candidates.recorded.iter().chain(old_name).find(|done| tag_in(&done.source_tag) == row.tag.0)
+        {
+            return Ok(done.entry.digest());
+        }
+        if candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there)) {
+            return Ok(at_target);
+        }
+        // An object of one part is compared once it is read, and one that was uploaded again has most likely changed.
+        let is_small = row.size() <= self.part_size(row.size());
+        if backend.source_detail() == Detail::Tags && (is_small || candidates.intact().is_some()) {
+            return Ok(None);
+        }
+        let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
+            Ok(None) if !is_small => self.digest_at(backend, &path, &row.tag, row.size()).await,
+            digest => digest,
+        };
+        digest.map_err(|error| self.source_error(error))
+    }
+
+    /// Takes over the file at the path, or renames one that is to be removed. `holds_memory` says that the caller has the
+    /// memory for the whole file; waiting for more could deadlock.
+    pub(super) async fn reuse(
+        self: &Arc<Self>,
+        row: &Listed,
+        file: &File,
+        attributes: &Attributes,
+        candidates: &Candidates,
+        holds_memory: bool,
+    ) -> Result<bool, FileError> {
+        let equal = candidates.there.as_ref().filter(|_| candidates.there_digest.get() == Some(&file.digest));
+        let from = match (equal, file.digest) {
+            (Some(there), _) if !self.needs_new_metadata(row, file, attributes, candidates).await? => {
+                return self.adopt(row, file, &there.tag).await;
+            }
+            (Some(there), _) => Some(there.clone()),
+            (None, Some(digest)) if candidates.old_name.is_some() => {
+                self.steps.take_for_rename(digest)?.map(|path| self.at_target.get(&path)).transpose()?.flatten()
+            }
+            (None, _) => None,
+        };
+        let Some(from) = from else { return Ok(false) };
+        let renamed = self.target.rename(&from.path, &from.tag, &row.path, file, attributes).await;
+        let Some(written) = optional(renamed)? else { return Ok(false) };
+        let is_verified = if holds_memory {
+            self.trusts(written.checked) || self.reads_back(&row.path, &written.tag, file).await?
+        } else {
+            self.is_verified(row, file, &written).await?
+        };
+        if is_verified {
+            self.meter.unchanged(file.size);
+            self.done(row, Entry::File(*file), written.tag).await?;
+            if equal.is_some() { self.tally().changed += 1 } else { self.tally().renamed += 1 }
+        }
+        Ok(is_verified)
+    }
+
+    /// Whether an object with the right contents must be written again. One that another tool put there never is.
+    async fn needs_new_metadata(
+        &self,
+        row: &Listed,
+        file: &File,
+        attributes: &Attributes,
+        candidates: &Candidates,
+    ) -> Result<bool, TransferError> {
+        if !self.target.keeps_attributes() {
+            return Ok(false);
+        }
+        if candidates.intact().is_some_and(|done| done.entry != Entry::File(*file)) {
+            return Ok(true);
+        }
+        let differs = *attributes != Attributes::default() && self.target.attributes(&row.path).await? != *attributes;
+        if differs && candidates.intact().is_none() {
+            let why = "an equal object was taken over with the content type, metadata and tags that it had";
+            return self.report(&row.path, Reason::MetadataDropped, why).map(|()| false);
+        }
+        Ok(differs)
+    }
+
+    async fn adopt(&self, row: &Listed, file: &File, tag: &Tag) -> Result<bool, FileError> {
+        let tag = match self.job.mode {
+            Mode::Check => tag.clone(),
+            _ => match self.target.adopt(&row.path, tag, file).await {
+                // Another user's file cannot be given a mode, but it can be replaced.
+                Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
+                tag => tag?,
+            },
+        };
+        self.meter.unchanged(file.size);
+        self.done(row, Entry::File(*file), tag).await?;
+        self.tally().compared += 1;
+        Ok(true)
+    }
+
+    async fn adopt_link(&self, row: &Listed, candidates: &Candidates) -> Result<bool, FileError> {
+        if candidates.there.is_none() || self.job.mode == Mode::Create {
+            return Ok(false);
+        }
+        match self.target.stat(&row.path).await {
+            Ok(found) if found.entry == row.entry => self.done(row, found.entry, found.tag).await?,
+            Err(error) if error.is_transient() => return Err(error.into()),
+            _ => return Ok(false),
+        }
+        self.tally().compared += 1;
+        Ok(true)
+    }
+
+    /// Takes an unchanged file from the previous copy. If that one is gone or damaged, the file is copied as any other.
+    async fn copy_from_previous(self: &Arc<Self>, row: &Listed, old: Option<&DoneFile>) -> Result<bool, TransferError> {
+        let previous = self.previous.as_ref().filter(|_| !self.job.mode.is_in_place());
+        let Some((previous, DoneFile { entry: Entry::File(file), target_tag, .. })) = previous.zip(old) else {
+            return Ok(false);
+        };
+        let copied = self.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag).await;
+        let Some(written) = optional(copied)? else { return Ok(false) };
+        if !self.is_verified(row, file, &written).await? {
+            return Ok(false);
+        }
+        self.meter.unchanged(file.size);
+        self.done(row, Entry::File(*file), written.tag).await?;
+        self.tally().unchanged += 1;
+        Ok(true)
+    }
+
+    /// Tries a server-side copy from the source, which needs store support and a digest in the manifest. It never replaces
+    /// a file in use, since it is checked only afterwards.
+    pub(super) async fn try_server_side_copy(self: &Arc<Self>, row: &Listed, file: &File) -> Result<bool, FileError> {
+        let (backend, path) = self.source(row);
+        if file.digest.is_none() || backend.source_detail() == Detail::Full || self.job.mode.is_in_place() {
+            return Ok(false);
+        }
+        let copied = self.target.copy_server_side(&row.path, file, &**backend, &path, &row.tag).await;
+        let Some(written) = copied.map_err(|error| self.source_error(error))? else { return Ok(false) };
+        if !self.is_verified(row, file, &written).await? {
+            return Err(self.mismatch(&row.path).into());
+        }
+        self.meter.copied(file.size);
+        self.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
+        self.done(row, Entry::File(*file), written.tag).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,265 @@
+//! What the planner and all streams of a pass share: listings, limits on memory and streams, and the tally.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use blake3::hazmat::ChainingValue;
+use bytes::Bytes;
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_base::transfer::Changes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+
+use super::job::{CopyJob, Verify};
+use super::progress::Meter;
+use super::record::Recorder;
+use super::steps::Steps;
+use crate::backend::local::blocking;
+use crate::backend::{Detail, StorageBackend, Tag};
+use crate::digest::{merge, part_value};
+use crate::journal::{Done, DoneFile, Journal};
+use crate::listing::{Listed, Listing, OpenMount};
+use crate::{Access, BlockStore, TransferError};
+
+/// Memory permits are counted in units of this size.
+pub(super) const MEMORY_UNIT: u64 = 64 << 10;
+/// Shorter data is hashed inline, which is cheaper than using a blocking thread.
+const HASH_INLINE: usize = 128 << 10;
+
+/// The last complete copy of a series: its job in the journal, and where it is.
+pub(super) struct Previous {
+    pub(super) job: String,
+    pub(super) backend: Arc<dyn StorageBackend>,
+}
+
+/// Why an attempt at one file ended.
+pub(super) enum FileError {
+    /// The source no longer has the listed version.
+    Changed,
+    /// The file cannot be copied, but others can.
+    Skipped(Reason, String),
+    /// An error of the target or the journal, or one of the source that concerns more than this file.
+    Other(TransferError),
+}
+
+impl From<TransferError> for FileError {
+    fn from(error: TransferError) -> Self {
+        Self::Other(error)
+    }
+}
+
+pub(super) struct Shared {
+    pub(super) job: CopyJob,
+    pub(super) sources: Vec<OpenMount>,
+    pub(super) target: Arc<dyn StorageBackend>,
+    pub(super) journal: Journal,
+    pub(super) blocks: BlockStore,
+    pub(super) recorder: Recorder,
+    pub(super) meter: Meter,
+    pub(super) streams: Arc<Semaphore>,
+    pub(super) memory: Arc<Semaphore>,
+    pub(super) memory_units: u32,
+    pub(super) previous: Option<Previous>,
+    /// The entries to copy. Its report is that of the pass.
+    pub(super) listing: Listing,
+    /// What the target had when the pass began.
+    pub(super) at_target: Listing,
+    pub(super) steps: Steps,
+    /// What has been done.
+    pub(super) tally: Mutex<Changes>,
+}
+
+impl Shared {
+    /// Runs a call that uses the listings or the journal on a blocking thread.
+    pub(super) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        call: impl FnOnce(&Self) -> Result<T, TransferError> + Send + 'static,
+    ) -> Result<T, TransferError> {
+        let shared = self.clone();
+        blocking(move || call(&shared)).await
+    }
+
+    pub(super) async fn memory(&self, bytes: u64) -> Result<OwnedSemaphorePermit, TransferError> {
+        // A part larger than the whole budget takes all permits.
+        let units = u32::try_from(bytes.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX).clamp(1, self.memory_units);
+        let permit = self.memory.clone().acquire_many_owned(units).await;
+        permit.map_err(|_| TransferError::Cancelled { op: "copy" })
+    }
+
+    pub(super) fn tally(&self) -> MutexGuard<'_, Changes> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn report(&self, path: &RelativePath, reason: Reason, message: &str) -> Result<(), TransferError> {
+        self.listing.report(&ReportedFile::new(path, reason, message))
+    }
+
+    /// The backend that has a row, and the row's path there.
+    pub(super) fn source(&self, row: &Listed) -> (&Arc<dyn StorageBackend>, RelativePath) {
+        let mount = &self.sources[row.mount];
+        (&mount.backend, mount.below(&row.path))
+    }
+
+    /// How much of a row's metadata is known: all of it if the row is from a manifest.
+    pub(super) fn detail(&self, row: &Listed) -> Detail {
+        if self.job.source_root.is_some() { Detail::Full } else { self.sources[row.mount].backend.source_detail() }
+    }
+
+    /// Whether the source still has what was recorded, by digest or by revision; size and time alone prove nothing.
+    pub(super) fn is_unchanged(&self, row: &Listed, done: &DoneFile) -> bool {
+        match (self.detail(row), &row.entry) {
+            (Detail::Tags, _) => done.source_tag == row.revision(Detail::Tags),
+            (Detail::Full, Entry::File(file)) if file.digest.is_none() => {
+                done.source_tag == row.tag && done.entry.without_digest() == row.entry
+            }
+            (Detail::Full, entry) => done.entry == *entry,
+        }
+    }
+
+    /// Whether both stores list the same checksum for a file.
+    pub(super) fn has_same_checksum(&self, row: &Listed, there: &Listed) -> bool {
+        row.tag == there.tag
+            && self.sources.get(row.mount).is_some_and(|mount| mount.backend.tag_identifies_contents(&row.tag))
+            && self.target.tag_identifies_contents(&there.tag)
+    }
+
+    /// Classifies an error of the source.
+    pub(super) fn source_error(&self, error: TransferError) -> FileError {
+        match (&error, error.unreadable_file()) {
+            (TransferError::Changed { .. } | TransferError::NotFound { .. }, _) => FileError::Changed,
+            (_, Some(reason)) if self.job.reports_failures => FileError::Skipped(reason, chain(&error)),
+            _ => FileError::Other(error),
+        }
+    }
+
+    /// Reports an error of the target that concerns only this path, and returns any other.
+    pub(super) async fn report_refusal(&self, path: &RelativePath, error: TransferError) -> Result<(), TransferError> {
+        let is_denied = matches!(error, TransferError::Denied { .. }) && !self.job.is_read_only();
+        if self.job.reports_failures
+            && (error.refuses_file() || (is_denied && self.target.probe(Access::Write).await.is_ok()))
+        {
+            return self.report(path, Reason::Refused, &chain(&error));
+        }
+        Err(error)
+    }
+
+    pub(super) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Bytes, FileError> {
+        let (backend, path) = self.source(row);
+        let data =
+            backend.read(&path, Some(&row.tag), offset, length).await.map_err(|error| self.source_error(error))?;
+        if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
+    }
+
+    /// Records that the target has `entry` for a row.
+    pub(super) async fn done(&self, row: &Listed, entry: Entry, target_tag: Tag) -> Result<(), TransferError> {
+        let (path, source_tag) = (row.path.clone(), row.revision(self.detail(row)));
+        self.recorder.record(Done::File(DoneFile { path, entry, source_tag, target_tag })).await?;
+        self.meter.file_done();
+        Ok(())
+    }
+
+    pub(super) fn mismatch(&self, path: &RelativePath) -> TransferError {
+        TransferError::DigestMismatch { backend: self.target.name().to_owned(), path: path.to_string() }
+    }
+
+    /// Whether the read-back of written data can be skipped.
+    pub(super) fn trusts(&self, checked: bool) -> bool {
+        checked && self.job.verify == Verify::Checksum
+    }
+
+    /// The part size of a file: the job's, larger when the target allows fewer or only larger parts.
+    pub(super) fn part_size(&self, size: u64) -> u64 {
+        let limits = self.target.part_limits();
+        self.job.part_size.max(limits.smallest.next_power_of_two()).max(size.div_ceil(limits.most).next_power_of_two())
+    }
+
+    /// The digest of a file at the source or the target; `None` if it is shorter than it should be.
+    pub(super) async fn digest_at(
+        self: &Arc<Self>,
+        backend: &Arc<dyn StorageBackend>,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<Option<Digest>, TransferError> {
+        if size <= self.job.part_size {
+            let _memory = self.memory(size).await?;
+            let back = backend.read(path, Some(tag), 0, size).await?;
+            return if back.len() as u64 == size { hash(back, Digest::of).await.map(Some) } else { Ok(None) };
+        }
+        let part_size = self.job.part_size;
+        let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
+        let values = self
+            .for_parts((0..count).collect(), |shared, number| {
+                let (backend, path, tag) = (backend.clone(), path.clone(), tag.clone());
+                let (offset, length) = (number as u64 * part_size, part_length(size, part_size, number));
+                async move {
+                    let _memory = shared.memory(length).await?;
+                    let back = backend.read(&path, Some(&tag), offset, length).await?;
+                    let whole = back.len() as u64 == length;
+                    Ok::<_, TransferError>((
+                        number,
+                        if whole { Some(hash(back, move |data| part_value(offset, data)).await?) } else { None },
+                    ))
+                }
+            })
+            .await?;
+        let mut sorted = values;
+        sorted.sort_by_key(|(number, _)| *number);
+        let values: Option<Vec<ChainingValue>> = sorted.into_iter().map(|(_, value)| value).collect();
+        Ok(values.map(|values| merge(size, part_size, &values)))
+    }
+
+    /// Runs a step for some parts, as many at once as there are streams.
+    pub(super) async fn for_parts<T: Send + 'static, E: From<TransferError> + Send + 'static, F>(
+        self: &Arc<Self>,
+        numbers: Vec<usize>,
+        step: impl Fn(Arc<Self>, usize) -> F,
+    ) -> Result<Vec<T>, E>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let mut set = JoinSet::new();
+        let mut results = Vec::with_capacity(numbers.len());
+        for number in numbers {
+            let stream = self.streams.clone().acquire_owned().await;
+            let stream = stream.map_err(|_| TransferError::Cancelled { op: "copy" })?;
+            let step = step(self.clone(), number);
+            set.spawn(async move {
+                let result = step.await;
+                drop(stream);
+                result
+            });
+            while let Some(joined) = set.try_join_next() {
+                results.push(settle(joined)?);
+            }
+        }
+        while let Some(joined) = set.join_next().await {
+            results.push(settle(joined)?);
+        }
+        Ok(results)
+    }
+}
+
+pub(super) async fn hash<T: Send + 'static>(
+    data: Bytes,
+    call: impl FnOnce(&[u8]) -> T + Send + 'static,
+) -> Result<T, TransferError> {
+    if data.len() < HASH_INLINE {
+        return Ok(call(&data));
+    }
+    blocking(move || Ok(call(&data))).await
+}
+
+pub(super) fn part_length(size: u64, part_size: u64, number: usize) -> u64 {
+    part_size.min(size.saturating_sub(number as u64 * part_size))
+}
+
+/// Unwraps a join result, propagating panics and mapping aborts to cancellation.
+pub(super) fn settle<T, E: From<TransferError>>(joined: Result<Result<T, E>, tokio::task::JoinError>) -> Result<T, E> {
+    match joined {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => Err(TransferError::Cancelled { op: "copy" }.into()),
+    }
+}

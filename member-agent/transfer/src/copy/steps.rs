@@ -1,0 +1,152 @@
+//! The plan of a pass on disk: the entries to write, and those to remove.
+
+use std::path::Path;
+
+use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use rusqlite::{OptionalExtension as _, ToSql, params};
+
+use crate::TransferError;
+use crate::journal::DoneFile;
+use crate::listing::{Listed, Listing, PAGE, path_at, tag_in};
+
+const SCHEMA: &str = "
+    CREATE TABLE removals (
+        key BLOB PRIMARY KEY, path TEXT NOT NULL, in_the_way INTEGER NOT NULL,
+        size INTEGER, mtime INTEGER, source_tag TEXT, digest BLOB, planned_for TEXT, renamed INTEGER NOT NULL DEFAULT 0
+    ) WITHOUT ROWID;
+    CREATE TABLE kept (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE INDEX by_size ON removals (planned_for, size, mtime);
+    CREATE INDEX by_tag ON removals (planned_for, source_tag);
+    CREATE INDEX by_digest ON removals (digest, renamed);";
+
+/// How a file to be removed must resemble a new one to be taken for its old name.
+#[derive(Clone, Copy)]
+pub(super) enum Resemblance<'a> {
+    Digest(Digest),
+    SourceTag(&'a str),
+    SizeAndTime(u64, i64),
+    Size(u64),
+}
+
+/// Calls block the thread, shortly.
+#[derive(Clone)]
+pub(super) struct Steps {
+    /// The source's entries that the target may lack.
+    pub(super) writes: Listing,
+}
+
+impl Steps {
+    pub(super) fn create(file: &Path) -> Result<Self, TransferError> {
+        let writes = Listing::create(file)?;
+        writes.with("create plan", |connection| connection.execute_batch(SCHEMA))?;
+        Ok(Self { writes })
+    }
+
+    fn execute(&self, sql: &str, values: &[&dyn ToSql]) -> Result<usize, TransferError> {
+        self.writes.with("write plan", |connection| connection.prepare_cached(sql)?.execute(values))
+    }
+
+    fn path(&self, sql: &str, values: &[&dyn ToSql]) -> Result<Option<RelativePath>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            connection.prepare_cached(sql)?.query_row(values, |row| path_at(row, 0)).optional()
+        })
+    }
+
+    /// Plans to remove an entry of the target. One that is `in_the_way` of a write goes first; any other with an `intact`
+    /// record may be renamed instead.
+    pub(super) fn remove(
+        &self,
+        there: &Listed,
+        intact: Option<&DoneFile>,
+        in_the_way: bool,
+    ) -> Result<(), TransferError> {
+        let file = intact.filter(|_| !in_the_way).and_then(|done| match done.entry {
+            Entry::File(file) => Some((file, tag_in(&done.source_tag))),
+            _ => None,
+        });
+        let values = params![
+            there.path.sort_key(),
+            there.path.as_str(),
+            in_the_way,
+            file.map(|(file, _)| file.size.cast_signed()),
+            file.map(|(file, _)| file.mtime_ns),
+            file.map(|(_, tag)| tag),
+            file.and_then(|(file, _)| file.digest).map(|digest| *digest.as_bytes()),
+        ];
+        self.execute("INSERT INTO removals VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, NULL, 0)", values).map(drop)
+    }
+
+    /// Pairs a new file with one that is to be removed. Returns whether there is such a file.
+    pub(super) fn plan_rename(&self, to: &RelativePath, like: Resemblance<'_>) -> Result<bool, TransferError> {
+        let pair = |condition: &str, values: &[&dyn ToSql]| {
+            let sql = format!(
+                "UPDATE removals SET planned_for = ?1
+                 WHERE key = (SELECT key FROM removals WHERE {condition} LIMIT 1)"
+            );
+            Ok(self.execute(&sql, values)? > 0)
+        };
+        let to = to.as_str();
+        match like {
+            // The `+` keeps SQLite on the index of digests.
+            Resemblance::Digest(digest) => pair("+planned_for IS NULL AND digest = ?2", params![to, digest.as_bytes()]),
+            Resemblance::SourceTag(tag) => pair("planned_for IS NULL AND source_tag = ?2", params![to, tag]),
+            Resemblance::SizeAndTime(size, time) => {
+                pair("planned_for IS NULL AND size = ?2 AND mtime = ?3", params![to, size.cast_signed(), time])
+            }
+            Resemblance::Size(size) => pair("planned_for IS NULL AND size = ?2", params![to, size.cast_signed()]),
+        }
+    }
+
+    /// The file that a new one was paired with.
+    pub(super) fn old_name(&self, to: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
+        self.path("SELECT path FROM removals WHERE planned_for = ?1", params![to.as_str()])
+    }
+
+    /// Takes a file with these contents, to be renamed. It is still removed in the end, if it is there.
+    pub(super) fn take_for_rename(&self, digest: Digest) -> Result<Option<RelativePath>, TransferError> {
+        let sql = "UPDATE removals SET renamed = 1
+                   WHERE key = (SELECT key FROM removals WHERE digest = ?1 AND renamed = 0 LIMIT 1) RETURNING path";
+        self.path(sql, params![digest.as_bytes()])
+    }
+
+    /// Keeps the file that `to` was paired with, because `to` could not be written.
+    pub(super) fn keep_old_name(&self, to: &RelativePath) -> Result<(), TransferError> {
+        self.old_name(to)?.map_or(Ok(()), |old| self.keep(&old))
+    }
+
+    /// Leaves a removal to a later pass.
+    pub(super) fn keep(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO kept VALUES (?1, ?2)", params![path.sort_key(), path.as_str()])?;
+        self.execute("DELETE FROM removals WHERE key = ?1", params![path.sort_key()]).map(drop)
+    }
+
+    pub(super) fn keeps_below(&self, directory: &RelativePath) -> Result<bool, TransferError> {
+        let next =
+            self.path("SELECT path FROM kept WHERE key > ?1 ORDER BY key LIMIT 1", params![directory.sort_key()])?;
+        Ok(next.is_some_and(|next| next.strip_prefix(directory).is_some()))
+    }
+
+    /// How many more files were paired than turned out to be renamed.
+    pub(super) fn wrong_pairs(&self) -> Result<u64, TransferError> {
+        let sql = "SELECT MAX(0, COUNT(planned_for) - COALESCE(SUM(renamed), 0)) FROM removals";
+        self.writes
+            .with("read plan", |connection| connection.query_row(sql, [], |row| row.get(0).map(i64::cast_unsigned)))
+    }
+
+    /// Up to a page of the removals before `before`, children before their parents, each with whether it was renamed.
+    pub(super) fn removals(
+        &self,
+        in_the_way: bool,
+        before: Option<&RelativePath>,
+    ) -> Result<Vec<(RelativePath, bool)>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql =
+                "SELECT path, renamed FROM removals WHERE key < ?1 AND in_the_way = ?2 ORDER BY key DESC LIMIT ?3";
+            let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
+            let mut statement = connection.prepare_cached(sql)?;
+            statement
+                .query_map(params![key, in_the_way, PAGE as i64], |row| Ok((path_at(row, 0)?, row.get(1)?)))?
+                .collect()
+        })
+    }
+}

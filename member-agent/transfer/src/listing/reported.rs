@@ -1,0 +1,73 @@
+//! The files that a listing, and the work on it, have to report. A path has one row: the last thing said about it.
+
+use fluvial_base::file_report::{self, Reason, ReportedFile, Summary};
+use fluvial_base::manifest::RelativePath;
+use rusqlite::types::Type;
+use rusqlite::{OptionalExtension as _, Row};
+
+use super::{Listing, built, put_reported};
+use crate::{BlockStore, TransferError};
+
+impl Listing {
+    /// Adds a row to the report.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn report(&self, file: &ReportedFile) -> Result<(), TransferError> {
+        self.with("write report", |connection| put_reported(connection, file))
+    }
+
+    /// Takes a path out of the report.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn clear_report(&self, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "DELETE FROM reported WHERE path = ?1";
+        self.with("write report", |connection| connection.prepare_cached(sql)?.execute([path.as_str()]).map(drop))
+    }
+
+    /// Why a path is in the report, if it is.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn reported(&self, path: &RelativePath) -> Result<Option<Reason>, TransferError> {
+        self.with("read report", |connection| {
+            let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE path = ?1")?;
+            Ok(statement.query_row([path.as_str()], reported_file).optional()?.map(|file| file.reason))
+        })
+    }
+
+    /// The first `limit` rows with this reason.
+    pub(crate) fn reported_as(&self, reason: Reason, limit: u32) -> Result<Vec<ReportedFile>, TransferError> {
+        self.with("read report", |connection| {
+            let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE reason = ?1 LIMIT ?2")?;
+            statement.query_map((format!("{reason:?}"), limit), reported_file)?.collect()
+        })
+    }
+
+    pub(crate) fn has_report(&self) -> Result<bool, TransferError> {
+        let sql = "SELECT EXISTS (SELECT 1 FROM reported)";
+        self.with("read report", |connection| connection.query_row(sql, [], |row| row.get(0)))
+    }
+
+    /// Stores the report in blocks. The summary of one without rows is the default.
+    ///
+    /// # Errors
+    /// When the file cannot be read or a block cannot be stored.
+    pub fn store_report(&self, blocks: &BlockStore) -> Result<Summary, TransferError> {
+        const OP: &str = "read report";
+        let failed = |source| TransferError::Journal { op: OP, file: self.file.display().to_string(), source };
+        let written = self.with(OP, |connection| {
+            let mut statement = connection.prepare("SELECT * FROM reported ORDER BY path")?;
+            let files = statement.query_map([], reported_file)?.map(|file| file.map_err(failed));
+            Ok(file_report::write(files, |_, bytes| blocks.put(&bytes).map(drop)))
+        })?;
+        Ok(written.map_err(built)?.unwrap_or_default())
+    }
+}
+
+fn reported_file(row: &Row<'_>) -> rusqlite::Result<ReportedFile> {
+    let reason = serde_json::from_value(row.get::<_, String>(1)?.into())
+        .map_err(|error| rusqlite::Error::FromSqlConversionFailure(1, Type::Text, Box::new(error)))?;
+    Ok(ReportedFile { path: row.get(0)?, reason, message: row.get(2)? })
+}

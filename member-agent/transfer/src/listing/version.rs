@@ -1,0 +1,50 @@
+//! Reading a known version from a copy. The manifest decides on files, modes and times, since a mirror may hold other
+//! people's files and objects that another tool wrote. Whoever reads a file checks it against its digest.
+
+use std::path::Path;
+
+use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
+
+use super::{Listed, Listing, PAGE, Rows, path_at};
+use crate::backend::Tag;
+use crate::error::NAMED_PATHS;
+use crate::{BlockStore, TransferError};
+
+impl Listing {
+    /// A new listing in `file` with the entries of a version, and the tags that its files have in this one.
+    ///
+    /// # Errors
+    /// When a listing cannot be used or a block is missing.
+    pub fn of_version(&self, file: &Path, root: Root, blocks: &BlockStore) -> Result<Self, TransferError> {
+        let (version, mut found, mut page) = (Self::create(file)?, Rows::of(self), Vec::new());
+        for entry in walk(root, blocks.getter()) {
+            let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "list a version", source })?;
+            let mut row = Listed { path, entry, tag: Tag(String::new()), mount: 0 };
+            if matches!(row.entry, Entry::File(_)) {
+                let fits = |there: &Listed| matches!(there.entry, Entry::File(file) if file.size == row.size());
+                match found.seek(&row.path)?.filter(fits) {
+                    Some(there) => (row.tag, row.mount) = (there.tag, there.mount),
+                    None => row.mount = Listed::NOWHERE,
+                }
+            }
+            page.push(row);
+            if page.len() == PAGE {
+                version.put(&std::mem::take(&mut page))?;
+            }
+        }
+        version.put(&page)?;
+        Ok(version)
+    }
+
+    /// Checks that every file of a [`Listing::of_version`] was found.
+    ///
+    /// # Errors
+    /// [`TransferError::SourceDiffers`], or when the file cannot be read.
+    pub fn require_all_files(&self) -> Result<(), TransferError> {
+        let paths: Vec<RelativePath> = self.with("read listing", |connection| {
+            let mut statement = connection.prepare("SELECT path FROM entries WHERE mount = ?1 LIMIT ?2")?;
+            statement.query_map([Listed::NOWHERE as i64, NAMED_PATHS as i64], |row| path_at(row, 0))?.collect()
+        })?;
+        if paths.is_empty() { Ok(()) } else { Err(TransferError::SourceDiffers { paths }) }
+    }
+}

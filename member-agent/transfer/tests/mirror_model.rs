@@ -1,0 +1,161 @@
+//! Any sequence of changes, kills and passes ends with source and mirror equal, and never loses the last copy of a file.
+//!
+//! `FLUVIAL_SEED=N` repeats the sequence of a failure, though not the exact moments of its kills; `FLUVIAL_CASES=N` runs more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_seams::PendingCalls;
+use fluvial_transfer::backend::Detail;
+use fluvial_transfer::copy::forget;
+use fluvial_transfer::{CopyJob, CopyReport, Location, TransferError, copy};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::support::*;
+
+/// Few names, sizes and times, so that files replace directories and different files look alike.
+fn random_path(random: &mut StdRng) -> String {
+    (0..random.random_range(1..=3))
+        .map(|_| ["a", "b", "c", "a b"][random.random_range(0..4)])
+        .collect::<Vec<_>>()
+        .join("/")
+}
+
+/// Removes whatever keeps `path` from being created, and makes its parents.
+fn make_room(root: &Path, path: &str) {
+    let full = root.join(path);
+    for above in full.ancestors().take_while(|above| *above != root) {
+        let _ = fs::remove_file(above);
+    }
+    let _ = fs::remove_dir_all(&full);
+    fs::create_dir_all(full.parent().unwrap()).unwrap();
+}
+
+fn change(root: &Path, random: &mut StdRng) {
+    let (path, other) = (random_path(random), random_path(random));
+    let kind = random.random_range(0..12);
+    if kind != 0 {
+        make_room(root, &path);
+    }
+    // A step that does not apply to the tree as it is changes nothing.
+    let _ = match kind {
+        0 => fs::set_permissions(root.join(path), fs::Permissions::from_mode(0o750)),
+        1 => Ok(()),
+        2 => fs::create_dir(root.join(path)),
+        3 => symlink("nowhere", root.join(path)),
+        4..=6 => fs::rename(root.join(other), root.join(path)),
+        _ => {
+            let size = [0, 7, 7, 7, 200_000][random.random_range(0..5)];
+            write(root, &path, &bytes(random.random_range(0..50), size), 0o644, 1);
+            Ok(())
+        }
+    };
+}
+
+/// The digests of the files, once the calls of a killed pass have ended.
+async fn files(location: &Location) -> BTreeMap<RelativePath, Digest> {
+    let (backend, (sender, mut listed)) = (location.open_in_place().unwrap(), tokio::sync::mpsc::channel(10_000));
+    backend.target_state().await.unwrap();
+    backend.list(Detail::Full, sender).await.unwrap();
+    let mut files = BTreeMap::new();
+    while let Some(found) = listed.recv().await {
+        if let Entry::File(file) = found.entry {
+            files.insert(found.path.clone(), Digest::of(&backend.read(&found.path, None, 0, file.size).await.unwrap()));
+        }
+    }
+    files
+}
+
+/// Returns how many passes were killed.
+async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
+    println!("FLUVIAL_SEED={seed}");
+    let (bench, mut random) = (Bench::new(), StdRng::seed_from_u64(seed));
+    let (root, source, target) = (bench.path("source"), local(&bench.path("source")), target(&bench));
+    write(&bench.path("other"), "theirs", b"theirs", 0o644, 1);
+    copy(job("other", local(&bench.path("other")), target.clone()), bench.context()).await.unwrap();
+    write(&root, "first", b"1", 0o644, 1);
+    let (context, theirs) = (bench.context(), files(&target).await);
+    let mut states: BTreeSet<_> = theirs.iter().map(|(path, digest)| (path.clone(), digest.to_string())).collect();
+    let (mut last, mut took, mut kills) = (None::<CopyReport>, Duration::from_millis(30), 0);
+    for round in (0..15).rev() {
+        (0..random.random_range(0..10)).for_each(|_| change(&root, &mut random));
+        let (wanted, before) = (files(&source).await, files(&target).await);
+        states.extend(wanted.iter().map(|(path, digest)| (path.clone(), digest.to_string())));
+        let job = CopyJob { part_size: 64 << 10, ..mirror(&source, &target, last.as_ref()) };
+        let (fate, moment) = (if round == 0 { 9 } else { random.random_range(0..10) }, random.random_range(0.1..1.0));
+        let started = Instant::now();
+        if fate == 0 {
+            fs::rename(&root, bench.path("away")).unwrap();
+            let failed = copy(job, context.clone()).await;
+            assert!(matches!(failed, Err(TransferError::SourceUnlisted(_))), "{failed:?}");
+            assert_eq!(files(&target).await, before, "the mirror is the last copy");
+            fs::rename(bench.path("away"), &root).unwrap();
+        } else if fate < 6 {
+            // The result is lost even if the pass ends in time.
+            let calls = PendingCalls::default();
+            let ended = calls.track(tokio::time::timeout(took.mul_f64(moment), copy(job, context.clone()))).await;
+            assert!(calls.wait(Duration::from_secs(60)).await);
+            kills += usize::from(ended.map(Result::unwrap).is_err());
+        } else {
+            let report = copy(job.clone(), context.clone()).await.unwrap();
+            took = started.elapsed();
+            assert!(report.is_complete(), "{:?}", report.files);
+            assert_eq!(
+                files(&target).await,
+                wanted.iter().chain(&theirs).map(|(path, digest)| (path.clone(), *digest)).collect()
+            );
+            last = Some(report);
+            if fate == 6 {
+                forget(&job.id, &context.journal).await.unwrap();
+            }
+        }
+        let after = files(&target).await;
+        for (path, digest) in &after {
+            assert!(states.contains(&(path.clone(), digest.to_string())), "{path} is in a state that it never had");
+        }
+        for (path, digest) in &before {
+            let is_replaced = describe(&root).contains_key(Path::new(path.as_str()))
+                || path.parent().is_some_and(|above| !root.join(above.as_str()).is_dir());
+            if wanted.contains_key(path) || theirs.contains_key(path) {
+                assert!(after.contains_key(path), "{path} was lost");
+            } else if wanted.values().any(|other| other == digest) && !is_replaced {
+                assert!(after.values().any(|other| other == digest), "{path} was lost while it was renamed");
+            }
+        }
+    }
+    copy(job("back", target, local(&bench.path("back"))), context).await.unwrap();
+    fs::remove_file(bench.path("back/theirs")).unwrap();
+    assert_same(&root, &bench.path("back"));
+    kills
+}
+
+fn seeds(cases: u64) -> Vec<u64> {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
+    number("FLUVIAL_SEED").map_or_else(
+        || (0..number("FLUVIAL_CASES").unwrap_or(cases)).map(|_| rand::random()).collect(),
+        |seed| vec![seed],
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_follows_any_changes_through_kills() {
+    let mut kills = 0;
+    for seed in seeds(8) {
+        kills += run(seed, |bench| local(&bench.path("mirror"))).await;
+    }
+    assert!(kills > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_follows_any_changes_through_kills() {
+    let (minio, mut kills) = (Minio::start(), 0);
+    for seed in seeds(4) {
+        kills += run(seed, |_| minio.location(&seed.to_string())).await;
+    }
+    assert!(kills > 0);
+}

@@ -1,0 +1,280 @@
+//! Passes over mirrors: what they write, rename, remove, take over and report, and what they cost.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use fluvial_base::file_report::{self, ReportedFile};
+use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::transfer::{Changes, Limit};
+use fluvial_transfer::backend::Attributes;
+use fluvial_transfer::copy::Mode;
+use fluvial_transfer::{CopyJob, CopyReport, Location, ScanHistory, Verify, copy, remove_mirror};
+use tokio_util::sync::CancellationToken;
+
+use crate::support::azurite::Azurite;
+use crate::support::proxy::{Act, Proxy};
+use crate::support::*;
+
+async fn sync(bench: &Bench, source: &Location, target: &Location) -> CopyReport {
+    copy(mirror(source, target, None), bench.context()).await.unwrap()
+}
+
+fn path(text: &str) -> RelativePath {
+    RelativePath::parse(text).unwrap()
+}
+
+async fn put(location: &Location, name: &str, data: &[u8], attributes: &Attributes) {
+    let file = File { size: data.len() as u64, mtime_ns: 5, mode: 0o644, digest: None };
+    location
+        .open_in_place()
+        .unwrap()
+        .put_checked(&path(name), &file, attributes, Bytes::copy_from_slice(data))
+        .await
+        .unwrap();
+}
+
+async fn get(location: &Location, name: &str) -> Option<Bytes> {
+    location.open().unwrap().read(&path(name), None, 0, 1 << 30).await.ok()
+}
+
+/// The report's rows as `REASON PATH`.
+fn rows(bench: &Bench, report: &CopyReport) -> Vec<String> {
+    let root = report.files.rows_root.parse().ok();
+    let rows = root.into_iter().flat_map(|root| file_report::read(root, bench.blocks().getter()));
+    rows.map(|row| serde_json::from_str::<ReportedFile>(&row.unwrap()).unwrap())
+        .map(|file| format!("{:?} {}", file.reason, file.path))
+        .collect()
+}
+
+/// Added, changed, renamed, removed and compared.
+fn counts(report: &CopyReport) -> [u64; 5] {
+    let Changes { added, changed, renamed, removed, compared, .. } = report.changes;
+    [added, changed, renamed, removed, compared]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
+    let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
+    for target in [local(&disk.path("mirror")), minio.location("mirror"), azurite.location("mirror")] {
+        let (bench, none) = (Bench::new(), Attributes::default());
+        let (root, source) = (bench.path("source"), local(&bench.path("source")));
+        for name in ["same", "edited", "gone", "taken", "old/small", "single"] {
+            write(&root, name, name.as_bytes(), 0o644, 1);
+        }
+        write(&root, "old/large", &bytes(1, 9 << 20), 0o644, 1);
+        put(&target, "same", b"same", &none).await;
+        put(&target, "edited", b"stale!", &none).await;
+        put(&target, "old/theirs", b"theirs", &none).await;
+        assert_eq!(counts(&sync(&bench, &source, &target).await), [5, 1, 0, 0, 1], "{target:?}");
+
+        write(&root, "edited", b"EDITED", 0o644, 1);
+        write(&root, "added", b"+", 0o644, 2);
+        fs::rename(root.join("old"), root.join("new")).unwrap();
+        fs::rename(root.join("single"), root.join("moved")).unwrap();
+        fs::remove_file(root.join("gone")).unwrap();
+        let plan = copy(CopyJob { dry_run: true, ..mirror(&source, &target, None) }, bench.context()).await.unwrap();
+        let planned = [
+            "Added added",
+            "Changed edited",
+            "Removed gone",
+            "Renamed moved",
+            "Renamed new/large",
+            "Renamed new/small",
+            "Foreign old/theirs",
+        ];
+        assert_eq!((rows(&bench, &plan), plan.changes.bytes), (planned.map(String::from).to_vec(), 7), "{target:?}");
+        assert_eq!(get(&target, "added").await, None);
+
+        fs::remove_file(root.join("taken")).unwrap();
+        put(&target, "taken", b"THEIR", &none).await;
+        let done = sync(&bench, &source, &target).await;
+        assert_eq!((counts(&done), done.bytes_copied), (counts(&plan), 7), "{target:?}");
+        assert_eq!(rows(&bench, &done), ["Foreign old/theirs", "Foreign taken"]);
+        assert_eq!(get(&target, "edited").await.unwrap(), "EDITED");
+        assert!(get(&target, "new/large").await.unwrap() == bytes(1, 9 << 20));
+        assert_eq!((get(&target, "old/small").await, get(&target, "gone").await), (None, None));
+        assert_eq!(counts(&sync(&bench, &source, &target).await), [0; 5]);
+
+        // Under another name, so that only the manifest says whose the files are.
+        remove_mirror("another agent", &target, Some(done.root), bench.context()).await.unwrap();
+        assert_eq!((get(&target, "same").await, get(&target, "new/large").await), (None, None));
+        assert!(get(&target, "old/theirs").await.is_some() && get(&target, "taken").await.is_some());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    (0..3000).for_each(|n| write(&bench.path("tree"), &format!("{}/{n}", n % 30), &bytes(n, 20), 0o644, 5));
+    copy(job("fill", local(&bench.path("tree")), minio.location("source")), bench.context()).await.unwrap();
+    let [scanned, read, written] = [(); 3].map(|()| Proxy::start(minio.port, |_| Act::Pass));
+    let first = sync(&bench, &minio.location("source"), &minio.location_at(written.port, "mirror")).await;
+    written.asked.lock().unwrap().clear();
+    let scan = async |location: Location, current| {
+        let history = ScanHistory { listing: Some(bench.blocks().scan_listing("source").unwrap()), current };
+        fluvial_transfer::scan(
+            &[at_root(location)[0].open().unwrap()],
+            &bench.blocks(),
+            history,
+            CancellationToken::new(),
+        )
+        .await
+        .unwrap()
+    };
+    assert_eq!(scan(minio.location("source"), Some(first.root)).await.root, first.root);
+
+    // Only the ETag shows this change.
+    put(&minio.location("source"), "7/7", &bytes(9999, 20), &Attributes::default()).await;
+    assert_ne!(scan(minio.location_at(scanned.port, "source"), Some(first.root)).await.root, first.root);
+    let job = mirror(&minio.location_at(read.port, "source"), &minio.location_at(written.port, "mirror"), Some(&first));
+    let second = copy(job, bench.context()).await.unwrap();
+    assert_eq!(counts(&second), [0, 1, 0, 0, 0]);
+    let asked = |proxy: &Proxy| proxy.asked.lock().unwrap().clone();
+    assert!(asked(&scanned).len() <= 6 && asked(&read).len() <= 5, "{:?} {:?}", asked(&scanned), asked(&read));
+    assert_eq!(asked(&written).iter().filter(|line| !line.starts_with("GET")).count(), 1, "{:?}", asked(&written));
+    assert_eq!(scan(minio.location("source"), Some(second.root)).await.root, second.root);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn attributes_follow_an_object_through_copies_renames_and_edits() {
+    let (minio, azurite, bench) = (Minio::start(), Azurite::start(), Bench::new());
+    let pairs = |key: &str| [(key.to_owned(), "value".to_owned())].into();
+    let mut attributes = Attributes {
+        content_type: Some("application/json".into()),
+        content_encoding: Some("gzip".into()),
+        cache_control: Some("max-age=60".into()),
+        metadata: pairs("origin"),
+        tags: pairs("team"),
+        ..Attributes::default()
+    };
+    let chain = [minio.location("source"), azurite.location("mirror"), minio.location("mirror")];
+    for (names, content_type) in
+        [(["a", "b"], "application/json"), (["a", "b"], "text/plain"), (["c", "d"], "text/plain")]
+    {
+        attributes.content_type = Some(content_type.into());
+        fluvial_transfer::remove_tree(&chain[0]).await.unwrap();
+        put(&chain[0], names[0], b"{}", &attributes).await;
+        put(&chain[0], names[1], &bytes(1, 9 << 20), &attributes).await;
+        for pair in chain.windows(2) {
+            let report = sync(&bench, &pair[0], &pair[1]).await;
+            assert_eq!((rows(&bench, &report), report.changes.renamed), (vec![], if names[0] == "c" { 2 } else { 0 }));
+            for name in names {
+                assert_eq!(pair[1].open().unwrap().attributes(&path(name)).await.unwrap(), attributes, "{name}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_stop_a_pass_before_it_changes_anything() {
+    let bench = Bench::new();
+    let (root, source, target) = (bench.path("source"), local(&bench.path("source")), local(&bench.path("mirror")));
+    (0..10).for_each(|n| write(&root, &format!("old/{n}"), &bytes(n, 9), 0o644, 1));
+    sync(&bench, &source, &target).await;
+    let limited = async |max_delete, max_bytes| {
+        let mode = Mode::Mirror { previous: None, max_delete };
+        copy(CopyJob { mode, max_bytes, ..mirror(&source, &target, None) }, bench.context()).await.unwrap().stopped_by
+    };
+    let inode = fs::metadata(bench.path("mirror/old/0")).unwrap().ino();
+    fs::rename(root.join("old"), root.join("new")).unwrap();
+    assert_eq!(limited(Some(0), Some(0)).await, None, "a rename removes and transfers nothing");
+    assert_eq!(fs::metadata(bench.path("mirror/new/0")).unwrap().ino(), inode);
+
+    let before = describe(&bench.path("mirror"));
+    (0..6).for_each(|n| fs::remove_file(root.join(format!("new/{n}"))).unwrap());
+    write(&root, "added", b"12345", 0o644, 1);
+    assert_eq!(limited(None, None).await, Some(Limit::Deletions));
+    assert_eq!(limited(Some(5), None).await, Some(Limit::Deletions));
+    assert_eq!(limited(Some(6), Some(4)).await, Some(Limit::Bytes));
+    assert_eq!(describe(&bench.path("mirror")), before);
+    assert_eq!(limited(Some(6), Some(5)).await, None);
+    assert_same(&root, &bench.path("mirror"));
+
+    // Other contents of the same size and time look like renames until they are read.
+    fs::remove_dir_all(root.join("new")).unwrap();
+    (0..4).for_each(|n| write(&root, &format!("locked/{n}"), &bytes(100 + n, 9), 0o644, 1));
+    assert_eq!(limited(None, None).await, Some(Limit::DeletionsAfterCopying));
+    assert_eq!(fs::read(bench.path("mirror/new/9")).unwrap(), bytes(9, 9));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_files_are_reported_and_the_next_run_copies_only_them() {
+    let (minio, azurite, bench) = (Minio::start(), Azurite::start(), Bench::new());
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let broken = is_broken.clone();
+    let proxy = Proxy::start(minio.port, move |asked| {
+        let codes = [("/cold", "InvalidObjectState"), ("/secret", "AccessDenied")];
+        let code = codes.into_iter().find(|(name, _)| asked.target.contains(name) && broken.load(Ordering::Relaxed));
+        code.map_or(Act::Pass, |(_, code)| Act::Reply(403, format!("<Error><Code>{code}</Code></Error>")))
+    });
+    for name in ["Acme Inc./a", "cold", "fine", "secret"] {
+        put(&minio.location("source"), name, b"123", &Attributes::default()).await;
+    }
+    let source = minio.location_at(proxy.port, "source");
+    let new_copy = |id| CopyJob { reports_failures: true, ..job(id, source.clone(), azurite.location("home")) };
+    let plan = copy(CopyJob { dry_run: true, ..new_copy("plan") }, bench.context()).await.unwrap();
+    assert_eq!(rows(&bench, &plan)[0], "Refused Acme Inc./a");
+    for job in [new_copy("first"), mirror(&source, &azurite.location("mirror"), None)] {
+        let report = copy(job, bench.context()).await.unwrap();
+        assert_eq!(rows(&bench, &report), ["Refused Acme Inc./a", "Archived cold", "Unreadable secret"]);
+        assert_eq!((report.is_complete(), report.totals.files), (false, 1));
+    }
+    assert!(bench.journal().keep("first").unwrap());
+    is_broken.store(false, Ordering::Relaxed);
+    source.open().unwrap().remove(&path("Acme Inc./a")).await.unwrap();
+    for job in [new_copy("second"), mirror(&source, &azurite.location("mirror"), None)] {
+        let report = copy(job, bench.context()).await.unwrap();
+        assert_eq!((report.is_complete(), report.totals.files, report.bytes_copied), (true, 3, 6));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_peoples_entries_in_the_way_are_neither_removed_nor_followed() {
+    let bench = Bench::new();
+    for name in
+        ["source/a", "source/b/file", "source/c/file", "source/fine", "mirror/a/theirs", "mirror/b", "outside/x"]
+    {
+        write(&bench.path(""), name, b"1", 0o644, 1);
+    }
+    std::os::unix::fs::symlink(bench.path("outside"), bench.path("mirror/c")).unwrap();
+    let report = sync(&bench, &local(&bench.path("source")), &local(&bench.path("mirror"))).await;
+    assert_eq!(rows(&bench, &report), ["a", "b", "b/file", "c", "c/file"].map(|name| format!("Refused {name}")));
+    assert!(["mirror/a/theirs", "mirror/b", "mirror/fine"].iter().all(|name| bench.path(name).is_file()));
+    assert!(!bench.path("outside/file").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_names_damage_and_repairs_only_with_the_right_contents() {
+    let (minio, bench, none) = (Minio::start(), Bench::new(), Attributes::default());
+    make_tree(&bench.path("source"));
+    let source = local(&bench.path("source"));
+    for home in [local(&bench.path("home")), minio.location("home")] {
+        let root = copy(job(&home.uri, source.clone(), home.clone()), bench.context()).await.unwrap().root;
+        put(&home, "plain.txt", b"HELLO", &none).await;
+        for name in ["large/odd", "bin/link"] {
+            home.open().unwrap().remove(&path(name)).await.unwrap();
+        }
+        let check = async |from: Option<&Location>| {
+            let job = CopyJob::new("check", from.cloned().map(at_root).unwrap_or_default(), home.clone());
+            let job = CopyJob {
+                mode: Mode::Check,
+                source_root: Some(root),
+                verify: Verify::ReadBack,
+                reports_failures: true,
+                ..job
+            };
+            rows(&bench, &copy(job, bench.context()).await.unwrap())
+        };
+        assert_eq!(check(None).await, ["Missing bin/link", "Missing large/odd", "Different plain.txt"]);
+        write(&bench.path("wrong"), "plain.txt", b"wrong", 0o644, 1);
+        write(&bench.path("wrong"), "large/odd", &bytes(77, (13 << 20) + 17), 0o644, 1);
+        let wrong = local(&bench.path("wrong"));
+        assert_eq!(check(Some(&wrong)).await, ["Repaired bin/link", "Missing large/odd", "Different plain.txt"]);
+        assert_eq!(get(&home, "large/odd").await, None);
+        assert_eq!(check(Some(&source)).await, ["Repaired large/odd", "Repaired plain.txt"]);
+    }
+    assert_same(&bench.path("source"), &bench.path("home"));
+}

@@ -1,0 +1,182 @@
+//! ③ Checks copies against their manifests, and repairs them from one source after another.
+
+use super::context::{Inputs, Next, State, failure};
+use super::start::{self, Request};
+use crate::copies::holds_source;
+use crate::desired::{Endpoint, MigrateWork, Task};
+use crate::file_report::Reason;
+use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
+use crate::kinds::{Dataset, Home, HomeState, MigrateVerify, OperationPhase, Storage};
+use crate::manifest::short_hash;
+use crate::report::MigrateReport;
+use crate::route::{self, Route, Source};
+use crate::uri::Uri;
+
+/// Mode `verify`: goes through the chosen copies.
+pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let operation = state.inputs.operation;
+    let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let is_chosen = |home: &&Home| {
+        let is_in = state.storage().is_none_or(|storage| home.is_in(storage));
+        // A mirror that has become the source is meant to change.
+        let has_moved_on = home.mirror && holds_source(home, dataset) && state.known.root.as_ref() != Some(&home.root);
+        is_in
+            && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
+            && home.state != HomeState::Removing
+            && !has_moved_on
+    };
+    let homes: Vec<Home> = state.known.homes.iter().filter(is_chosen).cloned().collect();
+    if homes.is_empty() {
+        let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
+        return state.fail("NoCopy", &format!("the dataset has no copy in {place}"));
+    }
+    for home in &homes {
+        if let Err(next) = check(state, dataset, home, MigrateVerify::ReadBack, operation.spec.repair) {
+            return next;
+        }
+    }
+    let copies = &state.status.copies;
+    let mut message = copies.iter().map(describe).collect::<Vec<_>>().join("; ");
+    let has = |result| copies.iter().any(|copy| copy.result == result);
+    if has(CheckResult::Damaged) {
+        message += &format!("; see `fluvial op report {}`", operation.metadata.name);
+        message.extend((!operation.spec.repair).then_some(", and run again with --repair"));
+        state.fail("Damaged", &message)
+    } else if has(CheckResult::NotChecked) {
+        state.fail("NotChecked", &message)
+    } else {
+        state.finish(OperationPhase::Complete, "Verified", &message)
+    }
+}
+
+pub(super) fn describe(copy: &CheckedCopy) -> String {
+    let mut text = format!("{} in {} ", copy.uri, copy.storage);
+    text += match copy.result {
+        CheckResult::Intact => "is intact",
+        CheckResult::Damaged => "is damaged",
+        CheckResult::NotChecked => "was not checked",
+    };
+    text.extend((copy.repaired > 0).then(|| format!(", {} repaired", copy.repaired)));
+    text.extend(copy.report.iter().filter(|report| report.failed > 0).map(|report| format!(", {}", report.line())));
+    text.extend(copy.message.iter().map(|why| format!(": {why}")));
+    text
+}
+
+/// The result for one home, or the pass that is needed for it. The last of `status.copies` is the one at work.
+pub(super) fn check(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    home: &Home,
+    verify: MigrateVerify,
+    repair: bool,
+) -> Result<CheckedCopy, Next> {
+    let (inputs, copies) = (state.inputs, &mut state.status.copies);
+    let at = copies.iter().position(|copy| copy.uri == home.uri && copy.storage == home.storage).unwrap_or_else(|| {
+        copies.push(CheckedCopy { storage: home.storage.clone(), uri: home.uri.clone(), ..CheckedCopy::default() });
+        copies.len() - 1
+    });
+    let is_last = at + 1 == copies.len();
+    let copy = &mut copies[at];
+    let Some((target, uri)) = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok()) else {
+        return Ok(copy.clone());
+    };
+    let route = match copy.result {
+        CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => reader(&inputs, home),
+        CheckResult::Damaged if is_last && repair => repair_route(&inputs, dataset, home, target, &copy.repaired_from),
+        _ => return Ok(copy.clone()),
+    };
+    let route = match route {
+        Ok(route) => route,
+        Err(why) => {
+            copy.message.get_or_insert(why);
+            return Ok(copy.clone());
+        }
+    };
+    let request = Request { dataset, target, uri, task: Task::Check, verify };
+    state.status.plan = Some(start::plan(&request, &route));
+    let work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
+    Err(start::assign(state, &route, work))
+}
+
+/// The agent that reads a home: its Storage's, or for a bucket any other.
+fn reader(inputs: &Inputs<'_>, home: &Home) -> Result<Route, String> {
+    if home.state == HomeState::Incomplete {
+        return Err(format!("it is incomplete; {} to its Storage again", if home.mirror { "sync" } else { "migrate" }));
+    }
+    let source = route::home_source(home, inputs.storages).ok_or("its Storage is gone")?;
+    let can_read =
+        |name: &&String| inputs.clusters.get(*name).is_some_and(route::is_available) && source.reached_by(name);
+    let executor = std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(can_read);
+    let executor = executor.ok_or_else(|| format!("cluster {} is not connected", home.cluster))?.clone();
+    Ok(Route {
+        name: "check",
+        executor,
+        source: Source { endpoints: Vec::new(), ..source },
+        relay: None,
+        reasons: Vec::new(),
+    })
+}
+
+/// The next source for a repair. Any copy of any version may have a file, since each is checked by its digest.
+fn repair_route(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    home: &Home,
+    target: &Storage,
+    tried: &[String],
+) -> Result<Route, String> {
+    if home.mirror && holds_source(home, dataset) {
+        return Err(
+            "it is the dataset's source, which is never overwritten; `fluvial dataset rescan` accepts its files"
+                .to_owned(),
+        );
+    }
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
+    let others = homes.filter(|other| *other != home && other.state != HomeState::Removing);
+    let mut sources: Vec<Source> = others.filter_map(|other| route::home_source(other, inputs.storages)).collect();
+    sources.extend(route::sources(dataset, inputs.storages).into_iter().filter(|source| source.root.is_none()));
+    sources.retain(|source| !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default())));
+    let route = sources.chunks(1).find_map(|source| route::choose(source, target, inputs.clusters).ok());
+    route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())
+}
+
+/// Tells sources apart: one URI may name places on different servers and machines.
+fn name(endpoints: &[Endpoint], cluster: &str) -> String {
+    let first = endpoints.first().map(|first| format!("{} {}", first.uri, short_hash(first.server(), 4)));
+    format!("{} ({cluster})", first.unwrap_or_default())
+}
+
+/// Takes the result of a check or a repair.
+pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let Some(copy) = state.status.copies.last_mut() else { return Next::Continue };
+    if let Some(plan) = state.status.plan.as_ref().filter(|_| !work.sources.is_empty()) {
+        copy.repaired_from.push(name(&work.sources, &plan.from_cluster));
+    }
+    let Some(files) = report.result.as_ref().map(|result| &result.files) else {
+        let (reason, message) = failure(report);
+        copy.message = Some(format!("{reason}: {message}"));
+        return Next::Continue;
+    };
+    copy.repaired += files.count(Reason::Repaired);
+    (copy.report, copy.message) = (files.clone().non_empty(), None);
+    copy.result = match files.failed {
+        0 => CheckResult::Intact,
+        // Nothing is known of an archived file's contents, good or bad.
+        failed if failed == files.count(Reason::Archived) => CheckResult::NotChecked,
+        _ => CheckResult::Damaged,
+    };
+    let is_checked = |home: &&mut Home| {
+        (&home.uri, &home.storage, Some(&home.root)) == (&copy.uri, &copy.storage, work.root.as_ref())
+            && matches!(home.state, HomeState::Ready | HomeState::Damaged)
+    };
+    if let Some(home) = state.known.homes.iter_mut().find(is_checked) {
+        match (copy.result, work.verify) {
+            (CheckResult::Intact, MigrateVerify::ReadBack) => {
+                (home.state, home.verified_time) = (HomeState::Ready, state.inputs.now)
+            }
+            (CheckResult::Damaged, _) => home.state = HomeState::Damaged,
+            _ => {}
+        }
+    }
+    Next::Continue
+}

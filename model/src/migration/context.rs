@@ -1,0 +1,226 @@
+//! ③ The inputs, the working state and the plan that all modes of a DataMigrate share.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use crate::dataset_controller::derive_size_texts;
+use crate::dependency::DependencyState;
+use crate::desired::{MigrateWork, ServeWork, Task};
+use crate::kinds::{
+    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetStatus, Home, HomeState, Link, OperationPhase, Storage,
+};
+use crate::report::{MigrateReport, Problem, Version};
+use crate::{copies, route};
+
+/// The inputs for reconciling a migration.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub operation: &'a DataMigrate,
+    pub dataset: Option<&'a Dataset>,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    pub links: &'a BTreeMap<String, Link>,
+    /// An operation on the same dataset that goes first.
+    pub earlier: Option<&'a str>,
+    /// The current assignment: cluster and work.
+    pub assigned: Option<(&'a str, &'a MigrateWork)>,
+    /// The assigned agent's report.
+    pub report: Option<&'a MigrateReport>,
+    /// The problem reported by the relay agent, if it cannot serve the sources.
+    pub not_served: Option<&'a Problem>,
+    /// The state of the dependency, if the migration runs after another operation.
+    pub dependency_state: Option<&'a DependencyState>,
+    /// The homes of other datasets that lie inside or around the target: dataset, Storage and URI.
+    pub neighbours: &'a [(String, String, String)],
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DataMigrateStatus,
+    /// The desired assignment and its cluster.
+    pub assignment: Option<(String, MigrateWork)>,
+    /// The relay agent's cluster and assignment.
+    pub serving: Option<(String, ServeWork)>,
+    /// The dataset's next status, if it changes: written in the same transaction as the operation's.
+    pub dataset: Option<DatasetStatus>,
+    /// Whether nothing is left to clean, so that the operation may be deleted.
+    pub remove_finalizer: bool,
+}
+
+/// What follows from a decision.
+#[derive(Debug, PartialEq)]
+pub(super) enum Next {
+    /// No agent has anything to do: the operation waits or has ended.
+    Idle,
+    Assign(String, Box<MigrateWork>),
+    /// A pass has ended, and the next is to be chosen.
+    Continue,
+}
+
+/// The statuses that a step edits.
+pub(super) struct State<'a> {
+    pub(super) inputs: Inputs<'a>,
+    pub(super) status: DataMigrateStatus,
+    /// The dataset's.
+    pub(super) known: DatasetStatus,
+}
+
+impl<'a> State<'a> {
+    pub(super) fn new(inputs: &Inputs<'a>) -> Self {
+        let mut status = inputs.operation.status.clone().unwrap_or_default();
+        status.operation.observed_generation = inputs.operation.metadata.generation;
+        // A later dataset of the same name has nothing to do with the work.
+        let is_ours =
+            |dataset: &&Dataset| inputs.assigned.is_none_or(|(_, work)| work.dataset.uid == dataset.metadata.uid);
+        let dataset = inputs.dataset.filter(is_ours);
+        let known = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+        Self { inputs: Inputs { dataset, ..*inputs }, status, known }
+    }
+
+    pub(super) fn into_plan(self, next: Next) -> Plan {
+        let assignment = if let Next::Assign(cluster, work) = next { Some((cluster, *work)) } else { None };
+        let before = self.inputs.dataset.and_then(|dataset| dataset.status.as_ref());
+        Plan {
+            serving: assignment.as_ref().and_then(|(executor, work)| serving(&self.inputs, work, executor)),
+            assignment,
+            dataset: Some(self.known).filter(|known| before.is_some_and(|before| before != known)),
+            remove_finalizer: self.status.operation.phase.is_final(),
+            status: self.status,
+        }
+    }
+
+    /// The dataset with the edits so far.
+    pub(super) fn dataset(&self) -> Option<Dataset> {
+        self.inputs.dataset.map(|dataset| Dataset { status: Some(self.known.clone()), ..dataset.clone() })
+    }
+
+    /// The Storage that the operation names.
+    pub(super) fn storage(&self) -> Option<&'a Storage> {
+        self.inputs.storages.get(self.inputs.operation.target()?)
+    }
+
+    /// The home at the target of a pass.
+    pub(super) fn home_of(&mut self, work: &MigrateWork) -> Option<&mut Home> {
+        let (storage, uri) = (self.storage()?, work.target.uri.to_string());
+        self.known
+            .homes
+            .iter_mut()
+            .find(|home| home.uri == uri && home.is_in(storage) && home.state != HomeState::Removing)
+    }
+
+    /// A home for the target of a pass, without a version.
+    pub(super) fn new_home(&self, storage: &Storage, work: &MigrateWork) -> Home {
+        Home {
+            storage: storage.metadata.name.clone(),
+            storage_uid: storage.metadata.uid.clone(),
+            cluster: storage.spec.cluster.clone(),
+            uri: work.target.uri.to_string(),
+            root: String::new(),
+            bytes: 0,
+            files: 0,
+            state: HomeState::Incomplete,
+            verified_time: self.inputs.now,
+            operation: self.inputs.operation.metadata.uid.clone(),
+            mirror: !self.inputs.operation.spec.mode.makes_new_copy(),
+        }
+    }
+
+    /// Whether the dataset has moved on from the version that a pass has copied.
+    pub(super) fn is_superseded(&self, work: &MigrateWork, report: &MigrateReport) -> bool {
+        let (Some(dataset), None) = (self.inputs.dataset, &work.root) else { return self.known.root != work.root };
+        let listed = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
+        let is_same = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
+            || self.known.scanned_root.as_ref() == listed;
+        let was_listed_since = work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned));
+        route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
+            || (was_listed_since && !is_same)
+    }
+
+    /// Makes a copied version the dataset's. A pass that has listed the sources counts as a scan.
+    pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
+        copies::make_current(&mut self.known, version);
+        derive_size_texts(&mut self.known);
+        if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result) {
+            self.known.scanned_root.clone_from(&result.listed_as);
+            self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
+        }
+    }
+
+    /// Takes the counts and the report of a pass into the status. Returns what the result has to say about them.
+    pub(super) fn record_result(&mut self, work: &MigrateWork, report: &MigrateReport) -> String {
+        self.status.changes = report.result.as_ref().map(|result| result.changes);
+        self.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
+        self.remarks(work.root.is_some())
+    }
+
+    /// What a result says about the files that were left out, and about its version if that was taken from a copy.
+    pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
+        let (operation, mut text) = (&mut self.status.operation, String::new());
+        if is_from_copy {
+            text.extend(operation.scan.iter().flat_map(|scan| &scan.remark).map(|remark| format!("; {remark}")));
+            // A copy lacks what the scan left out.
+            if operation.report.as_ref().is_none_or(|report| report.failed == 0) {
+                operation.report =
+                    self.known.report.clone().filter(|scan| scan.left_out > 0).or(operation.report.take());
+            }
+        }
+        text.extend(operation.report.as_ref().map(|report| report.remark(&self.inputs.operation.metadata.name)));
+        text
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.inputs.operation.spec.cancel || self.inputs.operation.metadata.deletion_timestamp.is_some()
+    }
+
+    pub(super) fn wait(&mut self, message: String) -> Next {
+        self.status.operation.wait(message);
+        Next::Idle
+    }
+
+    pub(super) fn fail(&mut self, reason: &str, message: &str) -> Next {
+        self.finish(OperationPhase::Failed, reason, message)
+    }
+
+    pub(super) fn cancel(&mut self, message: &str) -> Next {
+        self.finish(OperationPhase::Cancelled, "Cancelled", message)
+    }
+
+    pub(super) fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str) -> Next {
+        let (operation, now) = (&mut self.status.operation, self.inputs.now);
+        operation.end(phase, reason, message, now);
+        if phase == OperationPhase::Complete {
+            operation.progress.eta_seconds = None;
+            operation.progress.bytes_per_second = operation.average_rate(now);
+        }
+        Next::Idle
+    }
+}
+
+/// The reason and message of a pass that has failed.
+pub(super) fn failure(report: &MigrateReport) -> (&str, &str) {
+    report.problem.as_ref().map_or(("Internal", "the agent gave no reason"), |it| (&it.reason, &it.message))
+}
+
+/// Records in a home the version that it holds.
+pub(super) fn set_version(home: &mut Home, version: &Version, state: HomeState, now: Timestamp) {
+    home.root.clone_from(&version.root);
+    (home.bytes, home.files) = (version.totals.bytes, version.totals.files);
+    (home.state, home.verified_time) = (state, now);
+}
+
+/// The relay's assignment for serving the sources of `work` to `executor`.
+fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(String, ServeWork)> {
+    let through = work.relay.as_ref().filter(|_| !work.cancel)?;
+    let serve = ServeWork {
+        dataset: work.dataset.clone(),
+        operation: work.operation.clone(),
+        peer: executor.to_owned(),
+        peer_address: route::address(executor, inputs.clusters).to_owned(),
+        sources: work.sources.clone(),
+        for_mirror: matches!(work.task(), Task::Mirror { .. }),
+    };
+    Some((through.cluster.clone(), serve))
+}

@@ -1,0 +1,71 @@
+//! ③⑧ A sync that follows its source: when its next pass is due, and its lag.
+//!
+//! Between passes it is Pending, so that it holds no slot, and each pass is queued and charged like an operation.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::context::{Next, State};
+use crate::kinds::datamigrate::FOLLOWING;
+use crate::kinds::{DataMigrate, DataMigrateStatus, DatasetStatus, OperationPhase};
+use crate::report::Problem;
+
+/// The bounds of the default pause between passes; the longer one also bounds the back-off after failures.
+const MIN_PAUSE: SignedDuration = SignedDuration::from_secs(10);
+const MAX_PAUSE: SignedDuration = SignedDuration::from_mins(10);
+/// Each update of the lag is a write to the store.
+const LAG_STEP_SECONDS: u64 = 10;
+
+/// Changes with each notification, rescan and edit, but not with the passes of other followers.
+fn triggers(operation: &DataMigrate, known: &DatasetStatus) -> String {
+    let generations = (operation.metadata.generation, known.observed_generation);
+    format!("{}/{}/{}/{}", generations.0, generations.1, known.listed_changes, known.rescan_handled)
+}
+
+/// Whether the next pass may begin.
+pub(super) fn is_due(state: &mut State<'_>) -> bool {
+    let seen = triggers(state.inputs.operation, &state.known);
+    let is_triggered = state.inputs.operation.spec.follow.is_some()
+        && std::mem::replace(&mut state.status.follow.get_or_insert_default().seen, seen.clone()) != seen;
+    state.status.passes.next_time.take_if(|time| is_triggered || *time <= state.inputs.now);
+    state.status.passes.next_time.is_none()
+}
+
+/// Ends the operation with the result of a pass, unless it follows its source.
+pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &str, message: &str) -> Next {
+    let Some(settings) = state.inputs.operation.spec.follow else { return state.finish(phase, reason, message) };
+    let (now, status) = (state.inputs.now, &mut state.status);
+    let began = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref()).map_or(now, |pass| pass.assigned);
+    let pause = match settings.interval_seconds {
+        Some(seconds) => SignedDuration::from_secs(seconds.into()),
+        None => now.duration_since(began).saturating_mul(5).clamp(MIN_PAUSE, MAX_PAUSE),
+    };
+    let follow = status.follow.get_or_insert_default();
+    follow.passes += 1;
+    status.operation.wait(message.to_owned());
+    if phase == OperationPhase::Complete {
+        (follow.failures, follow.synced_time) = (0, Some(began));
+        FOLLOWING.clone_into(&mut status.operation.reason);
+    } else {
+        follow.failures = follow.failures.saturating_add(1);
+        reason.clone_into(&mut status.operation.reason);
+    }
+    // A few bad files must not slow down the others.
+    let doublings = if reason == Problem::INCOMPLETE { 0 } else { follow.failures.saturating_sub(1).min(10) };
+    status.passes.next_time = now.checked_add(pause.saturating_mul(1 << doublings).min(MAX_PAUSE).max(pause)).ok();
+    (status.passes.estimated, status.operation.scan) = (false, None);
+    Next::Idle
+}
+
+/// Updates the lag if the status is written anyway, or has fallen too far behind.
+pub fn update_lag(operation: &DataMigrate, status: &mut DataMigrateStatus, now: Timestamp) {
+    if status.operation.phase.is_final() {
+        return;
+    }
+    let has_changed = operation.status.as_ref() != Some(status);
+    let follow = status.follow.get_or_insert_default();
+    let since = follow.synced_time.or(operation.metadata.creation_timestamp).unwrap_or(now);
+    let lag = now.duration_since(since).as_secs().max(0).unsigned_abs();
+    if has_changed || lag.abs_diff(follow.lag_seconds) >= LAG_STEP_SECONDS.max(lag / 10) {
+        follow.lag_seconds = lag;
+    }
+}

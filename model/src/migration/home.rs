@@ -1,0 +1,237 @@
+//! ③ Modes `copy` and `move`: a new copy that becomes a home, and the homes that it replaces.
+
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+
+use super::context::{Next, State, failure, set_version};
+use super::start::{self, Request};
+use super::{check, external, location};
+use crate::copies::holds_source;
+use crate::dataset_controller::rescan;
+use crate::desired::{MigrateWork, Task};
+use crate::display::human_bytes;
+use crate::kinds::datamigrate::{CheckResult, MigratePlan};
+use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Progress};
+use crate::report::{MigratePhase, MigrateReport, Problem};
+use crate::route;
+use crate::transfer::Changes;
+
+pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let outside = external::place(inputs.operation, dataset).unwrap_or_default();
+    let Some(target) = outside.as_ref().or(state.storage()) else {
+        return state.fail("StorageNotFound", "the operation names no Storage");
+    };
+    let imported = external::source(inputs.operation);
+    let is_whole = |home: &&Home| {
+        matches!(home.state, HomeState::Ready | HomeState::Damaged) && state.known.root.as_ref() == Some(&home.root)
+    };
+    let copies: Vec<Home> = state.known.homes.iter().filter(is_whole).cloned().collect();
+    if imported.is_none() && state.status.copies.is_empty() {
+        // Without a copy of the current version, the pass reads the sources as they are.
+        let scan = if copies.is_empty() {
+            rescan::running_scan(dataset, inputs.clusters, inputs.now)
+        } else {
+            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+        };
+        if let Some(why) = scan {
+            return state.wait(why);
+        }
+    }
+    if let Some(home) =
+        copies.iter().find(|home| home.is_in(target) && !home.mirror && !state.known.has_unreadable_files())
+    {
+        return already_there(state, dataset, home);
+    }
+    let uri = match location::target_uri(inputs.operation, dataset, target) {
+        Ok(uri) => uri,
+        Err(why) => return state.fail("Invalid", &why),
+    };
+    if let Some(why) = state.storage().and_then(|storage| location::overlap(state, dataset, storage, &uri)) {
+        return state.fail("Overlap", &why);
+    }
+    let is_continued = state.known.homes.iter().any(|home| home.is_in(target) && home.uri == uri.to_string());
+    let task = if is_continued { Task::Continue } else { Task::Create };
+    let sources = imported.map_or_else(|| route::sources_to_copy(dataset, inputs.storages), |source| vec![source]);
+    start::copy(state, &Request { dataset, target, uri, task, verify: spec.verify }, &sources)
+}
+
+/// The target has the version by the catalog. Its files are listed, and read if other homes are removed for it.
+fn already_there(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Next {
+    let spec = &state.inputs.operation.spec;
+    let mut message = "the target already has this version".to_owned();
+    if spec.dry_run {
+        state.status.changes =
+            Some(Changes { unchanged: home.files, previous_files: home.files, ..Changes::default() });
+        state.status.plan = Some(MigratePlan {
+            route: "check".to_owned(),
+            executor: home.cluster.clone(),
+            from_uri: home.uri.clone(),
+            from_cluster: home.cluster.clone(),
+            to_uri: home.uri.clone(),
+            to_cluster: home.cluster.clone(),
+            reasons: vec![message.clone()],
+            ..MigratePlan::default()
+        });
+        let message = format!("planned only: nothing was copied; {message}{}", state.remarks(true));
+        return state.finish(OperationPhase::Complete, "DryRun", &message);
+    }
+    let replaces_others =
+        state.known.homes.iter().any(|old| is_replaced(state, dataset, old, home) && !has_shrunk(state, old, home));
+    let verify =
+        if replaces_others || home.state == HomeState::Damaged { MigrateVerify::ReadBack } else { spec.verify };
+    if verify == MigrateVerify::Checksum && !start::knows_passes(state, &home.cluster) {
+        message += &format!("; its files were not looked at, for which the agent of {} is too old", home.cluster);
+    } else {
+        let copy = match check::check(state, dataset, home, verify, true) {
+            Ok(copy) => copy,
+            Err(next) => return next,
+        };
+        if copy.result != CheckResult::Intact {
+            return state
+                .fail(&format!("{:?}", copy.result), &format!("{}; nothing was removed", check::describe(&copy)));
+        }
+        message += &match (copy.repaired, verify) {
+            (0, MigrateVerify::Checksum) => "; all its files are listed there".to_owned(),
+            (0, MigrateVerify::ReadBack) => "; all its files were read and verified".to_owned(),
+            (repaired, _) => format!("; {repaired} damaged or missing of its files repaired"),
+        };
+    }
+    state.status.root = Some(home.root.clone());
+    message += &state.remarks(true);
+    message += &retire_others(state, dataset, home, false);
+    state.finish(OperationPhase::Complete, "AlreadyThere", &message)
+}
+
+/// Takes the result of the copy.
+pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let outcome = if report.phase == MigratePhase::Done {
+        complete(state, work, report)
+    } else {
+        incomplete(state, work, report)
+    };
+    outcome.unwrap_or_else(|(reason, message)| {
+        // The copy must not enter the catalog. The agent removes it before the operation fails.
+        reason.clone_into(&mut state.status.operation.reason);
+        state.status.operation.message = message;
+        Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel: true, ..work.clone() }))
+    })
+}
+
+type Rejection = (&'static str, String);
+
+fn dataset_of<'a>(state: &State<'a>) -> Result<&'a Dataset, Rejection> {
+    state.inputs.dataset.ok_or_else(|| ("DatasetNotFound", "the dataset was deleted meanwhile".to_owned()))
+}
+
+/// Adds the home at the pass's target, in place of an incomplete one. `None` for an external location.
+fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&'s mut Home>, Rejection> {
+    let Some(target) = state.inputs.operation.target() else { return Ok(None) };
+    let storage =
+        state.storage().ok_or_else(|| ("StorageNotFound", format!("Storage {target} was deleted meanwhile")))?;
+    let home = state.new_home(storage, work);
+    if !home.is_in(storage) || state.status.plan.as_ref().is_some_and(|plan| plan.to_cluster != home.cluster) {
+        return Err(("StorageNotFound", format!("Storage {target} was replaced meanwhile by one at another location")));
+    }
+    state.known.homes.retain(|old| old.uri != home.uri);
+    state.known.homes.push(home);
+    Ok(state.known.homes.last_mut())
+}
+
+/// Fails the operation. What was copied becomes an incomplete home; unassigning makes the agent remove anything else.
+fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
+    let (reason, message) = failure(report);
+    let mut message = format!("{message}{}", state.record_result(work, report));
+    if report.kept {
+        dataset_of(state)?;
+        if let Some(home) = add_home(state, work)? {
+            (home.bytes, home.files) = (report.progress.bytes_done, report.progress.files_done);
+        }
+        message += "; what was copied is kept, and the next run copies only the rest";
+    }
+    let is_source = |home: &&mut Home| work.sources.iter().any(|source| source.uri.to_string() == home.uri);
+    if let Some(source) = state.known.homes.iter_mut().find(is_source)
+        && (reason, source.state, source.mirror) == (Problem::SOURCE_CHANGED, HomeState::Ready, false)
+        && work.root.is_some()
+    {
+        source.state = HomeState::Damaged;
+        message += &format!("; the copy in {} is damaged, so the next run reads another", source.storage);
+    }
+    Ok(state.fail(reason, &message))
+}
+
+/// Completes the migration and adds the new home, or returns why it cannot.
+fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
+    let version = report.version.as_ref().ok_or_else(|| ("Internal", "the agent reported no version".to_owned()))?;
+    let (dataset, totals, now) = (dataset_of(state)?, version.totals, state.inputs.now);
+    // A source that is a home was read at a known root: the copy must have the same one.
+    if let Some(root) = work.root.as_ref().filter(|root| **root != version.root) {
+        return Err(("Corrupt", format!("the copy has root {}, but its source has {root}", version.root)));
+    }
+    let is_superseded = state.is_superseded(work, report);
+    if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
+        return Err((Problem::SOURCE_EMPTY, UNEXPECTEDLY_EMPTY.to_owned()));
+    }
+    let mut message = "the copy is complete and verified".to_owned();
+    if report.unchanged_bytes > 0 {
+        let (unchanged, sent) = (report.unchanged_bytes, totals.bytes.saturating_sub(report.unchanged_bytes));
+        message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
+    }
+    message += &state.record_result(work, report);
+    if let Some(home) = add_home(state, work)? {
+        set_version(home, version, HomeState::Ready, now);
+        let home = home.clone();
+        if is_superseded {
+            message += "; the dataset has a newer version by now, which needs another migration";
+        } else {
+            state.make_current(work, report, version);
+        }
+        message += &retire_others(state, dataset, &home, is_superseded);
+    }
+    state.status.root = Some(version.root.clone());
+    state.status.operation.progress = Progress {
+        files_done: totals.files,
+        files_total: totals.files,
+        bytes_done: totals.bytes,
+        bytes_total: totals.bytes,
+        ..state.status.operation.progress
+    };
+    Ok(state.finish(OperationPhase::Complete, "Verified", &message))
+}
+
+/// A Storage holds one version, so an older home there is replaced in either mode. Programs rely on a mirror's path.
+fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &Home, new: &Home) -> bool {
+    let is_chosen = state.inputs.operation.spec.mode == MigrateMode::Move || old.storage == new.storage;
+    is_chosen && old.uri != new.uri && old.state != HomeState::Removing && !old.mirror && !holds_source(old, dataset)
+}
+
+/// Whether so many files have left the source that it may have been a mistake.
+fn has_shrunk(state: &State<'_>, old: &Home, new: &Home) -> bool {
+    let changes =
+        Changes { removed: old.files.saturating_sub(new.files), previous_files: old.files, ..Changes::default() };
+    changes.removes_too_many(state.inputs.operation.spec.max_delete)
+}
+
+/// Retires the homes that `new` replaces. Returns what the result says about the other homes.
+fn retire_others(state: &mut State<'_>, dataset: &Dataset, new: &Home, is_superseded: bool) -> String {
+    let (mut homes, mut text) = (state.known.homes.clone(), String::new());
+    for old in homes.iter_mut().filter(|old| !old.mirror) {
+        let is_needed = is_superseded && (state.known.is_current(old) || new.files == 0);
+        if is_replaced(state, dataset, old, new) && !is_needed {
+            if has_shrunk(state, old, new) {
+                let (uri, gone) = (&old.uri, old.files - new.files);
+                text += &format!(
+                    "; the previous copy at {uri} stays, because it has {gone} files more; --max-delete {gone} removes it"
+                );
+                continue;
+            }
+            old.state = HomeState::Removing;
+        }
+        if old.state == HomeState::Removing {
+            text += &format!("; the previous copy at {} is being removed", old.uri);
+        } else if old.root != new.root && !is_superseded {
+            text += &format!("; an older version stays in Storage {} at {}", old.storage, old.uri);
+        }
+    }
+    state.known.homes = homes;
+    text
+}

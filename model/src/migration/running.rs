@@ -1,0 +1,135 @@
+//! ③⑧ A pass that is assigned: its progress, its cancellation, and the loss of its agent.
+
+use jiff::SignedDuration;
+
+use super::context::{Inputs, Next, State};
+use super::external;
+use crate::desired::{MigrateWork, Relay, Task};
+use crate::kinds::{HomeState, OperationPhase, Progress};
+use crate::report::{MigratePhase, MigrateReport, Problem};
+use crate::route;
+
+/// How long a pass that only looks may fail to begin. A relay needs a moment, but a store may be gone for good.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+
+/// The work with the current addresses and Secrets of its relay, sources and target.
+pub(super) fn refreshed(inputs: &Inputs<'_>, work: &MigrateWork) -> MigrateWork {
+    let relay = |known: &Relay| Relay {
+        cluster: known.cluster.clone(),
+        address: route::address(&known.cluster, inputs.clusters).to_owned(),
+    };
+    let dataset = inputs.dataset.filter(|_| external::source(inputs.operation).is_none());
+    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
+    MigrateWork {
+        relay: work.relay.as_ref().map(relay),
+        sources: sources.unwrap_or_else(|| work.sources.clone()),
+        target: route::refreshed_target(&work.target, storage),
+        ..work.clone()
+    }
+}
+
+/// The final report of a pass that was not cancelled, or what to do without one.
+pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Result<MigrateReport, Next> {
+    let (inputs, stop) = (state.inputs, state.is_stopping());
+    let keep = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
+    if stop && (work.is_dry_run() || *work.task() == Task::Check) {
+        return Err(state.cancel("stopped"));
+    }
+    // An estimate takes no slot and no budget.
+    state.status.operation.phase = if work.is_dry_run() { OperationPhase::Pending } else { OperationPhase::Executing };
+    if let Some(message) = removed_cluster(&inputs, cluster, work, stop) {
+        // Unassigning unfinished work makes its agent remove a new copy.
+        interrupt_mirror(state, work, !work.is_dry_run());
+        let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+        return Err(state.finish(phase, "ClusterRemoved", &message));
+    }
+    let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
+    let Some(report) = inputs.report.filter(is_current) else {
+        state.status.operation.message = format!("waiting for the agent of {cluster}");
+        return Err(keep(stop));
+    };
+    if report.progress != Progress::default() && !work.is_dry_run() {
+        state.status.operation.progress = report.progress.clone();
+    }
+    let problem = report.problem.as_ref();
+    if let Some((phase, message)) = not_cleaned_up(work, problem, stop) {
+        interrupt_mirror(state, work, true);
+        return Err(state.finish(phase, Problem::NOT_CLEANED_UP, &message));
+    }
+    let cannot_begin = (work.is_dry_run() || (*work.task() == Task::Check && report.progress.files_total == 0))
+        && problem.is_some()
+        && work.pass.as_ref().is_some_and(|pass| inputs.now.duration_since(pass.assigned) > PATIENCE);
+    Err(match report.phase {
+        MigratePhase::Done | MigratePhase::Failed if !stop && !work.cancel => return Ok(report.clone()),
+        _ if cannot_begin => return Ok(MigrateReport { phase: MigratePhase::Failed, ..report.clone() }),
+        MigratePhase::Discarded => discarded(state, work, report),
+        // Keep the failure reason until the copy is removed.
+        _ if work.cancel && !stop => keep(true),
+        phase => {
+            phase_reason(phase, stop).clone_into(&mut state.status.operation.reason);
+            let problem = inputs.not_served.filter(|_| !stop).or(problem);
+            state.status.operation.message =
+                problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
+            keep(stop)
+        }
+    })
+}
+
+/// Says which of the pass's clusters is gone, so that no more reports will arrive.
+fn removed_cluster(inputs: &Inputs<'_>, cluster: &str, work: &MigrateWork, stop: bool) -> Option<String> {
+    if !inputs.clusters.contains_key(cluster) {
+        return Some(format!("cluster {cluster}, whose agent was running the operation, was removed"));
+    }
+    let gone = work.relay.as_ref().filter(|relay| !stop && !inputs.clusters.contains_key(&relay.cluster))?;
+    Some(format!("cluster {}, through whose agent the sources were read, was removed", gone.cluster))
+}
+
+fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    if matches!(work.task(), Task::Mirror { .. }) {
+        interrupt_mirror(state, work, report.kept);
+        return state.cancel("stopped; the mirror stays, and the next sync continues it");
+    }
+    if let Some(continued) = state.home_of(work) {
+        continued.state = HomeState::Removing;
+    }
+    if state.is_stopping() {
+        return state.cancel("stopped, and its partial output was removed");
+    }
+    let (reason, message) = (state.status.operation.reason.clone(), state.status.operation.message.clone());
+    state.fail(&reason, &message)
+}
+
+/// Records that a pass over a mirror ended early. One that has never been written to is no home after all.
+pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_written: bool) {
+    let operation = &state.inputs.operation.metadata.uid;
+    let Some(home) = state.home_of(work).filter(|_| matches!(work.task(), Task::Mirror { .. })) else { return };
+    if has_written && home.state == HomeState::Ready {
+        home.state = HomeState::Incomplete;
+    } else if !has_written && home.root.is_empty() && home.operation == *operation {
+        let unused = home.clone();
+        state.known.homes.retain(|home| *home != unused);
+    }
+}
+
+/// The phase and message that a copy ends with if its agent has given up removing it.
+pub(crate) fn not_cleaned_up(
+    work: &MigrateWork,
+    problem: Option<&Problem>,
+    stop: bool,
+) -> Option<(OperationPhase, String)> {
+    let why = &problem.filter(|problem| problem.reason == Problem::NOT_CLEANED_UP)?.message;
+    let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+    Some((phase, format!("stopped, but its output may remain at {}: {why}", work.target.uri)))
+}
+
+/// Maps the agent's phase to a status reason.
+pub(crate) const fn phase_reason(phase: MigratePhase, stop: bool) -> &'static str {
+    match phase {
+        _ if stop => "Cancelling",
+        MigratePhase::Planning => "Planning",
+        MigratePhase::Copying => "Copying",
+        MigratePhase::Verifying => "Verifying",
+        MigratePhase::Done | MigratePhase::Failed | MigratePhase::Discarded => "CuttingOver",
+    }
+}

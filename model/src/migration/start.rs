@@ -1,0 +1,229 @@
+//! ③ Starts a pass: routes it, has the agent estimate it where that matters, prices it, and checks the limits.
+
+use super::context::{Next, State, failure};
+use super::{external, follow};
+use crate::budget::OVER_BUDGET;
+use crate::desired::{DatasetKey, MigrateWork, Pass, Task};
+use crate::display::human_bytes;
+use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::{Dataset, MigrateVerify, OperationPhase, Progress, Storage};
+use crate::report::MigrateReport;
+use crate::route::{self, NoRoute, Route, Source};
+use crate::transfer::{Changes, DEFAULT_STREAMS};
+use crate::uri::Uri;
+use crate::{bandwidth, features};
+
+/// The reason when a pass would remove more than it may.
+pub(super) const TOO_MANY_DELETIONS: &str = "TooManyDeletions";
+
+/// A pass that is yet to be routed.
+pub(super) struct Request<'a> {
+    pub(super) dataset: &'a Dataset,
+    pub(super) target: &'a Storage,
+    pub(super) uri: Uri,
+    pub(super) task: Task,
+    pub(super) verify: MigrateVerify,
+}
+
+/// Whether a cluster's agent knows passes. One that does not can still make a new copy.
+pub(super) fn knows_passes(state: &State<'_>, cluster: &str) -> bool {
+    state.inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::SYNC))
+}
+
+/// Starts a pass that copies from the best of `sources`, or its estimate.
+pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Source]) -> Next {
+    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let route = match inputs.operation.target() {
+        Some(_) => route::choose(sources, request.target, inputs.clusters),
+        None => external::route(sources, request.target, inputs.clusters),
+    };
+    let route = match route {
+        Ok(route) => route,
+        Err(NoRoute { reasons, may_change: true }) => {
+            return state.wait(format!("waiting for an agent: {}", reasons.join("; ")));
+        }
+        Err(none) => return state.fail("NoRoute", &none.reasons.join("; ")),
+    };
+    if let Some(message) = lacks_room(state, request) {
+        return follow::end_pass(state, OperationPhase::Failed, "NoSpace", &message);
+    }
+    let has_copy =
+        !spec.mode.makes_new_copy() || state.known.homes.iter().any(|home| home.is_in(request.target) && !home.mirror);
+    let estimate = state.status.changes.filter(|_| state.status.passes.estimated);
+    let (bytes, files) = match estimate {
+        Some(changes) => (changes.bytes + changes.compared_bytes, changes.added + changes.changed),
+        // The size of an external source is unknown until it is read.
+        None if external::source(inputs.operation).is_some() => (0, 0),
+        None => (state.known.total_bytes, state.known.files),
+    };
+    let plan = priced_plan(state, request, &route, bytes, files);
+    let price = bandwidth::forecast(inputs.links, inputs.clusters, &plan.from_cluster, &plan.to_cluster, 1).cost;
+    let cost = plan.cost.unwrap_or_default();
+    state.status.plan = Some(plan);
+    state.status.operation.progress = Progress { bytes_total: bytes, files_total: files, ..Progress::default() };
+
+    let mut work = work(state, request, &route);
+    if let Some(pass) = &mut work.pass {
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
+        let max_bytes =
+            spec.max_cost.zip(price.filter(|price| *price > 0.0)).map(|(max, price)| (max / price).ceil() as u64);
+        pass.max_bytes = max_bytes;
+        pass.dry_run = !state.status.passes.estimated && (spec.dry_run || (has_copy && price.is_some()));
+        if pass.dry_run {
+            state.wait(format!("waiting until {} has compared source and target", route.executor));
+            return Next::Assign(route.executor, Box::new(work));
+        }
+    }
+    let too_dear = spec.max_cost.filter(|max| cost > *max);
+    let too_dear = too_dear.map(|max| (OVER_BUDGET, format!("estimated cost {cost:.2} exceeds the limit of {max:.2}")));
+    let too_many = estimate.filter(|changes| !spec.mode.makes_new_copy() && changes.removes_too_many(spec.max_delete));
+    let refusal =
+        too_many.map(|changes| (TOO_MANY_DELETIONS, too_many_deletions(&changes, spec.max_delete))).or(too_dear);
+    match refusal {
+        _ if spec.dry_run => {
+            let mut message = "planned only: nothing was copied".to_owned();
+            message.extend(
+                state
+                    .status
+                    .passes
+                    .source_problem
+                    .as_ref()
+                    .map(|why| format!("; the files could not be listed: {why}")),
+            );
+            message.extend(refusal.map(|(_, why)| format!("; the real run would stop: {why}")));
+            state.finish(OperationPhase::Complete, "DryRun", &message)
+        }
+        Some((reason, message)) => follow::end_pass(state, OperationPhase::Failed, reason, &message),
+        None => assign(state, &route, work),
+    }
+}
+
+/// Assigns the pass of `status.plan`, unless a Link on its way is outside its windows.
+pub(super) fn assign(state: &mut State<'_>, route: &Route, work: MigrateWork) -> Next {
+    let (inputs, operation) = (state.inputs, &mut state.status.operation);
+    let closed = |plan: &MigratePlan| {
+        bandwidth::closed(inputs.links, inputs.clusters, &plan.from_cluster, &plan.to_cluster, inputs.now)
+    };
+    if let Some(why) = state.status.plan.as_ref().and_then(closed) {
+        operation.set_queued(why);
+        return Next::Idle;
+    }
+    operation.phase = OperationPhase::Executing;
+    "Planning".clone_into(&mut operation.reason);
+    operation.message = format!("{} by {}", route.name, route.executor);
+    operation.started_time.get_or_insert(inputs.now);
+    "Unfinished".clone_into(&mut operation.duration);
+    Next::Assign(route.executor.clone(), Box::new(work))
+}
+
+/// Takes the result of an estimate. Without one, a new copy is planned as a whole.
+pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
+    if report.result.is_none() {
+        let (reason, message) = failure(report);
+        if !state.inputs.operation.spec.mode.makes_new_copy() {
+            return follow::end_pass(state, OperationPhase::Failed, reason, message);
+        }
+        state.status.passes.source_problem = Some(message.to_owned());
+    }
+    state.status.passes.estimated = true;
+    state.status.changes = report.result.as_ref().map(|result| result.changes);
+    state.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
+    Next::Continue
+}
+
+pub(super) fn too_many_deletions(changes: &Changes, max_delete: Option<u64>) -> String {
+    let Changes { removed, previous_files, .. } = changes;
+    let limit = max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
+    format!(
+        "{removed} of {previous_files} files have left the source, which is more than {limit}; to remove them, use --max-delete {removed}"
+    )
+}
+
+/// What a pass has done, in a few words.
+pub(super) fn describe(changes: &Changes) -> String {
+    let Changes { added, changed, renamed, removed, compared, unchanged, bytes, .. } = *changes;
+    let counts = [
+        (added, "added"),
+        (changed, "changed"),
+        (renamed, "renamed"),
+        (removed, "removed"),
+        (compared, "found equal"),
+        (unchanged, "unchanged"),
+    ];
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}, "));
+    format!("{}{} transferred", counts.collect::<String>(), human_bytes(bytes))
+}
+
+fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
+    let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string());
+    let used =
+        target.status.as_ref().map_or(0, |status| status.used_bytes).saturating_sub(own.map_or(0, |home| home.bytes));
+    let (available, needed) = (target.spec.capacity_bytes?.saturating_sub(used), state.known.total_bytes);
+    (available < needed).then(|| {
+        format!("Storage {} has room for {available} bytes, but the dataset has {needed}", target.metadata.name)
+    })
+}
+
+pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
+    let (operation, metadata) = (state.inputs.operation, &request.dataset.metadata);
+    let pass = Pass {
+        number: state.status.passes.ended + 1,
+        task: request.task.clone(),
+        dry_run: false,
+        max_bytes: None,
+        assigned: state.inputs.now,
+    };
+    MigrateWork {
+        dataset: DatasetKey {
+            namespace: metadata.namespace.clone(),
+            name: metadata.name.clone(),
+            uid: metadata.uid.clone(),
+        },
+        operation: operation.metadata.uid.clone(),
+        root: route.source.root.clone(),
+        relay: route.relay.clone(),
+        sources: route.source.endpoints.clone(),
+        shares_target: operation.target().is_none() && !request.uri.is_local() && request.task == Task::Create,
+        target: route::storage_endpoint(request.target, request.uri.clone()),
+        streams: operation.spec.parallelism.unwrap_or(DEFAULT_STREAMS),
+        verify: request.verify,
+        cancel: false,
+        pass: (request.task != Task::Create || knows_passes(state, &route.executor)).then(|| Box::new(pass)),
+    }
+}
+
+fn priced_plan(state: &State<'_>, request: &Request<'_>, route: &Route, bytes: u64, files: u64) -> MigratePlan {
+    let mut plan = MigratePlan { bytes, files, ..plan(request, route) };
+    // Files without digests must be read to compute them, which rules out a server-side copy.
+    let inside = route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
+    match inside.filter(|_| state.known.digested && state.inputs.operation.spec.mode.makes_new_copy()) {
+        Some(true) => {
+            plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
+            "server-side".clone_into(&mut plan.route);
+        }
+        Some(false) => {
+            plan.reasons.push("if both ends use the same keys, the store performs the copy itself".to_owned())
+        }
+        None => {}
+    }
+    let forecast =
+        bandwidth::forecast(state.inputs.links, state.inputs.clusters, &plan.from_cluster, &plan.to_cluster, bytes);
+    (plan.seconds, plan.cost) = (forecast.seconds, forecast.cost);
+    plan.reasons.extend(forecast.reasons);
+    plan
+}
+
+pub(super) fn plan(request: &Request<'_>, route: &Route) -> MigratePlan {
+    let from: Vec<_> = route.source.endpoints.iter().map(|e| e.uri.to_string()).collect();
+    MigratePlan {
+        route: route.name.to_owned(),
+        executor: route.executor.clone(),
+        through: route.relay.as_ref().map(|relay| relay.cluster.clone()).unwrap_or_default(),
+        from_uri: from.join(", "),
+        from_cluster: route.source.cluster.clone().unwrap_or_default(),
+        to_uri: request.uri.to_string(),
+        to_cluster: request.target.spec.cluster.clone(),
+        reasons: route.reasons.clone(),
+        ..MigratePlan::default()
+    }
+}

@@ -1,0 +1,210 @@
+//! Operations of several passes, with agents that know them.
+
+use super::*;
+use crate::kinds::MigrateVerify;
+use crate::kinds::datamigrate::Follow;
+use crate::report::PassResult;
+use crate::transfer::Changes;
+
+/// Plays the planner: stores each step's statuses and assignment.
+struct Run {
+    world: World,
+    assigned: Option<(String, MigrateWork)>,
+    now: Timestamp,
+}
+
+impl Run {
+    fn new(mode: MigrateMode) -> Self {
+        let mut world = world();
+        world.operation.spec.mode = mode;
+        for cluster in world.clusters.values_mut() {
+            cluster.status.as_mut().unwrap().features = crate::features::supported();
+        }
+        let mut run = Self { world, assigned: None, now: NOW };
+        run.answer_scan("True");
+        run
+    }
+
+    /// A second operation, after a first has copied the version `full`.
+    fn after(first: MigrateMode, mode: MigrateMode) -> Self {
+        let mut run = Self::new(first);
+        run.step(None);
+        run.step(Some(passed("full", Changes::default())));
+        (run.world.operation.status, run.world.operation.spec.mode) = (None, mode);
+        run.world.operation.metadata.uid = "second".into();
+        run
+    }
+
+    fn step(&mut self, report: Option<MigrateReport>) -> (OperationPhase, String) {
+        let assigned = self.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work));
+        let report = report.map(|report| MigrateReport { pass: self.work().pass_number(), ..report });
+        let next = step(&Inputs { now: self.now, ..self.world.inputs(assigned, report.as_ref()) });
+        self.assigned = next.assignment;
+        self.world.dataset.status = next.dataset.or(self.world.dataset.status.take());
+        let status = &self.world.operation.status.insert(next.status).operation;
+        (status.phase, format!("{}: {}", status.reason, status.message))
+    }
+
+    fn wait(&mut self, seconds: i64) -> OperationPhase {
+        self.now += SignedDuration::from_secs(seconds);
+        self.step(None).0
+    }
+
+    fn work(&self) -> &MigrateWork {
+        &self.assigned.as_ref().unwrap().1
+    }
+
+    fn known(&mut self) -> &mut DatasetStatus {
+        self.world.dataset.status.as_mut().unwrap()
+    }
+
+    fn answer_scan(&mut self, readable: &str) {
+        let condition = serde_json::json!({ "type": scanned::CONDITION, "status": readable, "message": "gone" });
+        let known = self.known();
+        (known.conditions, known.scans_answered) =
+            (vec![serde_json::from_value(condition).unwrap()], known.scans_requested);
+    }
+}
+
+fn passed(root: &str, changes: Changes) -> MigrateReport {
+    let result = PassResult { changes, listed_as: Some(format!("{root} as listed")), ..PassResult::default() };
+    MigrateReport { result: Some(Box::new(result)), ..done(root) }
+}
+
+fn failed(reason: &str, retrying: bool) -> MigrateReport {
+    let phase = if retrying { MigratePhase::Copying } else { MigratePhase::Failed };
+    MigrateReport { problem: Some(Problem { reason: reason.into(), message: "why".into(), retrying }), ..report(phase) }
+}
+
+#[test]
+fn a_home_is_taken_for_current_only_after_a_scan_or_with_the_reason_why_there_was_none() {
+    for (readable, scanner, remark) in [
+        ("True", ClusterState::Ready, "the sources had version full at 1970-01-01T00:00:00Z"),
+        (
+            "False",
+            ClusterState::Ready,
+            "took version full of 1970-01-01T00:00:00Z, because the sources could not be listed (gone)",
+        ),
+        ("True", ClusterState::Unreachable, "(cluster a is not connected)"),
+    ] {
+        let mut run = Run::after(MigrateMode::Copy, MigrateMode::Copy);
+        assert_eq!([run.wait(0), run.wait(60)], [OperationPhase::Pending; 2]);
+        assert_eq!(run.known().scans_requested, 1);
+        run.answer_scan(readable);
+        run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = scanner;
+        run.step(None);
+        assert_eq!(*run.work().task(), Task::Check);
+        let (phase, message) = run.step(Some(passed("", Changes::default())));
+        assert!(phase == OperationPhase::Complete && message.contains(remark), "{message}");
+    }
+}
+
+#[test]
+fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
+    let mut run = Run::after(MigrateMode::Copy, MigrateMode::Move);
+    run.known().homes.push(home("other", "full"));
+    run.step(None);
+    run.answer_scan("False");
+    run.step(None);
+    assert_eq!(run.work().verify, MigrateVerify::ReadBack);
+    assert_eq!(run.step(Some(failed("Unreachable", true))).0, OperationPhase::Executing);
+    run.wait(31);
+    assert_eq!(run.step(Some(failed("Unreachable", true))).0, OperationPhase::Failed);
+    assert!(run.known().homes.iter().all(|home| home.state == HomeState::Ready));
+}
+
+#[test]
+fn only_the_changes_are_priced() {
+    for mode in [MigrateMode::Sync, MigrateMode::Copy] {
+        for (bytes, expected) in [(2, OperationPhase::Executing), (11, OperationPhase::Failed)] {
+            let mut run = Run::after(mode, mode);
+            let spec =
+                LinkSpec { from: "a".into(), to: "b".into(), egress_price_per_gb: Some(1e9), ..LinkSpec::default() };
+            run.world.links.insert("dear".to_owned(), Link::new("", "dear", spec));
+            (run.world.operation.spec.max_cost, run.known().root) = (Some(10.0), Some("newer".into()));
+            assert_eq!(run.wait(0), OperationPhase::Pending);
+            assert!(run.work().is_dry_run());
+            assert_eq!(run.step(Some(passed("", Changes { changed: 1, bytes, ..Changes::default() }))).0, expected);
+        }
+    }
+}
+
+#[test]
+fn a_follower_pauses_backs_off_and_wakes_on_a_notification() {
+    use OperationPhase::{Executing, Pending};
+    let mut run = Run::new(MigrateMode::Sync);
+    run.world.operation.spec.follow = Some(Follow { interval_seconds: Some(60) });
+    run.step(None);
+    run.step(Some(passed("full", Changes::default())));
+    assert_eq!([run.wait(59), run.wait(1)], [Pending, Executing]);
+    for pause in [60, 120] {
+        assert_eq!(run.step(Some(failed("AccessDenied", false))), (Pending, "AccessDenied: why".into()));
+        assert_eq!([run.wait(pause - 1), run.wait(1)], [Pending, Executing]);
+    }
+    assert_eq!(run.world.operation.status.clone().unwrap().follow.unwrap().lag_seconds, 240);
+    run.step(Some(passed("next", Changes::default())));
+    run.known().listed_changes += 1;
+    assert_eq!(run.wait(1), Executing);
+}
+
+#[test]
+fn a_mirror_is_not_ready_after_a_cancelled_pass_has_written_to_it() {
+    for (kept, state) in [(true, HomeState::Incomplete), (false, HomeState::Ready)] {
+        let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
+        run.step(None);
+        run.world.operation.spec.cancel = true;
+        run.step(None);
+        assert_eq!(
+            run.step(Some(MigrateReport { kept, ..report(MigratePhase::Discarded) })).0,
+            OperationPhase::Cancelled
+        );
+        assert_eq!(run.known().homes[0].state, state);
+    }
+}
+
+#[test]
+fn a_pass_does_not_undo_a_later_scan() {
+    for (scanned, expected) in [("later", "later"), ("full as listed", "full")] {
+        let mut run = Run::new(MigrateMode::Sync);
+        run.step(None);
+        let known = run.known();
+        (known.root, known.scanned_root) = (Some(scanned.into()), Some(scanned.into()));
+        known.scanned_time = Some(NOW + SignedDuration::from_secs(1));
+        run.step(Some(passed("full", Changes::default())));
+        assert_eq!(run.known().root.as_deref(), Some(expected));
+    }
+}
+
+#[test]
+fn after_a_cutover_the_spec_cannot_redirect_the_credentials_of_the_storage() {
+    let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
+    run.world.dataset.spec.shared_options.insert("endpoint".into(), "https://elsewhere".into());
+    for expected in [OperationPhase::Pending, OperationPhase::Complete] {
+        run.wait(3);
+        assert_eq!(run.step(Some(passed("full", Changes::default()))).0, expected);
+    }
+    let [source] = &crate::route::mount_endpoints(&run.world.dataset)[..] else { panic!("not one source") };
+    assert_eq!((source.uri.to_string().as_str(), source.server()), ("s3://bucket/x/d", ""));
+    run.world.dataset.spec.mounts[0].mount_point = "file:///other".into();
+    assert_eq!(run.world.dataset.cutover(), None);
+}
+
+#[test]
+fn followers_yield_between_passes_and_other_storages_are_independent() {
+    let operation = |name: &str, mode, storage: &str, follows: bool| {
+        let mut operation = world().operation;
+        (operation.metadata.name, operation.metadata.uid) = (name.into(), name.into());
+        (operation.spec.mode, operation.spec.follow) = (mode, follows.then(Follow::default));
+        operation.spec.to.storage.as_mut().unwrap().name = storage.into();
+        operation
+    };
+    let follower = operation("follower", MigrateMode::Sync, "st", true);
+    let (verify, other) =
+        (operation("verify", MigrateMode::Verify, "st", false), operation("other", MigrateMode::Sync, "far", false));
+    let waits = |is_running| {
+        let due = [(&follower, is_running), (&verify, false), (&other, false)];
+        due.map(|(own, _)| order::earlier(own, &due))
+    };
+    assert_eq!(waits(true), [None, Some("follower"), None]);
+    assert_eq!(waits(false), [Some("verify"), None, None]);
+}
