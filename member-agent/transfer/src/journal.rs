@@ -340,6 +340,12 @@ impl Journal {
         })
     }
 
+    /// Makes the next pass compare a file's contents, whatever its tag at the source.
+    pub(crate) fn forget_source_tag(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "UPDATE files SET source_tag = '' WHERE job = ?1 AND key = ?2";
+        self.with("record progress", |connection| connection.execute(sql, params![job, path.sort_key()]).map(drop))
+    }
+
     /// The number of files and links that a job has recorded.
     pub(crate) fn count_files(&self, job: &str) -> Result<u64, TransferError> {
         let sql = "SELECT COUNT(*) FROM files WHERE job = ?1 AND kind <> 1";

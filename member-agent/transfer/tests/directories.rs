@@ -133,3 +133,18 @@ async fn discarded_copy_of_an_empty_tree_leaves_no_directory() {
     discard("1", &target, &bench.journal()).await.unwrap();
     assert!(!bench.path("target").exists());
 }
+
+#[test]
+fn a_closed_directory_is_reported_and_its_mirror_is_kept_until_it_opens_again() {
+    let bench = Bench::new();
+    unprivileged(&bench, async {
+        let (source, target) = (local(&bench.path("source")), local(&bench.path("mirror")));
+        write(&bench.path("source"), "closed/file", b"1", 0o644, 1);
+        for (mode, failed) in [(0o755, 0), (0, 1), (0o555, 0)] {
+            fs::set_permissions(bench.path("source/closed"), Permissions::from_mode(mode)).unwrap();
+            let report = copy(mirror(&source, &target, None), bench.context()).await.unwrap();
+            assert_eq!((report.files.failed, report.totals.files), (failed, 1), "{mode:o}");
+            assert_eq!(fs::read(bench.path("mirror/closed/file")).unwrap(), b"1");
+        }
+    });
+}

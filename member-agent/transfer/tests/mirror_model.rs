@@ -73,7 +73,7 @@ async fn files(location: &Location) -> BTreeMap<RelativePath, Digest> {
 
 /// Returns how many passes were killed.
 async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
-    println!("FLUVIAL_SEED={seed}");
+    eprintln!("FLUVIAL_SEED={seed}");
     let (bench, mut random) = (Bench::new(), StdRng::seed_from_u64(seed));
     let (root, source, target) = (bench.path("source"), local(&bench.path("source")), target(&bench));
     write(&bench.path("other"), "theirs", b"theirs", 0o644, 1);

@@ -46,7 +46,6 @@ async fn copied(
 
 /// The tree's file and symlink counts. Symlinks are always read.
 const FILES: usize = 54;
-const LINKS: usize = 2;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_within_one_store_is_server_side() {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::job::Mode;
 use super::shared::Shared;
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
@@ -22,6 +23,11 @@ const CONCURRENT_REQUESTS: usize = 32;
 /// Whether the target's directories restrict access. A marker object does not.
 fn has_real_directories(shared: &Shared) -> bool {
     shared.target.verify_detail() == Detail::Full
+}
+
+/// The mode that a real directory is left with. The owner of a mirror can always list it, or no later pass could.
+pub(super) fn final_mode(shared: &Shared, mode: u32) -> u32 {
+    if matches!(shared.job.mode, Mode::Mirror { .. }) { mode | 0o500 } else { mode }
 }
 
 /// Gives the top directory, which no manifest describes, the mode of the source's. One that exists is never opened wider.
@@ -94,7 +100,7 @@ pub(super) async fn restrict(shared: &Arc<Shared>) -> Result<(), TransferError> 
                 && mode & OWNER != OWNER
                 && shared.journal.done_file(&shared.job.id, &row.path)?.is_some()
             {
-                shared.target.set_directory_mode(&row.path, mode).await?;
+                shared.target.set_directory_mode(&row.path, final_mode(shared, mode)).await?;
             }
         }
     }

@@ -39,6 +39,10 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
         }
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * attempt).await;
         outcome = Box::pin(shared.attempt_current(&mut row, &candidates)).await;
+        if outcome.is_ok() && shared.detail(&row) == Detail::Full {
+            // A further write within the same tick of the file system's clock would leave the tag as it is.
+            shared.journal.forget_source_tag(&shared.job.id, &row.path)?;
+        }
     }
     match outcome {
         Ok(Outcome::Reused) => return Ok(()),

@@ -82,7 +82,9 @@ async fn list_source(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) ->
     let may_be_empty = matches!(job.mode, Mode::Mirror { max_delete: Some(_), .. })
         && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
     let listing = match Listing::of_sources(&file("source"), sources).await {
-        Err(TransferError::NotFound { .. }) if may_be_empty => Listing::create(&file("source"))?,
+        Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {
+            Listing::create(&file("source"))?
+        }
         Err(error) if error.is_transient() || !matches!(job.mode, Mode::Mirror { .. }) => return Err(error),
         listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
     };

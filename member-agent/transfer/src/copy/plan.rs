@@ -5,6 +5,7 @@ use fluvial_base::file_report::{Reason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
 use fluvial_base::transfer::Changes;
 
+use super::directories::final_mode;
 use super::job::{Mode, Verify};
 use super::shared::Shared;
 use super::steps::Resemblance;
@@ -175,12 +176,14 @@ impl Planner<'_> {
                 shared.report(&row.path, Reason::Missing, "the directory is missing").map(|()| false)
             }
             (Mode::Check, there, _) => Ok(there.is_none() && !shared.job.is_read_only()),
-            (Mode::Mirror { .. }, Some(there), Some(done)) => Ok(!shared.is_unchanged(row, &done)
-                || match shared.target.verify_detail() {
-                    Detail::Full => there.entry != done.entry,
-                    // A store keeps a directory that has lost its last file only if it gets a marker.
-                    Detail::Tags => there.tag.0.is_empty() && is_empty()?,
-                }),
+            (Mode::Mirror { .. }, Some(there), Some(done @ DoneFile { entry: Entry::Directory { mode }, .. })) => {
+                Ok(!shared.is_unchanged(row, &done)
+                    || match shared.target.verify_detail() {
+                        Detail::Full => there.entry != Entry::Directory { mode: final_mode(shared, mode) },
+                        // A store keeps a directory that has lost its last file only if it gets a marker.
+                        Detail::Tags => there.tag.0.is_empty() && is_empty()?,
+                    })
+            }
             _ => Ok(true),
         }
     }
