@@ -16,10 +16,7 @@ const FLEET: &[(Family, &str)] = &[
     (families::DATASETS, "select phase, count(*) as n from datasets group by phase"),
     (families::DATASET_BYTES, "select sum(total_bytes) as n from datasets"),
     (families::OPERATIONS, "select kind, phase, count(*) as n from operations group by kind, phase"),
-    (
-        families::SYNC_LAG,
-        "select namespace, dataset, storage, max(lag_seconds) as n from syncs group by 1, 2, 3 order by n desc limit 1000",
-    ),
+    (families::SYNC_LAG, "select storage, max(lag_seconds) as n from syncs group by storage"),
     // The phase of a cache is a text that agents report, hence the limit.
     (families::CACHES, "select phase, count(*) as n from cache_locations group by phase order by n desc limit 16"),
     (families::MOUNTS, "select phase, count(*) as n from mounts group by phase"),

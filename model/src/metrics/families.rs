@@ -57,8 +57,8 @@ families! {
         "Total size of all datasets."
     OPERATIONS: Gauge "fluvial_operations" ["kind", "phase"]
         "Operations that have not been deleted."
-    SYNC_LAG: Gauge "fluvial_sync_lag_seconds" ["namespace", "dataset", "storage"]
-        "Time since the last complete pass of a following sync began; for the 1,000 that are furthest behind."
+    SYNC_LAG: Gauge "fluvial_sync_lag_seconds" ["storage"]
+        "The largest lag of the syncs that follow their source into a Storage. The SQL table `syncs` has each."
     CACHES: Gauge "fluvial_caches" ["phase"]
         "Caches; one is one dataset in one cluster."
     MOUNTS: Gauge "fluvial_mounts" ["phase"]
