@@ -88,6 +88,16 @@ pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) 
     found
 }
 
+/// Puts copies in directories last if a bucket is copied to a bucket: they lack content types, user metadata and tags.
+pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
+    let is_local = |source: &Source| {
+        source.endpoints.iter().all(|endpoint| endpoint.uri.is_local() || endpoint.uri.is_read_only())
+    };
+    if !target.is_local() && sources.iter().any(|source| source.root.is_none() && !is_local(source)) {
+        sources.sort_by_key(is_local);
+    }
+}
+
 /// Everywhere that the dataset can be read from: its Ready homes of the current version, then its mounts.
 #[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {

@@ -135,6 +135,9 @@ fn repair_route(
     let others = homes.filter(|other| *other != home && other.state != HomeState::Removing);
     let mut sources: Vec<Source> = others.filter_map(|other| route::home_source(other, inputs.storages)).collect();
     sources.extend(route::sources(dataset, inputs.storages).into_iter().filter(|source| source.root.is_none()));
+    if let Ok(uri) = Uri::parse(&home.uri) {
+        route::prefer_objects(&mut sources, &uri);
+    }
     sources.retain(|source| !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default())));
     let route = sources.chunks(1).find_map(|source| route::choose(source, target, inputs.clusters).ok());
     route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())

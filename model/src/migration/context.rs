@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use crate::dataset_controller::derive_size_texts;
 use crate::dependency::DependencyState;
 use crate::desired::{MigrateWork, ServeWork, Task};
+use crate::file_report::Reason;
 use crate::kinds::{
     Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetStatus, Home, HomeState, Link, OperationPhase, Storage,
 };
@@ -146,6 +147,11 @@ impl<'a> State<'a> {
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result) {
             self.known.scanned_root.clone_from(&result.listed_as);
             self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
+            // A report that also names files of the target cannot stand for a scan's.
+            let left_out = result.files.count(Reason::Unsupported);
+            if left_out == 0 || result.files.reasons.len() == 1 {
+                self.known.report = Some(result.files.clone()).filter(|_| left_out > 0);
+            }
         }
     }
 

@@ -51,7 +51,10 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     let is_continued = state.known.homes.iter().any(|home| home.is_in(target) && home.uri == uri.to_string());
     let task = if is_continued { Task::Continue } else { Task::Create };
-    let sources = imported.map_or_else(|| route::sources_to_copy(dataset, inputs.storages), |source| vec![source]);
+    let mut sources = imported.map_or_else(|| route::sources_to_copy(dataset, inputs.storages), |source| vec![source]);
+    if state.known.is_scanned() {
+        route::prefer_objects(&mut sources, &uri);
+    }
     start::copy(state, &Request { dataset, target, uri, task, verify: spec.verify }, &sources)
 }
 

@@ -1,5 +1,7 @@
 //! ③ Mode `sync`: passes over a mirror. A pass lists the sources itself, so it needs no scan, and counts as one.
 
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+
 use super::context::{Next, State, failure, set_version};
 use super::running::interrupt_mirror;
 use super::start::{self, Request, TOO_MANY_DELETIONS};
@@ -111,10 +113,15 @@ pub(super) fn ended(
     let (is_complete, remarks) = (report.phase == MigratePhase::Done, state.record_result(work, report));
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let done = start::describe(&result.changes);
+    let expects_files = spec.max_delete.is_none() && state.inputs.dataset.is_some_and(rescan::expects_files);
     let Some(home) = state.home_of(work) else {
         return Err(("StorageNotFound".to_owned(), "the dataset or the Storage was deleted meanwhile".to_owned()));
     };
     match &report.version {
+        // The limit on deletions cannot catch an unmounted volume in a first pass.
+        Some(version) if is_complete && version.totals.files == 0 && expects_files => {
+            return Err((Problem::SOURCE_EMPTY.to_owned(), UNEXPECTEDLY_EMPTY.to_owned()));
+        }
         Some(version) if is_complete => {
             set_version(home, version, HomeState::Ready, now);
             state.status.root = Some(version.root.clone());

@@ -208,3 +208,26 @@ fn followers_yield_between_passes_and_other_storages_are_independent() {
     assert_eq!(waits(true), [None, Some("follower"), None]);
     assert_eq!(waits(false), [Some("verify"), None, None]);
 }
+
+#[test]
+fn a_bucket_goes_to_a_bucket_from_itself_and_not_from_its_copy_in_a_directory() {
+    for (readable, expected) in [("True", "s3"), ("False", "file")] {
+        let mut run = Run::new(MigrateMode::Copy);
+        run.world.dataset.spec.mounts[0].mount_point = "s3://source/d".into();
+        let disk = StorageSpec { uri: "file:///disk".into(), cluster: "b".into(), ..StorageSpec::default() };
+        run.world.storages.insert("disk".into(), Storage::new("", "disk", disk));
+        run.known().homes.push(Home { cluster: "b".into(), uri: "file:///disk/d".into(), ..home("disk", "listed") });
+        run.step(None);
+        run.answer_scan(readable);
+        run.step(None);
+        assert_eq!(run.work().sources[0].uri.scheme(), expected);
+    }
+}
+
+#[test]
+fn a_first_sync_of_an_unmounted_volume_does_not_empty_the_dataset() {
+    let (mut run, mut empty) = (Run::new(MigrateMode::Sync), passed("empty", Changes::default()));
+    empty.version.as_mut().unwrap().totals = Totals::default();
+    run.step(None);
+    assert_eq!((run.step(Some(empty)).0, run.known().files), (OperationPhase::Failed, 2));
+}
