@@ -91,7 +91,7 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     run(api, "migrate d --to one --dry-run", 0, "0 added, 1 changed");
     run(api, "dataset cat d:3", 0, "FILE 3");
     run(api, "migrate d --to one --wait", 0, "6.00B transferred");
-    api.wait_until("dataset", "d", "/status/homes/1", Value::is_null);
+    api.wait_until("dataset", "d", "/status/homes", |homes| homes[1].is_null());
     fs::remove_file(home().join("4")).unwrap();
     run(api, "migrate d --to one --wait", 0, "repaired");
     assert_eq!(tree::difference(&source, &home()), "");
@@ -176,8 +176,12 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
 
     [&home, &mirror].into_iter().for_each(|copy| fs::remove_file(copy.join("3")).unwrap());
     run(api, "verify d --repair", 1, "/3: it is missing");
+    api.fluvial(&["verify", "d", "--repair", "--schedule", "*/2 * * * * *", "--name", "weekly"]).unwrap();
+    wait_for(DEADLINE, "the report of a run", || match api.fluvial(&["op", "report", "weekly"]) {
+        Ok(report) if report.contains("/3: it is missing") => Ok(()),
+        other => Err(other),
+    });
     fs::rename(&retired, &source).unwrap();
-    api.fluvial(&["verify", "d", "--repair", "--schedule", "*/2 * * * * *"]).unwrap();
     [&home, &mirror].into_iter().for_each(|copy| until_file(&copy.join("3"), "file 3"));
 }
 
@@ -196,11 +200,7 @@ fn follower_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {
         json!([{ "name": "follower", "near": 1 }])
     );
     run(api, "status", 0, "LAG");
-    assert!(
-        api.read("/metrics")
-            .unwrap()
-            .contains(r#"fluvial_sync_lag_seconds{namespace="default",dataset="d",storage="one"}"#)
-    );
+    assert!(api.read("/metrics").unwrap().contains(r#"fluvial_sync_lag_seconds{storage="one"}"#));
 
     fs::write(mirror.join("their [notes]*"), "theirs").unwrap();
     run(api, "cutover d --to one", 0, "source and mirror are equal (11 files");

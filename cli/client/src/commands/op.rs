@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_api::display::age;
 use fluvial_api::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, OPERATIONS};
@@ -18,7 +18,7 @@ use super::{delete, describe, edit, operation, process, report};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::{Kind, Kinds};
-use crate::output;
+use crate::{objects, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -155,11 +155,20 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-/// The API paths of the operations that have this one's report: itself, or the steps of a flow. Other kinds take all files
-/// or fail.
+/// The API paths of the operations that have this one's report: itself, the last run of a schedule, or the steps of a
+/// flow. Other kinds take all files or fail.
 async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<String>> {
     let info = operation::find(client, namespace, name).await?;
-    let object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
+    let mut object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
+    if !object["status"]["runs"].is_null() {
+        let all = client::get(client, &objects::path(info, namespace, None), JSON).await?;
+        let is_run = |run: &&Value| run["metadata"]["ownerReferences"][0]["uid"] == object["metadata"]["uid"];
+        let ended =
+            |run: &&Value| run["status"]["finishedTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
+        let last = all["items"].as_array().into_iter().flatten().filter(is_run).max_by_key(ended);
+        object = last.with_context(|| format!("schedule \"{name}\" has not run yet"))?.clone();
+    }
+    let name = object["metadata"]["name"].as_str().unwrap_or(name);
     let steps = |part: &str| object[part]["steps"].as_array().into_iter().flatten();
     let started = steps("status").filter_map(|step| {
         Some((
