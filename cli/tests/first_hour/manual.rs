@@ -108,3 +108,11 @@ fn the_operations_manual_runs_as_pasted() {
         &[("ETCD_ENDPOINTS", &etcd.endpoints().join(",")), ("ETCD_CA", &ca), ("ETCD_CERT", &cert), ("ETCD_KEY", &key)],
     );
 }
+
+#[test]
+fn the_sync_guide_runs_as_pasted() {
+    let page = read("docs/sync.md");
+    let manifest = page.split_once("```yaml\n").unwrap().1.split_once("```").unwrap().0;
+    let checks = format!("diff -r source new/train\nfluvial apply -f - <<'END'\n{manifest}END\n");
+    run(blocks("docs/sync.md").concat() + &checks, &[]);
+}

@@ -4,6 +4,7 @@ import random
 import sys
 import threading
 import venv
+from pathlib import Path
 
 import pytest
 from support import needs_root, unique, until
@@ -143,3 +144,25 @@ def test_mistakes_are_found_before_anything_runs(client, dataset):
         with pytest.raises(error, match=message):
             call()
     assert client.list_runs() == client.list_placements() == []
+
+
+def test_sync_verify_and_cutover(dataset, storage, source):
+    dataset.sync(storage, "live").verify().run().wait()
+    [copy] = dataset.refresh().copies
+    mirror = Path(copy["uri"].removeprefix("file://"))
+    assert mirror.name == "live"
+    (source / "added").write_text("new")
+    planned = dataset.sync(storage, dry_run=True).run().wait().report()
+    assert [(row["path"], row["reason"]) for row in planned] == [("added", "Added")]
+
+    (mirror / "train/numbers.txt").unlink()
+    check = dataset.verify(storage).run()
+    with pytest.raises(fluvial.OperationFailed, match="damaged"):
+        check.wait()
+    assert [(row["path"], row["reason"]) for row in check.report()] == [("train/numbers.txt", "Missing")]
+
+    dataset.verify(repair=True).cutover(storage).run().wait()
+    (source / "added").unlink()
+    assert dataset.rescan().read_bytes("added") == b"new"
+    dataset.cutover(undo=True).run().wait()
+    assert "added" not in dataset.ls()

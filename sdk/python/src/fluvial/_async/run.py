@@ -140,7 +140,7 @@ class AsyncRun(AsyncResource):
                 return
 
     async def report(self) -> list[dict[str, str]]:
-        """The files that were left out, could not be copied or are damaged, each with `path`, `reason` and `message`."""
+        """The files that were left out, not copied or found damaged, each with `path`, `reason` and `message`."""
         rows: list[dict[str, str]] = []
         for name in (await self.refresh())._operations():
             rows += await (await self.step(name)).report()

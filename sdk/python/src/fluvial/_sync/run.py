@@ -141,7 +141,7 @@ class Run(Resource):
                 return
 
     def report(self) -> list[dict[str, str]]:
-        """The files that were left out, could not be copied or are damaged, each with `path`, `reason` and `message`."""
+        """The files that were left out, not copied or found damaged, each with `path`, `reason` and `message`."""
         rows: list[dict[str, str]] = []
         for name in (self.refresh())._operations():
             rows += (self.step(name)).report()
