@@ -243,8 +243,31 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let message = describe(&all);
     match bad {
         Some(reason) => finish(inputs, status, OperationPhase::Failed, &reason, &message),
-        None => finish(inputs, status, OperationPhase::Complete, "Loaded", &message),
+        None => {
+            let loaded = record_version(inputs, &mut status);
+            let message = if message.is_empty() { loaded } else { format!("{message}; {loaded}") };
+            finish(inputs, status, OperationPhase::Complete, "Loaded", &message)
+        }
     }
+}
+
+/// Says which version was loaded and of when, and takes over what its scan left out.
+fn record_version(inputs: &Inputs<'_>, status: &mut DataLoadStatus) -> String {
+    let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+    let roots: BTreeSet<&String> = inputs.assigned.values().map(|work| &work.root).collect();
+    let describe = |root: &String| {
+        if [&known.root, &known.scanned_root].iter().any(|current| current.as_ref() == Some(root)) {
+            format!("version {root:.12} of {}", rescan::version_time(&known))
+        } else {
+            format!("version {root:.12}, which has been replaced since")
+        }
+    };
+    let mut message = format!("loaded {}", roots.into_iter().map(describe).collect::<Vec<_>>().join(" and "));
+    if let Some((report, dataset)) = known.report.as_ref().filter(|it| !it.line().is_empty()).zip(inputs.dataset) {
+        message += &format!("; {}; see `fluvial dataset report {}`", report.line(), dataset.metadata.name);
+    }
+    status.operation.report = known.report;
+    message
 }
 
 /// Sums the progress of all clusters. The ETA is the longest one.

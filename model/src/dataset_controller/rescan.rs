@@ -135,16 +135,21 @@ pub fn scan_first(
 /// Says which version an operation has taken from a copy, and when the sources had it.
 pub(crate) fn version_remark(status: &DatasetStatus, problem: Option<&str>) -> String {
     let root: String = status.root.iter().flat_map(|root| root.chars().take(12)).collect();
+    let time = version_time(status);
+    match problem {
+        None => format!("the sources had version {root} at {time}"),
+        Some(why) => format!("took version {root} of {time}, because the sources could not be listed ({why})"),
+    }
+}
+
+/// When the sources last had the current version.
+pub(crate) fn version_time(status: &DatasetStatus) -> String {
     let copied = || {
         status.homes.iter().filter(|home| Some(&home.root) == status.root.as_ref()).map(|home| home.verified_time).min()
     };
     // Sources that are unexpectedly empty are still scanned, but have not had this version since.
     let scanned = status.scanned_time.filter(|_| status.is_scanned() || awaiting_files_since(status).is_none());
-    let time = scanned.or_else(copied).map_or_else(|| "an unknown time".to_owned(), |time| format!("{time:.0}"));
-    match problem {
-        None => format!("the sources had version {root} at {time}"),
-        Some(why) => format!("took version {root} of {time}, because the sources could not be listed ({why})"),
-    }
+    scanned.or_else(copied).map_or_else(|| "an unknown time".to_owned(), |time| format!("{time:.0}"))
 }
 
 fn scanned_condition(status: &DatasetStatus) -> Option<&Condition> {
