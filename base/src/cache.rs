@@ -1,5 +1,7 @@
 //! ⑤ What a cache engine is given and what it reports: a dataset's identity, the ranges that nodes share, and usage.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -114,7 +116,22 @@ pub struct CacheReport {
     /// A token that changes on every write through a volume.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
+    /// Set if volumes may write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writers: Option<Box<VolumeWriters>>,
     pub problem: Option<Problem>,
+}
+
+/// Where pods may write to a dataset, and whether they stand still for a cutover.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeWriters {
+    /// The nodes that know where to write, connected or not.
+    pub nodes: BTreeSet<String>,
+    /// The hold that this machine and all those nodes have confirmed.
+    pub held: Option<String>,
+    /// The first node that has not.
+    pub waiting_for: Option<String>,
 }
 
 impl CacheReport {

@@ -442,6 +442,48 @@ spec:
                     format: date-time
                 description: The mirror that is read in place of `spec.mounts`.
                 x-kubernetes-preserve-unknown-fields: true
+              writeHold:
+                type: object
+                properties:
+                  operation:
+                    type: string
+                    description: The uid of the DataMigrate.
+                  id:
+                    type: string
+                    description: Never used again, so that an old confirmation counts for nothing.
+                  hasWriters:
+                    type: boolean
+                  waitingFor:
+                    type: array
+                    items:
+                      type: string
+                    description: The first few writers that have not confirmed.
+                  confirmedTime:
+                    type: string
+                    format: date-time
+                    description: Since when all have.
+                description: A cutover's request that Fluvial's writers stand still, and their answer.
+                x-kubernetes-preserve-unknown-fields: true
+              removal:
+                type: object
+                properties:
+                  copies:
+                    type: array
+                    items:
+                      type: string
+                    description: Each copy as `STORAGE=URI`.
+                  scan:
+                    type: integer
+                    format: int64
+                    description: The value of `scansAnswered` that it waits for.
+                  requestedTime:
+                    type: string
+                    format: date-time
+                  refusal:
+                    type: string
+                    description: Why the copies were kept.
+                description: A request to remove copies, which waits for a scan of the sources or was refused after it.
+                x-kubernetes-preserve-unknown-fields: true
               writesNoticed:
                 type: string
                 description: The write state reported by writable mounts when it was last counted in `sourceChanges`.

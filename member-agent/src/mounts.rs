@@ -7,7 +7,7 @@
 //! Invariants: at most one process serves a mount; a non-empty directory is never mounted over; a mount is gone when
 //! [`Mounts::remove_mount`] returns.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -87,6 +87,9 @@ pub struct MountState {
     /// Why it does not run.
     pub problem: Option<String>,
 }
+
+/// The hold that each writable volume has confirmed, by the dataset's cache id. A dataset has one such volume a machine.
+pub type VolumeHolds = BTreeMap<String, Option<String>>;
 
 struct Entry {
     slot: Arc<Slot>,

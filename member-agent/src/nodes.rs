@@ -10,7 +10,7 @@
 
 mod session;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use fluvial_model::engines::NodeReport;
 use fluvial_model::features;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::report::{
-    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, merge, merge_loads,
+    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, VolumeWriters, merge, merge_loads,
 };
 use fluvial_model::share::Node;
 use fluvial_transfer::BlockStore;
@@ -32,6 +32,7 @@ use tokio_util::task::TaskTracker;
 use crate::blocks::HubLink;
 use crate::denied::Denials;
 use crate::ledger::{self, Ledger};
+use crate::mounts::VolumeHolds;
 use crate::platform::kubernetes::Kubernetes;
 use crate::stores::Stores;
 use crate::workers::Workers;
@@ -98,6 +99,8 @@ struct Table {
     own: HashMap<String, (u64, Report)>,
     /// A token that changes whenever local pods write, by the dataset's cache assignment.
     written: BTreeMap<String, String>,
+    /// `None` if this machine has no volumes.
+    holds: Option<watch::Receiver<VolumeHolds>>,
 }
 
 impl Nodes {
@@ -250,6 +253,7 @@ impl Nodes {
         let merged = match own {
             Report::Cache(own) => {
                 let mut merged = self.table().merge_caches(id, own, self.shared.caches);
+                merged.writers = self.volume_writers(ledger, id).map(Box::new);
                 if let Some(problem) = self.too_old(id, |_| true) {
                     merged.problem.get_or_insert(problem);
                     if merged.phase == CachePhase::Ready {
@@ -277,6 +281,34 @@ impl Nodes {
             own => own,
         };
         ledger.report(id, generation, &merged)
+    }
+
+    /// Where pods may write. They start and write on a node that is cut off too, so each report keeps the nodes of the last.
+    fn volume_writers(&self, ledger: &Ledger, id: &str) -> Option<VolumeWriters> {
+        let entry = ledger.entry(id)?;
+        let Work::Cache(work) = &entry.assignment.work else { return None };
+        work.write_targets.first()?;
+        let earlier = entry.last_report.as_deref().and_then(writers_of).into_iter().flat_map(|it| &it.nodes);
+        let exists = |node: &&String| !self.shared.workers.as_ref().is_some_and(|workers| workers.is_deleted(node));
+        let earlier = earlier.filter(exists).cloned().collect();
+        Some(self.table().merge_writers(id, work.hold.as_ref(), earlier))
+    }
+
+    /// Reflects the holds of local volumes in the cluster's reports: from this call on, until the channel closes.
+    pub fn follow_holds(self, mut holds: watch::Receiver<VolumeHolds>) -> impl Future<Output = ()> {
+        self.table().holds = Some(holds.clone());
+        let mut before = holds.borrow_and_update().clone();
+        async move {
+            while holds.changed().await.is_ok() {
+                let now = holds.borrow_and_update().clone();
+                let changes = now.keys().chain(before.keys()).filter(|id| now.get(*id) != before.get(*id));
+                let changes = changes.cloned().collect();
+                if let Err(error) = self.remerge_reports(changes).await {
+                    tracing::error!(error = &error as &dyn std::error::Error, "failed to record a hold of pods");
+                }
+                before = now;
+            }
+        }
     }
 
     /// Reflects writes through local volumes in the cluster's reports, until the channel closes.
@@ -360,7 +392,21 @@ impl Nodes {
     }
 }
 
+fn writers_of(stored: &StoredReport) -> Option<&VolumeWriters> {
+    if let Report::Cache(report) = &stored.report { report.writers.as_deref() } else { None }
+}
+
 impl Table {
+    /// Confirms a hold once this machine, `nodes` and the connected nodes have.
+    fn merge_writers(&self, id: &str, hold: Option<&String>, mut nodes: BTreeSet<String>) -> VolumeWriters {
+        nodes.extend(self.nodes.keys().cloned());
+        let held_by = |node: &str| writers_of(self.nodes.get(node)?.reports.get(id)?)?.held.as_ref();
+        let waiting_for = nodes.iter().find(|node| hold.is_some() && held_by(node) != hold).cloned();
+        let own = self.holds.as_ref().and_then(|holds| holds.borrow().get(id).cloned());
+        let is_held = waiting_for.is_none() && own.is_none_or(|own| own.as_ref() == hold);
+        VolumeWriters { nodes, held: hold.filter(|_| is_held).cloned(), waiting_for }
+    }
+
     /// Merges this machine's cache report `own` with the nodes'. `caches` is whether this machine caches too.
     fn merge_caches(&self, id: &str, mut own: CacheReport, caches: bool) -> CacheReport {
         let others = self.nodes.values().filter_map(|known| match &known.reports.get(id)?.report {

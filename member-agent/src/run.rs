@@ -400,6 +400,8 @@ impl Agent {
             tasks.spawn(cancel.clone().run_until_cancelled_owned(garbage).map(drop).boxed());
             if let Some(driver) = driver {
                 tasks.spawn(driver.run(cancel.clone()).boxed());
+                let holds = nodes.clone().follow_holds(volumes.holds());
+                tasks.spawn(cancel.clone().run_until_cancelled_owned(holds).map(drop).boxed());
                 let (nodes, written, cancel) = (nodes.clone(), volumes.written(), cancel.clone());
                 tasks.spawn(
                     async move { cancel.run_until_cancelled(nodes.follow(written)).await.unwrap_or_default() }.boxed(),

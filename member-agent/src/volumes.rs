@@ -35,7 +35,7 @@ use crate::blocks::{self, HubLink};
 use crate::engines::{Attachment, Engines};
 use crate::ledger::{Assignment, Ledger, Secrets};
 use crate::locate;
-use crate::mounts::{self, DesiredMount, MountState, Mounts};
+use crate::mounts::{self, DesiredMount, MountState, Mounts, VolumeHolds};
 use crate::stores::Stores;
 
 /// The list of staged volumes, in the data directory.
@@ -151,6 +151,7 @@ struct Shared {
     gone: watch::Sender<()>,
     /// A token that changes whenever pods write, by the dataset's cache id.
     written: watch::Sender<BTreeMap<String, String>>,
+    holds: watch::Sender<VolumeHolds>,
     /// Held by the call that changes what is staged.
     staging_lock: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
@@ -192,6 +193,7 @@ impl Volumes {
             staged,
             gone,
             written,
+            holds: watch::Sender::default(),
             staging_lock,
             tasks,
             cancel,
@@ -339,6 +341,9 @@ impl Volumes {
         Engines::unbind_socket(&volume.dataset.uid, &volume.directory)
             .map_err(|source| mounts::Error::Directory { directory: volume.directory.display().to_string(), source })?;
         self.shared.staged().remove(&volume.directory);
+        if volume.writable {
+            self.shared.holds.send_modify(|holds| drop(holds.remove(&volume.dataset.cache_id())));
+        }
         self.shared.gone.send_replace(());
         Ok(())
     }
@@ -347,6 +352,12 @@ impl Volumes {
     #[must_use]
     pub fn written(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.shared.written.subscribe()
+    }
+
+    /// Watches the confirmed holds. A volume is listed before it reads its assignment.
+    #[must_use]
+    pub fn holds(&self) -> watch::Receiver<VolumeHolds> {
+        self.shared.holds.subscribe()
     }
 
     /// The status of the volume behind a mount, or `None` if it does not belong to the dataset.
@@ -396,6 +407,9 @@ impl Volumes {
 
     /// Spawns a task that keeps the volume at the cache's assigned version.
     fn follow(&self, volume: Volume) -> watch::Receiver<VolumeStatus> {
+        if volume.writable {
+            self.shared.holds.send_modify(|holds| drop(holds.insert(volume.dataset.cache_id(), None)));
+        }
         let (sender, volume_status) = watch::channel(VolumeStatus::default());
         let cancel = self.shared.cancel.child_token();
         let follower = VolumeReconciler { shared: self.shared.clone(), volume: volume.clone(), volume_status: sender };
@@ -496,8 +510,9 @@ impl VolumeReconciler {
                 // An engine has taken over. Running pods keep writing to the sources.
                 return Ok(());
             }
-            let targets = locate::write_targets(&work.write_targets, &work.read_only_paths, &secrets)
+            let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, &secrets)
                 .map_err(|error| chain(&error))?;
+            targets.iter_mut().for_each(|target| target.hold.clone_from(&work.hold));
             // Write access is controlled by which pods can use the PVC.
             MountContent::WriteTargets { targets, staging: self.shared.mounts.staging(mount), for_all: true }
         } else {
@@ -546,6 +561,10 @@ impl VolumeReconciler {
                 all.insert(self.volume.dataset.cache_id(), written.clone()).as_ref() != Some(&written)
             });
         }
+        self.shared.holds.send_if_modified(|holds| {
+            let own = holds.get_mut(&self.volume.dataset.cache_id()).filter(|_| self.volume.writable);
+            own.is_some_and(|own| std::mem::replace(own, state.slot.held.clone()) != state.slot.held)
+        });
         let now = VolumeStatus { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
         self.volume_status.send_if_modified(|status| {
             let changed = *status != now;

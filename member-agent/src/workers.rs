@@ -80,6 +80,13 @@ impl Workers {
         });
     }
 
+    /// Whether Kubernetes is known not to have this node.
+    #[must_use]
+    pub fn is_deleted(&self, node: &str) -> bool {
+        let known = self.unmet.borrow();
+        !known.is_empty() && !known.contains_key(node)
+    }
+
     /// Notifies when the node list needs republishing.
     #[must_use]
     pub fn subscribe_unmet(&self) -> watch::Receiver<Unmet> {

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::kinds::dataset::{Removal, scanned};
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::report::Version;
 use crate::uri::contains;
@@ -17,6 +18,10 @@ use crate::uri::contains;
 pub const UNTRACKED: &str = "UntrackedCopies";
 /// How many of them it lists, newest first.
 const MAX_LISTED: usize = 10;
+/// How long a removal may rest on the verification of another copy.
+const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
+/// How long it may wait for its scan.
+const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
 
 /// Whether a source of the dataset lies in this copy. Such a copy is not replaced by a newer one, since sources are
 /// never deleted.
@@ -99,36 +104,142 @@ pub enum Refusal {
     InUse(String),
     #[error("{0} is its only copy and it has no other source: migrate it to another Storage, or delete the dataset")]
     OnlyCopy(String),
+    #[error("the mirror {0} is its source, which is never removed: cut over to another Storage, or keep the copies")]
+    IsSource(String),
     #[error(
         "dataset {0} cannot take its copies: it must be an idle dataset of the hub with the same sources and no copies"
     )]
     UnfitRecipient(String),
 }
 
-/// Marks the chosen copies for removal, and returns them. With a filter, the dataset must keep a source or a current copy;
-/// without one the caller gives up all copies, as before deleting the dataset.
+/// Asks for the removal of the chosen copies, and returns them. Without a filter the caller gives up all copies but a mirror
+/// that is the source, as before deleting the dataset. With one the dataset must keep its files, so the copies wait for
+/// [`decide_removal`], unless another copy has been verified since an earlier request.
 ///
 /// # Errors
-/// See [`Refusal`]; nothing is marked then.
-pub fn remove(dataset: &mut Dataset, filter: Filter<'_>) -> Result<Vec<Home>, Refusal> {
-    let Some(status) = &mut dataset.status else { return Ok(Vec::new()) };
-    let (chosen, others): (Vec<Home>, Vec<Home>) = status.homes.iter().cloned().partition(|home| filter.matches(home));
+/// See [`Refusal`]; nothing is changed then.
+pub fn remove(dataset: &mut Dataset, filter: Filter<'_>, now: Timestamp) -> Result<Vec<Home>, Refusal> {
+    let Some(mut status) = dataset.status.clone() else { return Ok(Vec::new()) };
+    let is_all = filter == Filter::default();
+    let is_chosen = |home: &&Home| if is_all { !is_source(home, dataset) } else { filter.matches(home) };
+    let chosen: Vec<Home> = status.homes.iter().filter(is_chosen).cloned().collect();
     let Some(first) = chosen.first() else { return Ok(chosen) };
+    let earlier = status.removal.take();
+    let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none());
+    let is_leaving = |home: &&Home| {
+        home.state != HomeState::Removing
+            && (chosen.contains(home) || pending.is_some_and(|it| it.copies.contains(&id(home))))
+    };
+    let leaving: Vec<Home> = status.homes.iter().filter(is_leaving).cloned().collect();
+    check_removable(dataset, &status, &leaving)?;
+    let is_fresh = |home: &Home| {
+        earlier.as_ref().is_some_and(|earlier| home.verified_time > earlier.requested_time)
+            && now.duration_since(home.verified_time) <= VERIFICATION_VALIDITY
+    };
+    if is_all || leaving.is_empty() || substitutes(&status, &leaving).any(is_fresh) {
+        mark(&mut status, &leaving);
+    } else if !keeps_source(dataset, &leaving) && substitutes(&status, &leaving).next().is_none() {
+        return Err(Refusal::OnlyCopy(first.uri.clone()));
+    } else {
+        let copies: Vec<String> = leaving.iter().map(id).collect();
+        // A request that is repeated must not restart a long scan.
+        let removal = pending.filter(|pending| pending.copies == copies).cloned().unwrap_or_else(|| {
+            status.scans_requested += 1;
+            Removal { copies, scan: status.scans_requested, requested_time: now, refusal: None }
+        });
+        status.removal = Some(Box::new(removal));
+    }
+    dataset.status = Some(status);
+    Ok(chosen)
+}
+
+/// Once the scan for a removal has ended, marks its copies, or records why they stay.
+pub(crate) fn decide_removal(
+    dataset: &Dataset,
+    status: &mut DatasetStatus,
+    clusters: &BTreeMap<String, Cluster>,
+    is_scanning: bool,
+    now: Timestamp,
+) {
+    let is_late = |removal: &Removal| now.duration_since(removal.requested_time) > SCAN_TIMEOUT;
+    let answered = status.scans_answered;
+    let is_due = |it: &mut Box<Removal>| it.refusal.is_none() && (answered >= it.scan || !is_scanning || is_late(it));
+    let Some(mut removal) = status.removal.take_if(is_due) else { return };
+    let leaving: Vec<Home> = status.homes.iter().filter(|home| removal.copies.contains(&id(home))).cloned().collect();
+    let is_away = |home: &&Home| {
+        !matches!(clusters.get(&home.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
+    };
+    removal.refusal = if let Err(refusal) = check_removable(dataset, status, &leaving) {
+        Some(refusal.to_string())
+    } else if let Some(home) = leaving.iter().find(is_away) {
+        Some(format!("cluster {} is not connected", home.cluster))
+    } else {
+        let problem = source_problem(dataset, status, &leaving, answered >= removal.scan && !is_late(&removal));
+        problem.map(|problem| match substitutes(status, &leaving).next() {
+            Some(other) => format!(
+                "{problem}; check the copy that stays with `fluvial verify {} --storage {} -n {}`, then try again",
+                dataset.metadata.name, other.storage, dataset.metadata.namespace
+            ),
+            None => format!(
+                "{problem}, and no intact copy would stay: migrate it to another Storage, or delete the dataset"
+            ),
+        })
+    };
+    match removal.refusal {
+        Some(_) => status.removal = Some(removal),
+        None => mark(status, &leaving),
+    }
+}
+
+/// Why the sources cannot stand in for these copies.
+fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], is_answered: bool) -> Option<String> {
+    Some(if !keeps_source(dataset, leaving) {
+        "it has no other source".to_owned()
+    } else if !is_answered {
+        "no cluster has listed its sources".to_owned()
+    } else if !status.is_scanned() {
+        let condition = status.conditions.iter().find(|it| it.kind == scanned::CONDITION);
+        format!("its sources could not be listed ({})", condition.map_or("", |it| &it.message))
+    } else if status.files == 0 && leaving.iter().any(|home| home.files > 0) {
+        "its sources are empty".to_owned()
+    } else if status.has_unreadable_files() && leaving.iter().any(|home| home.state != HomeState::Incomplete) {
+        "some files of its sources cannot be read".to_owned()
+    } else {
+        return None;
+    })
+}
+
+/// Whether a home is a mirror that the dataset reads as its source.
+fn is_source(home: &Home, dataset: &Dataset) -> bool {
+    home.mirror && holds_source(home, dataset)
+}
+
+fn id(home: &Home) -> String {
+    format!("{}={}", home.storage, home.uri)
+}
+
+fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
     if dataset.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
     }
     if let Some((kind, names)) = status.operation_ref.iter().next() {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
-    let mounts = &dataset.spec.mounts;
-    let is_removed = |uri: &str| chosen.iter().any(|home| contains(&home.uri, uri));
-    let has_source = !mounts.is_empty() && !mounts.iter().any(|mount| is_removed(&mount.mount_point));
-    let has_copy = others.iter().any(|home| status.is_current(home));
-    if filter != Filter::default() && !has_source && !has_copy {
-        return Err(Refusal::OnlyCopy(first.uri.clone()));
-    }
-    status.homes.iter_mut().filter(|home| filter.matches(home)).for_each(|home| home.state = HomeState::Removing);
-    Ok(chosen)
+    leaving.iter().find(|home| is_source(home, dataset)).map_or(Ok(()), |home| Err(Refusal::IsSource(home.uri.clone())))
+}
+
+fn keeps_source(dataset: &Dataset, leaving: &[Home]) -> bool {
+    !dataset.sources().is_empty() && !leaving.iter().any(|home| holds_source(home, dataset))
+}
+
+/// The Ready copies that stay, and have the current version or the same as those that leave.
+fn substitutes<'a>(status: &'a DatasetStatus, leaving: &'a [Home]) -> impl Iterator<Item = &'a Home> {
+    let staying = status.homes.iter().filter(|home| home.state == HomeState::Ready && !leaving.contains(home));
+    staying.filter(|home| status.is_current(home) || leaving.iter().all(|other| other.root == home.root))
+}
+
+fn mark(status: &mut DatasetStatus, leaving: &[Home]) {
+    status.homes.iter_mut().filter(|home| leaving.contains(home)).for_each(|home| home.state = HomeState::Removing);
 }
 
 /// Gives the copies of `from`, and the version that they hold, to the dataset that replaces it under another name. No file moves,
@@ -155,7 +266,7 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
     let is_current = status.observed_generation == from.metadata.generation;
     let observed_generation = if is_current { to.metadata.generation } else { 0 };
     let engines = to.status.take().unwrap_or_default().engines;
-    let mut moved = DatasetStatus { observed_generation, engines, ..status.clone() };
+    let mut moved = DatasetStatus { observed_generation, engines, removal: None, ..status.clone() };
     for condition in &mut moved.conditions {
         condition.observed_generation = observed_generation;
     }
@@ -241,6 +352,7 @@ mod tests {
     fn the_only_copy_and_copies_in_use_are_not_removed() {
         let mut dataset = Dataset::new("default", "d", DatasetSpec::default());
         dataset.status = Some(status(&["one", "two"]));
+        let remove = |dataset: &mut Dataset, filter| remove(dataset, filter, Timestamp::UNIX_EPOCH);
         let of = |storage| Filter { storage: Some(storage), cluster: None };
         assert_eq!(remove(&mut dataset, of("other")), Ok(Vec::new()));
         assert_eq!(remove(&mut dataset, of("one")).unwrap().len(), 1);

@@ -28,6 +28,7 @@ use crate::uri::Uri;
 use crate::{registration, route};
 
 mod context;
+pub mod hold;
 mod mountable;
 mod mounts;
 mod old_agents;
@@ -55,12 +56,14 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     if let Some(ended) = next.status.cutover.take_if(|_| inputs.dataset.cutover().is_none()) {
         next.status.source_cluster = ended.previous_cluster;
     }
+    next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
     writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
     scan(inputs, &mut next);
     homes(inputs, &mut next);
     caches(inputs, &mut next);
     mounts::plan(inputs, &mut next);
+    hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
     summary(inputs, &mut next.status, &next.cache_locations);
     next
@@ -251,6 +254,8 @@ fn scanners(inputs: &Inputs<'_>) -> Vec<String> {
 /// Assigns the removal of retired homes to an agent that reaches them, then drops them from the status.
 fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
     crate::copies::reconcile(&mut next.status, inputs.storages, inputs.now);
+    let is_scanning = next.assignments.iter().any(|(_, work)| matches!(work.0, Work::Scan(_)));
+    crate::copies::decide_removal(inputs.dataset, &mut next.status, inputs.clusters, is_scanning, inputs.now);
     let mut kept: Vec<Home> = Vec::new();
     let mut stuck = Vec::new();
     for home in std::mem::take(&mut next.status.homes) {
@@ -357,7 +362,8 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                 let Limits { replicas, worker_nodes, quota_bytes } =
                     if placed || external.is_some() { Limits::default() } else { limits };
                 let writes::WriteTargets { endpoints: write_targets, read_only_paths } =
-                    writes::volume_write_targets(inputs, &next.status, engine.map(|(work, _)| work));
+                    writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
+                let hold = next.status.write_hold.as_ref().filter(|_| engine.is_none() && !write_targets.is_empty());
                 let work = CacheWork {
                     dataset: key(&dataset),
                     sources_may_change: is_mirror || (next.status.digested && source_root.is_none()),
@@ -375,6 +381,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     external,
                     write_targets,
                     read_only_paths,
+                    hold: hold.map(|hold| hold.id.clone()),
                 };
                 let (root, paths, digest) = (work.root.clone(), work.paths.clone(), work.paths_digest());
                 let work = Work::Cache(work);

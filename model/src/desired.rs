@@ -101,6 +101,9 @@ pub struct CacheWork {
     /// Paths that stay read-only in writable volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
+    /// As [`MountWork::hold`], for writable volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
 }
 
 impl CacheWork {
@@ -256,6 +259,9 @@ pub struct MountWork {
     /// The features that the cache of this version needs. An agent without them keeps the mount as it is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cache_features: Vec<String>,
+    /// The id of a cutover's hold: writes wait for as long as it is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
 }
 
 /// Write a snapshot of a dataset into a repository.

@@ -33,10 +33,17 @@ pub fn needed(work: &Work) -> Vec<String> {
         // An older agent would remove other people's files with the mirror's.
         Work::Remove(remove) => remove.mirror_root.is_some(),
         Work::Serve(serve) => serve.for_mirror,
+        Work::Mount(mount) => mount.hold.is_some() || hides_files(&mount.write_targets),
+        Work::Cache(cache) => cache.hold.is_some() || hides_files(&cache.write_targets),
         _ => false,
     };
     features.extend(works_in_passes.then(|| SYNC.to_owned()));
     features.into_iter().collect()
+}
+
+/// Whether writes go to a mirror that has other people's files.
+fn hides_files(write_targets: &[Endpoint]) -> bool {
+    write_targets.iter().any(|target| !target.filter.is_empty())
 }
 
 /// The features that an agent needs to read a dataset from these sources.

@@ -48,6 +48,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     if inputs.operation.spec.follow.is_some() {
         follow::update_lag(inputs.operation, &mut state.status, inputs.now);
     }
+    cutover::release_writers(&mut state);
     state.into_plan(next)
 }
 
@@ -67,7 +68,7 @@ fn begin(state: &mut State<'_>) -> Next {
     let known = &state.known;
     match operation.spec.mode {
         MigrateMode::Verify => check::verify(state, &dataset),
-        MigrateMode::Cutover if operation.spec.undo => cutover::undo(state),
+        MigrateMode::Cutover if operation.spec.undo => cutover::undo(state, &dataset),
         _ if let Err(why) = external::place(operation, &dataset) => state.fail("NotWritable", &why),
         _ if known.observed_generation != dataset.metadata.generation || known.root.is_none() => {
             let problem = known.conditions.iter().find(|c| c.kind == scanned::CONDITION && !c.message.is_empty());

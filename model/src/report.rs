@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-pub use fluvial_base::cache::{CachePhase, CacheReport};
+pub use fluvial_base::cache::{CachePhase, CacheReport, VolumeWriters};
 pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};
 
@@ -312,6 +312,9 @@ pub struct MountReport {
     /// A token that changes on every write.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
+    /// The last hold under which nothing was open for writing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<String>,
     pub problem: Option<Problem>,
 }
 

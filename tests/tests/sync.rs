@@ -1,6 +1,10 @@
 //! Sync, verify and cutover as people run them, and migrations of sources that change or have bad files.
 
+mod deletion;
 mod live;
+mod loads;
+mod volumes;
+mod writers;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -87,7 +87,7 @@ fn csi_sanity_finds_nothing_wrong_with_the_driver() {
 }
 
 /// The driver at a socket, as a kubelet calls it.
-async fn driver(socket: PathBuf) -> NodeClient<Channel> {
+pub(crate) async fn driver(socket: PathBuf) -> NodeClient<Channel> {
     let connect = service_fn(move |_| {
         let socket = socket.clone();
         async move { UnixStream::connect(socket).await.map(TokioIo::new) }

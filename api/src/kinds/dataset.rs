@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-pub use self::home::{Cutover, Home, HomeState};
+pub use self::home::{Cutover, Home, HomeState, Removal, WriteHold};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::source::{EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri};
@@ -230,6 +230,10 @@ pub struct DatasetStatus {
     /// The mirror that is read in place of `spec.mounts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cutover: Option<Box<Cutover>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write_hold: Option<Box<WriteHold>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removal: Option<Box<Removal>>,
     /// The write state reported by writable mounts when it was last counted in `sourceChanges`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,

@@ -4,7 +4,7 @@
 //! because the caller may have no right to list others.
 
 use fluvial_api::display::human_bytes;
-use fluvial_api::kinds::{Cluster, Namespace, Storage};
+use fluvial_api::kinds::{Cluster, Dataset, Namespace, Storage};
 use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_hub_core::status::ApiError;
 use serde::Deserialize;
@@ -36,11 +36,48 @@ pub(super) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec
             if copies == 1 { "1 dataset copy stays".to_owned() } else { format!("{copies} dataset copies stay") };
         format!("{copies} under {uri} ({}, Storage {storage}, cluster {cluster})", human_bytes(bytes))
     };
-    match totals(state, info.singular, name).await {
-        Ok(totals) => totals.into_iter().map(line).collect(),
+    let lines = async {
+        let totals = totals(state, info.singular, name).await?;
+        let sources = cut_over(state, info, name).await?;
+        Ok::<_, ApiError>(sources.into_iter().chain(totals.into_iter().map(line)).collect())
+    };
+    match lines.await {
+        Ok(lines) => lines,
         // A busy catalog must not block the removal of a cluster.
         Err(error) => vec![format!("dataset copies may stay in Storages; they could not be counted: {error}")],
     }
+}
+
+/// What breaks for the datasets that were cut over to a mirror in a Storage or a cluster.
+async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Option<String>, ApiError> {
+    #[derive(Deserialize)]
+    struct Mirror {
+        namespace: String,
+        dataset: String,
+        storage: String,
+    }
+    let effect = match info.singular {
+        "storage" => {
+            "the files stay, but their keys can no longer be changed, and reads and writes fail once the Storage's Secret is gone"
+        }
+        "cluster" => "the files stay, but those in its directories can no longer be read or written",
+        _ => return Ok(None),
+    };
+    let (kind, quoted) = (info.singular, name.replace('\'', "''"));
+    let sql =
+        format!("select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = '{quoted}'");
+    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
+    let mirrors: Vec<Mirror> =
+        serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    for Mirror { namespace, dataset, storage } in mirrors {
+        let found = state.objects.get::<Dataset>(&namespace, &dataset, fluvial_raft::Consistency::Stale).await?;
+        if found.is_some_and(|found| found.object.cutover().is_some_and(|cutover| cutover.storage == storage)) {
+            return Ok(Some(format!(
+                "{kind} {name} holds the source of a dataset that was cut over: {effect}; cut over to another Storage"
+            )));
+        }
+    }
+    Ok(None)
 }
 
 async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>, ApiError> {

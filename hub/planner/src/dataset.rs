@@ -191,6 +191,8 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         let chosen = running.iter().filter(|m| !m.spec.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);
         chosen.map(|m| m.metadata.name.clone()).collect::<Vec<_>>()
     });
+    let active = running.iter().filter(|m| dataset_controller::hold::is_active(m));
+    let active: Vec<&str> = active.map(|m| m.metadata.uid.as_str()).collect();
     let mounts: Vec<&DatasetMount> = mounts_of(informer, name).map(|at| &at.value).collect();
     dataset_controller::plan(&Inputs {
         dataset,
@@ -200,13 +202,14 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         reports: &reports,
         migrations: &migrations,
         syncs: &syncs,
+        active: &active,
         mounts: &mounts,
         runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
         now: context.clock.now(),
     })
 }
 
-fn mounts_of<'a>(
+pub(super) fn mounts_of<'a>(
     informer: &'a InformerCache,
     name: &'a DatasetName,
 ) -> impl Iterator<Item = &'a Revisioned<DatasetMount>> {

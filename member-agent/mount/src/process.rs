@@ -41,6 +41,8 @@ pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT: Duration = Duration::from_secs(10);
 /// Interval for releasing closed files.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Delay between attempts to open the write targets of a cutover.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay between connection attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -193,6 +195,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             let serve = move |_: &Device| {
                 let write_notifier = Arc::new(WriteNotifier::default());
                 let fs = WritableFs::new(targets, write_notifier.clone(), runtime);
+                fs.probe().gate().set_hold(opener.hold());
                 let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
                 Ok((fs, served))
             };
@@ -363,9 +366,11 @@ impl Process {
             if let Some(socket) = connection.take() {
                 self.announce(&socket).await;
                 self.client.connected(socket.clone());
+                let confirm = confirm_holds(self.served.clone(), &socket);
                 tokio::select! {
                     ended = &mut end => return self.ended(Some(&socket), ended).await,
                     () = self.listen(&socket) => {}
+                    () = confirm => {}
                     () = notify(&written, &socket) => {}
                 }
                 self.client.disconnected();
@@ -410,8 +415,16 @@ impl Process {
     /// Handles the agent's messages until the connection breaks.
     async fn listen(&mut self, socket: &UnixSeqpacket) {
         let mut pending = PendingWriteTargets::default();
+        let mut unopened: Option<Vec<WriteTargetSpec>> = None;
         loop {
-            let received = match wire::receive::<FromAgent>(socket).await {
+            let received = tokio::select! {
+                received = wire::receive::<FromAgent>(socket) => received,
+                () = tokio::time::sleep(REOPEN_INTERVAL), if unopened.is_some() => {
+                    unopened = self.write_to(unopened.unwrap_or_default()).await;
+                    continue;
+                }
+            };
+            let received = match received {
                 Ok(Some(received)) => received,
                 Ok(None) => return,
                 Err(error) => {
@@ -429,7 +442,7 @@ impl Process {
                 Some(FromAgent::WriteTarget(spec)) => {
                     pending.specs.push(spec);
                     if pending.specs.len() == pending.count {
-                        self.write_to(&std::mem::take(&mut pending).specs).await;
+                        unopened = self.write_to(std::mem::take(&mut pending).specs).await;
                     }
                 }
                 Some(FromAgent::Unmount) => self.remove_mount().await,
@@ -439,14 +452,28 @@ impl Process {
     }
 
     /// Switches to new write targets. Open files keep their original ones.
-    async fn write_to(&mut self, specs: &[WriteTargetSpec]) {
-        let Served::WriteTargets(probe, _, opener) = &mut self.served else { return };
-        match opener.open(specs, &[]).await {
+    ///
+    /// Returns the specs if they must be tried again: after a cutover, a write to the previous targets would be lost.
+    async fn write_to(&mut self, specs: Vec<WriteTargetSpec>) -> Option<Vec<WriteTargetSpec>> {
+        let Served::WriteTargets(probe, _, opener) = &mut self.served else { return None };
+        let is_cutover = probe.gate().confirmed().borrow().is_some() && opener.is_elsewhere(&specs);
+        match opener.open(&specs, &[]).await {
+            Ok(targets) if is_cutover => {
+                let probe = probe.clone();
+                fluvial_seams::spawn_blocking(move || probe.cut_over(targets)).await.ok()?;
+            }
             Ok(targets) => probe.replace(targets),
+            Err(error) if is_cutover => {
+                tracing::error!(error = %chain(&error), "cannot open the dataset's new source; writes wait");
+                probe.gate().set_hold(spec::hold(&specs).or_else(|| probe.gate().confirmed().borrow().clone()));
+                return Some(specs);
+            }
             Err(error) => {
                 tracing::error!(error = %chain(&error), "cannot update the mount; it keeps its previous sources")
             }
         }
+        probe.gate().set_hold(spec::hold(&specs));
+        None
     }
 
     /// Makes a version current, and invalidates the kernel's cached root entries.
@@ -510,6 +537,21 @@ async fn gather(write_notifier: Arc<WriteNotifier>, written: Arc<Notify>) {
     loop {
         written.notify_one();
         write_notifier.next().await;
+    }
+}
+
+/// Confirms each hold to the agent, until sending fails.
+async fn confirm_holds(served: Served, socket: &UnixSeqpacket) {
+    let Served::WriteTargets(probe, ..) = served else { return std::future::pending().await };
+    let mut confirmed = probe.gate().confirmed();
+    confirmed.mark_changed();
+    while confirmed.changed().await.is_ok() {
+        let hold = confirmed.borrow_and_update().clone();
+        if let Some(hold) = hold
+            && wire::send(socket, &FromMount::Held(hold), None::<&File>).await.is_err()
+        {
+            return;
+        }
     }
 }
 

@@ -106,6 +106,8 @@ pub struct SlotState {
     pub mode: Option<Mode>,
     /// A token that changes whenever data may have been written.
     pub written: String,
+    /// The last hold that the process has confirmed.
+    pub held: Option<String>,
     /// Set once the mount is gone or has failed: the error message, or empty after a clean unmount.
     pub ended: Option<String>,
 }
@@ -317,45 +319,46 @@ impl Connection {
         let mut reported = false;
         loop {
             tokio::select! {
-                Some(_) = requests.join_next() => {}
-                changed = versions.changed() => {
-                    let current = versions.borrow_and_update().last().copied();
-                    if let (Ok(()), Some(version)) = (changed, current) {
-                        self.send(&FromAgent::Version(version)).await?;
-                    }
-                }
-                Ok(()) = targets.changed() => {
-                    let now = targets.borrow_and_update().clone();
-                    self.send(&FromAgent::WriteTargets(now.len())).await?;
-                    self.send_write_targets(&now).await?;
-                }
-                () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !reported => {
-                    reported = true;
-                    self.send(&FromAgent::Unmount).await?;
-                }
-                received = wire::receive::<FromMount>(&self.socket) => {
-                    let Some(Received { message, file }) = received? else { return Ok(()) };
-                    match message {
-                        FromMount::Hello { .. } => return Err(io::ErrorKind::InvalidData.into()),
-                        FromMount::OpenFiles => slot.takeover().table = file,
-                        FromMount::Serving { init } => {
-                            slot.takeover().device = file.map(|file| (file, init));
-                            slot.state.send_modify(|state| state.serving = true);
+                            Some(_) = requests.join_next() => {}
+                            changed = versions.changed() => {
+                                let current = versions.borrow_and_update().last().copied();
+                                if let (Ok(()), Some(version)) = (changed, current) {
+                                    self.send(&FromAgent::Version(version)).await?;
+                                }
+                            }
+                            Ok(()) = targets.changed() => {
+                                let now = targets.borrow_and_update().clone();
+                                self.send(&FromAgent::WriteTargets(now.len())).await?;
+                                self.send_write_targets(&now).await?;
+                            }
+                            () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !reported => {
+                                reported = true;
+                                self.send(&FromAgent::Unmount).await?;
+                            }
+                            received = wire::receive::<FromMount>(&self.socket) => {
+                                let Some(Received { message, file }) = received? else { return Ok(()) };
+                                match message {
+                                    FromMount::Hello { .. } => return Err(io::ErrorKind::InvalidData.into()),
+                                    FromMount::OpenFiles => slot.takeover().table = file,
+                                    FromMount::Serving { init } => {
+                                        slot.takeover().device = file.map(|file| (file, init));
+                                        slot.state.send_modify(|state| state.serving = true);
+                                    }
+                                    FromMount::Mode(mode) => slot.state.send_modify(|state| state.mode = Some(mode)),
+                                    FromMount::Written => slot.state.send_modify(|state| state.written = change_token()),
+            FromMount::Held(hold) => slot.state.send_modify(|state| state.held = Some(hold)),
+                                    FromMount::Ended { problem } => {
+                                        slot.drop_device();
+                                        slot.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
+                                    }
+                                    FromMount::Close { handle } => drop(self.files().remove(&handle)),
+                                    request => {
+                                        let connection = self.clone();
+                                        requests.spawn(async move { connection.request(request).await });
+                                    }
+                                }
+                            }
                         }
-                        FromMount::Mode(mode) => slot.state.send_modify(|state| state.mode = Some(mode)),
-                        FromMount::Written => slot.state.send_modify(|state| state.written = change_token()),
-                        FromMount::Ended { problem } => {
-                            slot.drop_device();
-                            slot.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
-                        }
-                        FromMount::Close { handle } => drop(self.files().remove(&handle)),
-                        request => {
-                            let connection = self.clone();
-                            requests.spawn(async move { connection.request(request).await });
-                        }
-                    }
-                }
-            }
         }
     }
 

@@ -68,6 +68,8 @@ pub enum FromMount {
     Mode(Mode),
     /// Data was written, so the dataset has a new version.
     Written,
+    /// Nothing is open for writing under the hold with this id, and new writes wait.
+    Held(String),
     /// Opens a file.
     Open {
         /// The request id.

@@ -12,6 +12,7 @@
 //! | [`nodes`] | the inode table |
 //! | [`fs`], `handlers` | FUSE request dispatch and handlers |
 //! | `read_order` | keeps readahead in order for engines |
+//! | [`gate`] | holds writes during a cutover |
 //! | [`debounce`] | debounced write notifications |
 //! | [`spec`] | validates and opens the configured write targets |
 //!
@@ -24,6 +25,7 @@ pub mod backend;
 pub mod debounce;
 pub mod directory;
 pub mod fs;
+pub mod gate;
 mod handlers;
 pub mod nodes;
 mod read_order;

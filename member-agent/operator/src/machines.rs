@@ -47,7 +47,10 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
                 .chain(engines)
                 .map(|nodes| (nodes.rule(), nodes));
             let rules: BTreeMap<String, &WorkerNodes> = rules.collect();
-            context.agent.record_unmet(unmet(&rules, &machines.state()));
+            let all = machines.state();
+            // Every machine has an entry, so that the agent can tell a deleted node from one that is cut off.
+            let eligible = all.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
+            context.agent.record_unmet(eligible.chain(unmet(&rules, &all)).collect());
             // Debounce: ten thousand nodes each update their status every few minutes.
             tokio::time::sleep(debounce(started, DEBOUNCE)).await;
             tokio::select! {

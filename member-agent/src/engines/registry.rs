@@ -37,7 +37,15 @@ impl Serving {
         let mut options = BTreeMap::from([(MOUNTED_DEVICES.to_owned(), self.devices.clone())]);
         options.extend(self.control_file.map(|name| (HIDDEN_NAME.to_owned(), name.to_owned())));
         let uri = format!("file://{}", self.directory.display());
-        WriteTargetSpec { path: String::new(), uri, options, secrets: BTreeMap::new(), read_only }
+        WriteTargetSpec {
+            path: String::new(),
+            uri,
+            options,
+            secrets: BTreeMap::new(),
+            read_only,
+            hidden: Vec::new(),
+            hold: None,
+        }
     }
 }
 

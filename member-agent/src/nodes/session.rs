@@ -499,6 +499,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 external: None,
                 write_targets: Vec::new(),
                 read_only_paths: Vec::new(),
+                hold: None,
                 ..cache.clone()
             };
             Some(Assignment { work: Work::Cache(own), secrets: Secrets::default(), ..assignment.clone() })

@@ -27,6 +27,8 @@ pub struct Inputs<'a> {
     pub migrations: &'a [String],
     /// Names of its unfinished syncs, verifications and cutovers.
     pub syncs: &'a [String],
+    /// The uids of those that may hold its writers: not paused, cancelled or being deleted.
+    pub active: &'a [&'a str],
     /// The mounts of the dataset.
     pub mounts: &'a [&'a DatasetMount],
     /// The runtimes of the same name on the hub, in order of precedence.

@@ -65,6 +65,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                         read_only_paths: targets.read_only_paths,
                         top_mode: None,
                         cache_features: Vec::new(),
+                        hold: next.status.write_hold.as_ref().filter(|_| engine.is_none()).map(|hold| hold.id.clone()),
                     });
                     assign(inputs, next, mount, work, &mut status)
                 }
@@ -84,6 +85,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                     read_only_paths: Vec::new(),
                     top_mode: next.status.top_mode,
                     cache_features: features::needed_to_read(&source.endpoints),
+                    hold: None,
                 });
                 assign(inputs, next, mount, work, &mut status)
             }
@@ -95,7 +97,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
 
 /// What to do if only an external engine can reach the dataset's sources, and none serves it in the cluster.
 fn missing_engine(inputs: &Inputs<'_>, next: &Plan, cluster: &str) -> Option<String> {
-    let source = inputs.dataset.spec.mounts.iter().find(|source| Uri::parse(&source.mount_point).is_err())?;
+    let source = inputs.dataset.sources().iter().find(|source| Uri::parse(&source.mount_point).is_err())?;
     next.status.engine_in(cluster).is_none().then(|| {
         let remedy = if inputs.runtimes.is_empty() && next.status.engines.is_empty() {
             "create a runtime with the dataset's name"
@@ -127,6 +129,7 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster) -> Option<Work> {
         read_only_paths: Vec::new(),
         top_mode: None,
         cache_features: Vec::new(),
+        hold: None,
     }));
     (mount.metadata.deletion_timestamp.is_none() && can_mount(cluster)).then_some(Work::Paused(PausedWork { paused }))
 }

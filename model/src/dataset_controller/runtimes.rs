@@ -101,6 +101,12 @@ fn mounts(
         return Err(format!("{} already serves the dataset in {cluster}", other.name));
     }
     let (dataset, mut mounts) = (inputs.dataset, EngineMount::of(inputs.dataset));
+    if let (Sources::Own(_), Some(cutover)) = (&definition.sources, dataset.cutover()) {
+        return Err(format!(
+            "{} reads the sources in the spec, but the dataset was cut over to {}: undo the cutover to use it",
+            definition.name, cutover.source.mount_point
+        ));
+    }
     if let Sources::Native(_) = definition.sources {
         let mut known = Dataset { status: Some(status.clone()), ..dataset.clone() };
         let known_status = known.status.get_or_insert_default();
@@ -119,7 +125,7 @@ fn mounts(
                 definition.name
             )
         })?;
-        let is_read_only = |at: usize| source.root.is_some() || !is_writable(inputs) || mounts[at].read_only;
+        let is_read_only = |at: usize| source.root.is_some() || !is_writable(inputs) || dataset.sources()[at].read_only;
         mounts = (0..)
             .zip(&source.endpoints)
             .map(|(at, endpoint)| EngineMount::native(endpoint, is_read_only(at)))
@@ -215,6 +221,7 @@ mod tests {
             runtimes: &[&runtime],
             now: jiff::Timestamp::UNIX_EPOCH,
             syncs: &[],
+            active: &[],
         });
         dataset.status.insert(next.status).engines.iter().map(|engine| engine.cluster.clone()).collect()
     }

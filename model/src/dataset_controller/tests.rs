@@ -86,6 +86,7 @@ impl World {
             mounts: &mounts,
             now: self.now,
             syncs: &[],
+            active: &[],
         })
     }
 

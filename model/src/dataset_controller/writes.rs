@@ -1,7 +1,9 @@
 //! ③ Writable mounts: which mounts are writable, where they write, and rescanning after writes.
 //!
-//! A writable mount writes to the dataset's sources (`spec.mounts`). A home in a Storage is a verified copy of one
-//! version and is never written.
+//! A writable mount writes to the dataset's sources: `spec.mounts`, or the mirror after a cutover. Any other home is a
+//! verified copy of one version and is never written.
+
+use std::collections::BTreeMap;
 
 use super::context::Inputs;
 use super::mountable::{live, takes_precedence};
@@ -12,6 +14,9 @@ use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
 use crate::report::Report;
 use crate::route;
 use crate::uri::{Uri, redacted};
+
+/// The paths that a mount hides must fit into one message to its process.
+const MAX_HIDDEN_BYTES: usize = 16 << 10;
 
 /// How many mounts of a dataset may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +62,7 @@ pub(super) fn read_only_reason(
     } else if access(&spec.access_modes) == WriteAccess::None {
         let modes = if spec.access_modes.is_empty() { "ReadOnlyMany".to_owned() } else { spec.access_modes.join(", ") };
         Some(format!("the dataset's access mode is {modes}; writing needs ReadWriteMany or ReadWriteOnce"))
-    } else if !spec.mounts.is_empty() && spec.mounts.iter().all(|source| source.read_only) {
+    } else if !inputs.dataset.sources().is_empty() && inputs.dataset.sources().iter().all(|source| source.read_only) {
         Some("all of the dataset's sources set readOnly".to_owned())
     } else {
         let (engine, _) = engine.filter(|(engine, _)| !engine.writable)?;
@@ -88,8 +93,19 @@ pub(super) fn write_targets(
     status: &DatasetStatus,
     mount: &DatasetMount,
 ) -> Result<WriteTargets, Refusal> {
+    let targets = reachable_sources(inputs.dataset, status, inputs.clusters, mount)?;
+    check_single_writer(inputs, mount).map(|()| targets)
+}
+
+/// The dataset's sources, if this mount can write to all of them.
+pub(super) fn reachable_sources(
+    dataset: &Dataset,
+    status: &DatasetStatus,
+    clusters: &BTreeMap<String, Cluster>,
+    mount: &DatasetMount,
+) -> Result<WriteTargets, Refusal> {
     let fails = |message: String| Err(Refusal::Fails(message));
-    let WriteTargets { endpoints, read_only_paths } = sources(inputs, status).map_err(Refusal::Fails)?;
+    let WriteTargets { endpoints, read_only_paths } = sources(dataset, status).map_err(Refusal::Fails)?;
     if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
         if !mount.spec.node.is_empty() {
             return fails(format!(
@@ -101,7 +117,7 @@ pub(super) fn write_targets(
         let Some(owner) = &status.source_cluster else {
             return Err(Refusal::Waits("waiting until the dataset's sources are listed".to_owned()));
         };
-        if !share_file_system(inputs, &mount.spec.cluster, owner) {
+        if !share_file_system(clusters, &mount.spec.cluster, owner) {
             return fails(format!(
                 "cluster \"{}\" does not reach {}, which is on cluster \"{owner}\": mount the dataset there, or with \
                  --read-only",
@@ -109,7 +125,6 @@ pub(super) fn write_targets(
             ));
         }
     }
-    check_single_writer(inputs, mount)?;
     Ok(WriteTargets { endpoints, read_only_paths })
 }
 
@@ -140,11 +155,12 @@ fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), 
 }
 
 /// The sources of a dataset, if all of them can be written through a mount.
-fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<WriteTargets, String> {
-    let spec = &inputs.dataset.spec;
-    let endpoints = route::mount_endpoints(inputs.dataset);
-    let other =
-        spec.mounts.iter().find(|mount| !Uri::parse(&mount.mount_point).is_ok_and(|uri| uri.takes_mount_writes()));
+fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, String> {
+    let endpoints = route::mount_endpoints(dataset);
+    let other = dataset
+        .sources()
+        .iter()
+        .find(|mount| !Uri::parse(&mount.mount_point).is_ok_and(|uri| uri.takes_mount_writes()));
     if let Some(other) = other {
         return Err(format!(
             "{} cannot be written: a writable mount needs sources of scheme file:// or s3://; mount the dataset with \
@@ -156,6 +172,18 @@ fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<WriteTargets, 
         return Err("the dataset has no source to write to: homes in Storages are never written; mount it with \
                     --read-only"
             .to_owned());
+    }
+    if let Some(mirror) = dataset.cutover().map(|cutover| &cutover.source) {
+        if serde_json::json!(mirror.exclude).to_string().len() > MAX_HIDDEN_BYTES {
+            return Err(format!(
+                "{} has too many other files to hide from a writable mount; mount the dataset with --read-only",
+                mirror.mount_point
+            ));
+        }
+        return Ok(WriteTargets {
+            endpoints,
+            read_only_paths: mirror.read_only.then(String::new).into_iter().collect(),
+        });
     }
     // A writable mount shows its sources as they are, which would not be the dataset's files.
     if endpoints.iter().any(|endpoint| !endpoint.filter.is_empty()) || Endpoint::are_nested(endpoints.iter()) {
@@ -175,32 +203,32 @@ fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<WriteTargets, 
             ));
         }
     }
-    let read_only = spec.mounts.iter().filter(|mount| mount.read_only);
+    let read_only = dataset.sources().iter().filter(|mount| mount.read_only);
     Ok(WriteTargets { endpoints, read_only_paths: read_only.map(|mount| mount.tree_path().to_owned()).collect() })
 }
 
 /// The endpoints that pod volumes write to; empty if they are read-only. Local directories are excluded because pods
 /// run on any machine, and `ReadWriteOnce` because nothing enforces a single writer.
 pub(super) fn volume_write_targets(
-    inputs: &Inputs<'_>,
+    dataset: &Dataset,
     status: &DatasetStatus,
     engine: Option<&EngineWork>,
 ) -> WriteTargets {
     let is_everywhere = |targets: &WriteTargets| targets.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
-    let many = access(&inputs.dataset.spec.access_modes) == WriteAccess::Many;
+    let many = access(&dataset.spec.access_modes) == WriteAccess::Many;
     if let Some(engine) = engine {
         return WriteTargets {
             endpoints: (many && engine.writable).then(Endpoint::engine).into_iter().collect(),
             ..WriteTargets::default()
         };
     }
-    let targets = many.then(|| sources(inputs, status).ok()).flatten();
+    let targets = many.then(|| sources(dataset, status).ok()).flatten();
     targets.filter(is_everywhere).unwrap_or_default()
 }
 
 /// Whether two clusters see the same files: they are one, or their agents run on one machine.
-fn share_file_system(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
-    let machine = |name: &str| inputs.clusters.get(name).and_then(Cluster::machine);
+fn share_file_system(clusters: &BTreeMap<String, Cluster>, cluster: &str, owner: &str) -> bool {
+    let machine = |name: &str| clusters.get(name).and_then(Cluster::machine);
     cluster == owner || machine(cluster).is_some_and(|here| machine(owner) == Some(here))
 }
 

@@ -8,7 +8,8 @@ use crate::dataset_controller::derive_size_texts;
 use crate::dependency::DependencyState;
 use crate::desired::{MigrateWork, ServeWork, Task};
 use crate::kinds::{
-    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetStatus, Home, HomeState, Link, OperationPhase, Storage,
+    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link,
+    OperationPhase, Storage,
 };
 use crate::report::{MigrateReport, Problem, Version};
 use crate::{copies, route};
@@ -20,6 +21,10 @@ pub struct Inputs<'a> {
     pub dataset: Option<&'a Dataset>,
     pub storages: &'a BTreeMap<String, Storage>,
     pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The mounts of the dataset.
+    pub mounts: &'a [&'a DatasetMount],
+    /// The clusters whose pods may have it as a volume.
+    pub volumes: &'a [&'a str],
     pub links: &'a BTreeMap<String, Link>,
     /// An operation on the same dataset that goes first.
     pub earlier: Option<&'a str>,

@@ -1,18 +1,20 @@
 //! ③ Mode `cutover`: passes until one finds source and mirror equal, then the mirror becomes the dataset's source.
 //!
 //! That pass is the proof: it lists both ends, and finds every file at both as it was when its digest was verified.
+//! Fluvial's writers are held from before that pass until the transaction that changes the source.
 //! Writers outside Fluvial are the user's to stop; a source that keeps changing is reported at the deadline.
 
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{mirror, start};
-use crate::dataset_controller::rescan;
+use super::{follow, location, mirror, start};
+use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
 use crate::file_report::Reason;
-use crate::kinds::dataset::Cutover;
-use crate::kinds::{Dataset, HomeState, Mount, OperationPhase};
+use crate::kinds::dataset::{Cutover, WriteHold};
+use crate::kinds::{Dataset, DatasetStatus, HomeState, Mount, OperationPhase, Storage};
 use crate::report::MigrateReport;
+use crate::uri::Uri;
 
 /// The pause before the pass that may be the proof, in which a writer that is still running shows itself.
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(3);
@@ -23,13 +25,110 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let message = format!("{} holds the dataset's files: sync, then create a dataset on the mirror", engine.name);
         return state.fail("Unsupported", &message);
     }
+    if let Some(storage) = state.storage()
+        && let Ok(uri) = location::target_uri(state.inputs.operation, dataset, storage)
+        && let Err(next) = check_mounts(state, dataset, &switched(state, dataset, storage, &uri, &[]))
+    {
+        return next;
+    }
+    if state.status.passes.deadline.is_some()
+        && follow::is_due(state)
+        && let Err(next) = hold_writers(state, dataset)
+    {
+        return next;
+    }
     mirror::begin(state, dataset)
+}
+
+/// Fails if a running mount would not work with this status.
+fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &DatasetStatus) -> Result<(), Next> {
+    let (inputs, after) = (state.inputs, Dataset { status: Some(status.clone()), ..dataset.clone() });
+    for mount in inputs.mounts {
+        if let Some(why) = hold::breakage(mount, dataset, &after, inputs.clusters, inputs.storages) {
+            let (directory, cluster) = (&mount.spec.directory, &mount.spec.cluster);
+            let message = format!("the mount at {directory} in cluster {cluster} would stop working: {why}");
+            return Err(state.fail("BreaksMount", &message));
+        }
+    }
+    for cluster in inputs.volumes {
+        if let Some(why) = hold::volume_breakage(cluster, dataset, &after, inputs.clusters, inputs.storages) {
+            return Err(
+                state.fail("BreaksMount", &format!("the pod volumes in cluster {cluster} would stop working: {why}"))
+            );
+        }
+    }
+    Ok(())
+}
+
+fn deadline_seconds(state: &State<'_>) -> u32 {
+    state.inputs.operation.spec.deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS)
+}
+
+fn start_deadline(state: &mut State<'_>) {
+    let deadline = state.inputs.now.checked_add(SignedDuration::from_secs(deadline_seconds(state).into()));
+    state.status.passes.deadline = state.status.passes.deadline.or(deadline.ok());
+}
+
+fn is_late(state: &State<'_>) -> bool {
+    state.status.passes.deadline.is_some_and(|deadline| state.inputs.now >= deadline)
+}
+
+fn own_hold<'a>(state: &'a State<'_>) -> Option<&'a WriteHold> {
+    state.known.write_hold.as_deref().filter(|hold| hold.operation == state.inputs.operation.metadata.uid)
+}
+
+/// Succeeds once every writer has confirmed that it stands still.
+fn hold_writers(state: &mut State<'_>, dataset: &Dataset) -> Result<(), Next> {
+    if !hold::is_needed(dataset, state.inputs.mounts) {
+        return Ok(());
+    }
+    let writers = match own_hold(state) {
+        Some(hold) if hold.confirmed_time.is_some() && !(hold.has_writers && is_late(state)) => return Ok(()),
+        _ if is_late(state) => return Err(give_up(state)),
+        Some(hold) => hold.waiting_for.join("; "),
+        None => {
+            let operation = state.inputs.operation.metadata.uid.clone();
+            let id = format!("{operation}/{}", state.inputs.now);
+            state.known.write_hold = Some(Box::new(WriteHold { operation, id, ..WriteHold::default() }));
+            String::new()
+        }
+    };
+    Err(state.wait(format!("waiting for {}", if writers.is_empty() { "the writers to stand still" } else { &writers })))
+}
+
+fn give_up(state: &mut State<'_>) -> Next {
+    let (reason, why) = match own_hold(state).filter(|hold| !hold.waiting_for.is_empty()) {
+        Some(hold) => ("WritersActive", format!("it still waited for {}", hold.waiting_for.join("; "))),
+        None => (
+            "DeadlineExceeded",
+            "no pass had found both ends equal; stop any writers outside Fluvial, or allow more time with --deadline"
+                .to_owned(),
+        ),
+    };
+    let seconds = deadline_seconds(state);
+    state.fail(reason, &format!("the dataset is read and written as before, because after {seconds} s {why}"))
+}
+
+/// Gives the writers back when the operation ends, and at its deadline even if a pass is still running.
+pub(super) fn release_writers(state: &mut State<'_>) {
+    if own_hold(state)
+        .is_some_and(|hold| state.status.operation.phase.is_final() || (hold.has_writers && is_late(state)))
+    {
+        state.known.write_hold = None;
+    }
+}
+
+/// Whether Fluvial's writers have stood still for the whole of a pass.
+fn was_held(state: &State<'_>, work: &MigrateWork) -> bool {
+    let since = own_hold(state).and_then(|hold| hold.confirmed_time);
+    since.zip(work.pass.as_ref()).is_some_and(|(since, pass)| since <= pass.assigned)
+        || state.inputs.dataset.is_some_and(|dataset| !hold::is_needed(dataset, state.inputs.mounts))
 }
 
 /// Takes a complete pass.
 pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let (now, result) = (state.inputs.now, report.result.as_deref().cloned().unwrap_or_default());
-    let seconds = state.inputs.operation.spec.deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS);
+    let seconds = deadline_seconds(state);
     let is_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
         && state.known.root == state.status.root
         && result.changes.is_empty()
@@ -43,7 +142,8 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
             );
             return state.fail("ForeignFiles", &message);
         }
-        Some(_) if is_equal => return switch(state, work, &result.foreign),
+        Some(_) if is_equal && was_held(state, work) => return switch(state, work, &result.foreign),
+        Some(deadline) if now >= deadline && !was_held(state, work) => return give_up(state),
         Some(deadline) if now >= deadline => {
             let message = format!(
                 "the source still changes after {seconds} s (last pass: {done}), so the dataset reads from it as before; \
@@ -52,16 +152,17 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
             return state.fail("SourceChanging", &message);
         }
         Some(_) => {}
-        None => state.status.passes.deadline = now.checked_add(SignedDuration::from_secs(seconds.into())).ok(),
+        None => start_deadline(state),
     }
     state.status.passes.next_time = now.checked_add(QUIET_PERIOD).ok();
     state.wait(format!("waiting to see that the source stands still (last pass: {done})"))
 }
 
-fn switch(state: &mut State<'_>, work: &MigrateWork, foreign: &[String]) -> Next {
-    let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
+/// The dataset's status with the mirror as its source.
+fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, foreign: &[String]) -> DatasetStatus {
+    let mut status = state.known.clone();
     let source = Mount {
-        mount_point: work.target.uri.to_string(),
+        mount_point: uri.to_string(),
         path: "/".to_owned(),
         options: storage.spec.options.clone(),
         encrypt_options: storage.spec.encrypt_options.clone(),
@@ -69,14 +170,24 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, foreign: &[String]) -> Next
         exclude: foreign.iter().map(|path| literal_pattern(path)).collect(),
         ..Mount::default()
     };
-    let reader = state.known.source_cluster.replace(storage.spec.cluster.clone());
-    state.known.cutover = Some(Box::new(Cutover {
+    let reader = status.source_cluster.replace(storage.spec.cluster.clone());
+    status.cutover = Some(Box::new(Cutover {
         storage: storage.metadata.name.clone(),
         source,
         replaces: dataset.spec.locations(),
         previous_cluster: dataset.cutover().map_or(reader, |earlier| earlier.previous_cluster.clone()),
         time: state.inputs.now,
     }));
+    status
+}
+
+fn switch(state: &mut State<'_>, work: &MigrateWork, foreign: &[String]) -> Next {
+    let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
+    let status = switched(state, dataset, storage, &work.target.uri, foreign);
+    if let Err(next) = check_mounts(state, dataset, &status) {
+        return next;
+    }
+    state.known = status;
     let (root, files) = (state.status.root.clone().unwrap_or_default(), state.known.files);
     let message = format!(
         "source and mirror are equal ({files} files, root {root:.12}), and the dataset now reads from {}{}; to go back: \
@@ -95,10 +206,17 @@ fn literal_pattern(path: &str) -> String {
 }
 
 /// Goes back to the sources of the spec, and waits for their scan.
-pub(super) fn undo(state: &mut State<'_>) -> Next {
+pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
-    if let Some(cutover) = state.known.cutover.take() {
-        state.known.source_cluster = cutover.previous_cluster;
+    if let Some(cutover) = state.known.cutover.clone() {
+        let source_cluster = cutover.previous_cluster;
+        let status = DatasetStatus { cutover: None, write_hold: None, source_cluster, ..state.known.clone() };
+        start_deadline(state);
+        if let Err(next) = check_mounts(state, dataset, &status).and_then(|()| hold_writers(state, dataset)) {
+            return next;
+        }
+        let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers);
+        state.known = status;
         // Its files may have changed, and the next sync compares them.
         let root = state.known.root.clone();
         for home in state
@@ -107,7 +225,7 @@ pub(super) fn undo(state: &mut State<'_>) -> Next {
             .iter_mut()
             .filter(|home| home.uri == cutover.source.mount_point && home.storage == cutover.storage)
         {
-            if root.as_ref() != Some(&home.root) {
+            if had_writers || root.as_ref() != Some(&home.root) {
                 home.state = HomeState::Incomplete;
             }
         }

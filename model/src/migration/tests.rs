@@ -93,6 +93,8 @@ impl World {
             dependency_state: None,
             now: NOW,
             neighbours: &[],
+            volumes: &[],
+            mounts: &[],
         }
     }
 

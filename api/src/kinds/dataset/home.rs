@@ -86,3 +86,36 @@ pub struct Cutover {
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
 }
+
+/// A cutover's request that Fluvial's writers stand still, and their answer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WriteHold {
+    /// The uid of the DataMigrate.
+    pub operation: String,
+    /// Never used again, so that an old confirmation counts for nothing.
+    pub id: String,
+    pub has_writers: bool,
+    /// The first few writers that have not confirmed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waiting_for: Vec<String>,
+    /// Since when all have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub confirmed_time: Option<Timestamp>,
+}
+
+/// A request to remove copies, which waits for a scan of the sources or was refused after it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Removal {
+    /// Each copy as `STORAGE=URI`.
+    pub copies: Vec<String>,
+    /// The value of `scansAnswered` that it waits for.
+    pub scan: u64,
+    #[schemars(with = "crate::schema::Time")]
+    pub requested_time: Timestamp,
+    /// Why the copies were kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+}

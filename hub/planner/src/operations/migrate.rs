@@ -3,16 +3,17 @@
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::bandwidth;
-use fluvial_model::dataset_controller::record_migration_end;
+use fluvial_model::dataset_controller::{hold, record_migration_end};
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
-use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
+use fluvial_model::kinds::{DataMigrate, MigrateMode, Operation as _, OperationKind, OperationPhase};
 use fluvial_model::migration::{self, Inputs, external, follow, order};
 use jiff::Timestamp;
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
 use crate::context::PlannerContext;
+use crate::dataset::mounts_of;
 use crate::informer::{DatasetName, Dependent, InformerCache, Slots, assignments};
 
 impl Handler for DataMigrate {
@@ -26,11 +27,19 @@ impl Handler for DataMigrate {
         let (namespace, name) = self.dataset().unwrap_or_default();
         let neighbours =
             target.map(|uri| informer.datasets.homes_around(&uri.to_string(), &DatasetName::new(namespace, name)));
+        let dataset_name = DatasetName::new(namespace, name);
+        let (mounts, volumes) = if self.spec.mode == MigrateMode::Cutover {
+            (mounts_of(informer, &dataset_name).map(|at| &at.value).collect(), volume_clusters(informer, &dataset_name))
+        } else {
+            (Vec::new(), Vec::new())
+        };
         let next = migration::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             storages: &informer.storages,
             clusters: &informer.clusters,
+            mounts: &mounts,
+            volumes: &volumes,
             links: &informer.links,
             earlier: earlier_migration(informer, self),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
@@ -88,6 +97,15 @@ impl Handler for DataMigrate {
             .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))?;
         bandwidth::closed(&informer.links, &informer.clusters, &from, &to, now)
     }
+}
+
+/// The clusters whose pods may have the dataset as a volume.
+fn volume_clusters<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) -> Vec<&'a str> {
+    let caches = informer.dataset_work.of(dataset.as_str()).filter(|(cluster, id, piece)| {
+        let report = piece.report.as_deref().map(|stored| &stored.report);
+        id.starts_with("cache/") && informer.clusters.get(*cluster).is_some_and(|it| hold::has_volumes(it, report))
+    });
+    caches.map(|(cluster, ..)| cluster).collect()
 }
 
 /// The name of the migration of the same dataset that this one waits for.

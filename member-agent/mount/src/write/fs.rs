@@ -25,6 +25,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::interrupt::{Pending, Reply, Requests};
 use crate::write::backend::{Changes, OpenMode, Space, WritableBackend, errno};
 use crate::write::debounce::WriteNotifier;
+use crate::write::gate::Effect;
 pub use crate::write::handlers::WritableFsProbe;
 use crate::write::handlers::{BLOCK_SIZE, Shared, answer, create_attrs, open_mode, set, text};
 use crate::write::targets::WriteTargets;
@@ -97,6 +98,22 @@ impl WritableFs {
         });
     }
 
+    /// [`Self::call`] for a request that waits during a hold if it has an effect.
+    fn gated_call<R: Reply, const N: usize>(
+        &self,
+        effect: Option<Effect>,
+        inodes: [INodeNo; N],
+        reply: Pending<R>,
+        call: impl FnOnce(&Shared, &Pending<R>) + Send + 'static,
+    ) {
+        self.call(inodes, reply, move |shared, reply| {
+            match effect.map(|effect| shared.gate.enter(effect)).transpose() {
+                Ok(_permit) => call(shared, reply),
+                Err(error) => reply.fail(answer(&error)),
+            }
+        });
+    }
+
     fn remove(
         &self,
         req: &Request,
@@ -107,7 +124,7 @@ impl WritableFs {
     ) {
         let name = text(name);
         let reply = self.requests.track(req, &[parent], reply);
-        self.call([parent], reply, move |shared, reply| {
+        self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let done = shared.with_paths(|| {
                 let name = name?;
                 shared.changed(remove(&shared.targets(), &shared.child(parent, &name)?))?;
@@ -186,7 +203,7 @@ impl Filesystem for WritableFs {
         let mode = mode.map(|mode| mode & 0o7777);
         let changes = Changes { mode, user, group, size, accessed: set(accessed), modified: set(modified) };
         let reply = self.requests.track(req, &[ino], reply);
-        self.call([ino], reply, move |shared, reply| {
+        self.gated_call(Some(Effect::Changes), [ino], reply, move |shared, reply| {
             let done = shared.with_paths(|| shared.changed(shared.change(ino, fh, &changes)));
             respond!(reply, done, |attr: FileAttr| reply.attr(&TTL, &attr));
         });
@@ -216,7 +233,7 @@ impl Filesystem for WritableFs {
         }
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
-        self.call([parent], reply, move |shared, reply| {
+        self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
@@ -231,7 +248,7 @@ impl Filesystem for WritableFs {
     fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
-        self.call([parent], reply, move |shared, reply| {
+        self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
@@ -253,7 +270,7 @@ impl Filesystem for WritableFs {
     fn symlink(&self, req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
         let (name, target, attrs) = (text(link_name), target.as_os_str().to_owned(), create_attrs(req, 0o777, 0));
         let reply = self.requests.track(req, &[parent], reply);
-        self.call([parent], reply, move |shared, reply| {
+        self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
@@ -282,7 +299,7 @@ impl Filesystem for WritableFs {
         }
         let (name, new_name, replace) = (text(name), text(newname), flags.is_empty());
         let reply = self.requests.track(req, &[parent, newparent], reply);
-        self.call([parent, newparent], reply, move |shared, reply| {
+        self.gated_call(Some(Effect::Changes), [parent, newparent], reply, move |shared, reply| {
             let done =
                 name.and_then(|name| shared.changed(shared.rename((parent, &name), (newparent, &new_name?), replace)));
             respond!(reply, done, |()| reply.ok());
@@ -296,8 +313,10 @@ impl Filesystem for WritableFs {
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let reply = self.requests.track(req, open_mode(flags).truncate.then_some(ino).as_slice(), reply);
-        self.call([ino], reply, move |shared, reply| {
-            let opened = shared.with_paths(|| shared.open(ino, open_mode(flags)));
+        let how = open_mode(flags);
+        let effect = (how.write || how.truncate).then_some(Effect::OpensForWriting);
+        self.gated_call(effect, [ino], reply, move |shared, reply| {
+            let opened = shared.with_paths(|| shared.open(ino, how));
             let close = |handle: FileHandle| shared.release(ino, handle);
             respond!(reply, opened, |handle: FileHandle| reply.opened(handle, FopenFlags::empty()), close);
         });
@@ -315,7 +334,7 @@ impl Filesystem for WritableFs {
     ) {
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
-        self.call([parent], reply, move |shared, reply| {
+        self.gated_call(Some(Effect::OpensForWriting), [parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| shared.create(parent, &name?, attrs, open_mode(OpenFlags(flags))));
             match (made, reply.take()) {
                 (Ok((attr, handle)), Some(reply)) => {

@@ -21,6 +21,7 @@ use crate::write::backend::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Time, WritableBackend, errno,
 };
 use crate::write::debounce::WriteNotifier;
+use crate::write::gate::Gate;
 use crate::write::nodes::{Nodes, bad_path};
 use crate::write::targets::WriteTargets;
 
@@ -46,6 +47,7 @@ pub(super) struct Shared {
     pub(super) next_handle: AtomicU64,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) write_notifier: Arc<WriteNotifier>,
+    pub(super) gate: Arc<Gate>,
     notifier: OnceLock<Notifier>,
     forgetting: AtomicBool,
 }
@@ -63,6 +65,19 @@ impl WritableFsProbe {
     #[must_use]
     pub fn open_files(&self) -> usize {
         self.0.written.lock().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
+    /// The gate that writes pass.
+    #[must_use]
+    pub fn gate(&self) -> &Gate {
+        &self.0.gate
+    }
+
+    /// Switches to the write targets of a cutover. Open files stay readable, but their names now lead to other files.
+    pub fn cut_over(&self, targets: WriteTargets) {
+        let _paths = self.0.paths.write().unwrap_or_else(PoisonError::into_inner);
+        self.replace(targets);
+        self.0.nodes().detach_open_files();
     }
 
     /// Switches to new write targets.
@@ -95,6 +110,7 @@ impl Shared {
             next_handle: AtomicU64::new((generation << 32) + 1),
             transfers: Arc::new(Semaphore::new(transfers)),
             write_notifier,
+            gate: Arc::default(),
             notifier: OnceLock::new(),
             forgetting: AtomicBool::new(false),
         }
@@ -155,6 +171,7 @@ impl Shared {
     pub(super) fn change(&self, ino: INodeNo, fh: Option<FileHandle>, changes: &Changes) -> Done<FileAttr> {
         let handle = {
             let nodes = self.nodes();
+            nodes.check_attached(ino.0)?;
             let given = fh.filter(|_| changes.size.is_some()).and_then(|fh| nodes.handle(ino.0, fh.0));
             given.or_else(|| if nodes.is_gone(ino.0) { nodes.any_handle(ino.0) } else { None })
         };
@@ -171,8 +188,8 @@ impl Shared {
     }
 
     pub(super) fn mark_written(&self, handle: u64) {
-        if let Some(written) = self.written().get_mut(&handle) {
-            *written = Some(true);
+        if let Some(Some(written)) = self.written().get_mut(&handle) {
+            *written = true;
         }
     }
 
@@ -181,11 +198,15 @@ impl Shared {
         let identity = file.attr().map(|attr| attr.identity).ok();
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
         self.written().insert(handle, (how.write || how.truncate).then_some(how.truncate));
+        if how.write || how.truncate {
+            self.gate.opened();
+        }
         self.nodes().opened(number, handle, file, identity);
         Ok(FileHandle(handle))
     }
 
     pub(super) fn open(&self, ino: INodeNo, how: OpenMode) -> Done<FileHandle> {
+        self.nodes().check_attached(ino.0)?;
         let file = if self.nodes().is_gone(ino.0) {
             // An unlinked but open file, reopened through `/proc/PID/fd`.
             self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?
@@ -236,13 +257,16 @@ impl Shared {
 
     /// Handles the last close, flushing any mmap writes made since the last flush.
     pub(super) fn release(&self, ino: INodeNo, fh: FileHandle) {
-        let wrote = self.written().remove(&fh.0) == Some(Some(true));
-        let Some(file) = self.nodes().closed(ino.0, fh.0) else { return };
-        if wrote {
+        let wrote = self.written().remove(&fh.0).flatten();
+        let file = self.nodes().closed(ino.0, fh.0);
+        if let Some(file) = file.filter(|_| wrote == Some(true)) {
             if let Err(error) = file.flush() {
                 tracing::error!(%error, "data written after the last close was not saved to the source");
             }
             self.write_notifier.record_write();
+        }
+        if wrote.is_some() {
+            self.gate.closed();
         }
     }
 

@@ -28,6 +28,8 @@ struct Node {
     lookups: u64,
     /// Whether it was unlinked or replaced.
     gone: bool,
+    /// Whether it belongs to the write targets from before a cutover.
+    detached: bool,
     /// Its open handles.
     handles: Vec<(u64, Arc<dyn OpenFile>)>,
 }
@@ -134,6 +136,7 @@ impl Nodes {
             identity: attr.identity,
             lookups: 1,
             gone: false,
+            detached: false,
             handles: Vec::new(),
         };
         self.by_number.insert(number, node);
@@ -158,6 +161,24 @@ impl Nodes {
             self.by_place.remove(&place);
         }
         self.by_number.remove(&number);
+    }
+
+    /// Takes their names from all open files.
+    pub fn detach_open_files(&mut self) {
+        for node in self.by_number.values_mut().filter(|node| !node.handles.is_empty()) {
+            if !node.gone {
+                self.by_place.remove(&(node.parent, node.name.clone()));
+            }
+            (node.gone, node.detached) = (true, true);
+        }
+    }
+
+    /// Checks that an inode may be opened or changed.
+    ///
+    /// # Errors
+    /// `ESTALE` if it was detached, on which the kernel looks its path up again.
+    pub fn check_attached(&self, number: u64) -> io::Result<()> {
+        if self.by_number.get(&number).is_some_and(|node| node.detached) { Err(errno(libc::ESTALE)) } else { Ok(()) }
     }
 
     /// A name was removed.

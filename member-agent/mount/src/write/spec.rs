@@ -37,6 +37,12 @@ pub struct WriteTargetSpec {
     pub secrets: BTreeMap<String, String>,
     /// Whether writes are rejected.
     pub read_only: bool,
+    /// The paths of other people's files in a mirror.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden: Vec<RelativePath>,
+    /// The id of the mount's [hold](crate::write::gate). It is sent with the targets so that both change at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
 }
 
 impl fmt::Debug for WriteTargetSpec {
@@ -112,7 +118,7 @@ pub enum OpenError {
 pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(WriteTargets, Opener), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
     let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
-    let mut opener = Opener { staging, buckets: BTreeMap::new() };
+    let mut opener = Opener { staging, buckets: BTreeMap::new(), specs: Vec::new() };
     Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
@@ -132,9 +138,25 @@ pub struct Opener {
     staging: Staging,
     /// By index. A bucket knows its open files, so it is kept for as long as its spec stays the same.
     buckets: BTreeMap<usize, (WriteTargetSpec, Arc<S3Target>)>,
+    /// What was opened last.
+    specs: Vec<WriteTargetSpec>,
+}
+
+/// The hold that these write targets are under.
+pub(crate) fn hold(specs: &[WriteTargetSpec]) -> Option<String> {
+    specs.iter().find_map(|spec| spec.hold.clone())
 }
 
 impl Opener {
+    pub(crate) fn hold(&self) -> Option<String> {
+        hold(&self.specs)
+    }
+
+    /// Whether `specs` name other locations than those that are open.
+    pub(crate) fn is_elsewhere(&self, specs: &[WriteTargetSpec]) -> bool {
+        self.specs.iter().map(|it| (&it.uri, &it.options)).ne(specs.iter().map(|it| (&it.uri, &it.options)))
+    }
+
     /// Opens write targets, and aborts the `unfinished` uploads.
     ///
     /// # Errors
@@ -144,8 +166,9 @@ impl Opener {
         specs: &[WriteTargetSpec],
         unfinished: &[Unfinished],
     ) -> Result<WriteTargets, OpenError> {
-        let mut placed = Vec::new();
+        let (mut placed, mut hidden) = (Vec::new(), Vec::new());
         for (index, spec) in specs.iter().enumerate() {
+            let spec = &WriteTargetSpec { hold: None, ..spec.clone() };
             let uri = spec.uri.clone();
             let text = spec.path.trim_matches('/');
             let path = if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) };
@@ -181,8 +204,10 @@ impl Opener {
                 }
                 _ => return Err(OpenError::Scheme { uri }),
             };
+            hidden.extend(spec.hidden.iter().cloned());
             placed.push(MountedSource { path, backend, read_only: spec.read_only });
         }
-        Ok(WriteTargets::new(placed))
+        self.specs = specs.to_vec();
+        Ok(WriteTargets::new(placed).hiding(hidden))
     }
 }

@@ -30,6 +30,7 @@ pub struct MountedSource {
 /// The combined tree, which itself implements `WritableBackend`.
 pub struct WriteTargets {
     sources: Vec<MountedSource>,
+    hidden: Vec<RelativePath>,
     since: SystemTime,
 }
 
@@ -44,10 +45,19 @@ impl WriteTargets {
     /// Combines write targets, which must not be nested.
     #[must_use]
     pub fn new(sources: Vec<MountedSource>) -> Self {
-        Self { sources, since: SystemTime::now() }
+        Self { sources, hidden: Vec::new(), since: SystemTime::now() }
+    }
+
+    /// Leaves out these paths and everything below them. They cannot be written either.
+    #[must_use]
+    pub fn hiding(self, hidden: Vec<RelativePath>) -> Self {
+        Self { hidden, ..self }
     }
 
     fn find(&self, path: &RelativePath) -> io::Result<Found<'_>> {
+        if self.hidden.iter().any(|hidden| path.strip_prefix(hidden).is_some()) {
+            return Err(errno(libc::ENOENT));
+        }
         for (index, source) in self.sources.iter().enumerate() {
             if let Some(inside) = path.strip_prefix(&source.path) {
                 return Ok(Found::WritableBackend(index, source, inside));
@@ -110,6 +120,8 @@ impl WritableBackend for WriteTargets {
         match self.find(path)? {
             Found::WritableBackend(index, source, inside) => {
                 let listed = source.backend.list(&inside)?.into_iter();
+                let hidden: Vec<_> = self.hidden.iter().filter_map(|hidden| hidden.strip_prefix(path)).collect();
+                let listed = listed.filter(|listed| !hidden.iter().any(|name| name.as_str() == listed.name));
                 Ok(listed.map(|listed| Listed { number: tagged(index, listed.number), ..listed }).collect())
             }
             Found::SyntheticDirectory => {
@@ -171,6 +183,9 @@ impl WritableBackend for WriteTargets {
     }
 
     fn rename(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
+        if self.hidden.iter().any(|hidden| [from, to].iter().any(|path| hidden.strip_prefix(path).is_some())) {
+            return Err(errno(libc::EROFS));
+        }
         let (source, from) = self.named(from)?;
         let (other, to) = self.named(to)?;
         if !Arc::ptr_eq(&source.backend, &other.backend) {

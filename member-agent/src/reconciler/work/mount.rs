@@ -31,7 +31,8 @@ impl WorkContext {
             let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
             MountContent::Version(root, work.top_mode.filter(|_| !for_job))
         } else {
-            let targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
+            let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
+            targets.iter_mut().for_each(|target| target.hold.clone_from(&work.hold));
             // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.
             let has_owners = work.write_targets.iter().any(|target| target.uri.is_folder());
             let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;

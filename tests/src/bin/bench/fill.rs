@@ -191,6 +191,7 @@ impl Filler {
                 mounts: &[],
                 now: self.now,
                 syncs: &[],
+                active: &[],
             });
             let missing: Vec<_> =
                 next.assignments.iter().filter(|(c, w)| !reports.contains_key(&(c.clone(), w.0.id()))).collect();

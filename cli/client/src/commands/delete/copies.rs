@@ -51,6 +51,11 @@ struct Row {
     bytes: u64,
 }
 
+#[derive(Deserialize)]
+struct Accepted {
+    removing: Vec<String>,
+}
+
 impl Target<'_> {
     /// The query for its copies, if objects of its kind have any.
     fn sql(&self) -> Option<String> {
@@ -92,9 +97,9 @@ impl CopyOptions {
             return Ok(());
         }
         let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
-        request_removal(client, target, &copies).await.with_context(not_deleted)?;
-        wait(client, &sql, timeout).await.with_context(not_deleted)?;
-        for copy in &copies {
+        let removing = request_removal(client, target, &copies).await.with_context(not_deleted)?;
+        wait(client, &sql, &removing, timeout).await.with_context(not_deleted)?;
+        for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
             eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
         }
         Ok(())
@@ -122,7 +127,9 @@ async fn confirm_removal(copies: &[Row]) -> Result<bool> {
     }
 }
 
-async fn request_removal(client: &Client, target: Target<'_>, copies: &[Row]) -> Result<()> {
+/// Returns the URIs that are to be removed. A mirror that is its dataset's source is not among them.
+async fn request_removal(client: &Client, target: Target<'_>, copies: &[Row]) -> Result<BTreeSet<String>> {
+    let mut removing = BTreeSet::new();
     let datasets: BTreeSet<_> = copies.iter().map(|copy| (&copy.namespace, &copy.dataset)).collect();
     let filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
     // A dry run over all datasets first: one refusal leaves every copy in place.
@@ -130,17 +137,27 @@ async fn request_removal(client: &Client, target: Target<'_>, copies: &[Row]) ->
         for (namespace, name) in &datasets {
             let path = format!("{}/copies", objects::path(&Dataset::INFO, namespace, Some(name.as_str())));
             let path = client::with_query(&path, filter.into_iter().chain(dry_run));
-            client::write(client, Method::DELETE, &path, None).await?;
+            let call = client::Call { method: Method::DELETE, path: &path, content: None, accept: client::JSON };
+            let answer: Accepted =
+                serde_json::from_slice(&client::bytes(client, call).await?).context("reading the hub's answer")?;
+            removing.extend(answer.removing);
         }
     }
-    Ok(())
+    Ok(removing)
 }
 
-async fn wait(client: &Client, sql: &str, timeout: Duration) -> Result<()> {
+async fn wait(client: &Client, sql: &str, removing: &BTreeSet<String>, timeout: Duration) -> Result<()> {
     let deadline = Instant::now() + timeout;
     loop {
         let left = list(client, sql).await.context("the removal of its copies continues")?;
-        let Some(Row { namespace, dataset, uri, .. }) = left.first() else { return Ok(()) };
+        let Some(Row { namespace, dataset, uri, .. }) = left.iter().find(|copy| removing.contains(&copy.uri)) else {
+            return Ok(());
+        };
+        // The right to remove copies does not include that to read the dataset.
+        let found = objects::require::<Dataset>(client, namespace, dataset).await.ok();
+        if let Some(why) = found.and_then(|found| found.status?.removal?.refusal) {
+            bail!("{} of dataset {dataset} is kept: {}", output::plain(uri), output::plain(&why));
+        }
         if Instant::now() >= deadline {
             bail!(
                 "{} is still there after {timeout:?}, and its removal continues (see `fluvial describe dataset \

@@ -1,0 +1,102 @@
+//! Holds a mount's writes during a cutover.
+//!
+//! Invariant: once a hold is confirmed, nothing changes through the mount until the agent ends the hold. A call that has
+//! waited too long fails, because the dataset may have another source by then.
+
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use nix::libc;
+use tokio::sync::watch;
+
+use crate::write::backend::errno;
+
+/// How long a call waits for the end of a hold.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// How long an `open` waits for other files to be closed. Their writer may be the caller.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a call does to the write targets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Changes,
+    OpensForWriting,
+}
+
+#[derive(Default)]
+struct State {
+    hold: Option<String>,
+    calls: usize,
+    /// The files that are open for writing.
+    files: usize,
+}
+
+/// Counts what may write, and admits nothing more under a hold once that count is zero.
+#[derive(Default)]
+pub struct Gate {
+    state: Mutex<State>,
+    released: Condvar,
+    confirmed: watch::Sender<Option<String>>,
+}
+
+/// A call that is under way.
+pub(super) struct Permit(Arc<Gate>);
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.0.update(|state| state.calls -= 1);
+    }
+}
+
+impl Gate {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state();
+        change(&mut state);
+        let confirmed = state.hold.clone().filter(|_| state.calls + state.files == 0);
+        if *self.confirmed.borrow() != confirmed {
+            self.confirmed.send_replace(confirmed);
+        }
+    }
+
+    /// Begins or ends a hold.
+    pub fn set_hold(&self, hold: Option<String>) {
+        self.update(|state| state.hold = hold);
+        self.released.notify_all();
+    }
+
+    /// Watches the hold under which nothing writes.
+    pub fn confirmed(&self) -> watch::Receiver<Option<String>> {
+        self.confirmed.subscribe()
+    }
+
+    /// Blocks until a call may go ahead. While files are open it may, since their writers must be able to finish.
+    pub(super) fn enter(self: &Arc<Self>, effect: Effect) -> io::Result<Permit> {
+        let mut state = self.state();
+        if effect == Effect::OpensForWriting {
+            let waited = self.released.wait_timeout_while(state, DRAIN_TIMEOUT, |state| state.hold.is_some());
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        let waited = self.released.wait_timeout_while(state, TIMEOUT, |state| state.hold.is_some() && state.files == 0);
+        let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        if wait.timed_out() {
+            return Err(errno(libc::ETIMEDOUT));
+        }
+        state.calls += 1;
+        Ok(Permit(self.clone()))
+    }
+
+    /// A call with a permit has opened a file for writing.
+    pub(super) fn opened(&self) {
+        self.update(|state| state.files += 1);
+    }
+
+    /// Such a file is closed and stored.
+    pub(super) fn closed(&self) {
+        self.update(|state| state.files = state.files.saturating_sub(1));
+    }
+}

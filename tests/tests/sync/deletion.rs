@@ -1,0 +1,47 @@
+//! Copies are removed only on the strength of a source or a copy that was checked just then.
+
+use std::fs;
+
+use fluvial_tests::federation::Up;
+use fluvial_tests::tree;
+
+use super::{run, small_dataset, states};
+
+#[test]
+fn copies_stay_until_the_source_or_another_copy_is_checked() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    run(api, "migrate d --to one --wait", 0, "");
+    run(api, "sync d --to two --wait", 0, "");
+    let (retired, mirror) = (up.folder().join("retired"), up.folder().join("two/d"));
+    fs::rename(&source, &retired).unwrap();
+    fs::remove_file(mirror.join("3")).unwrap();
+
+    run(api, "delete storage one --remove-copies", 1, "fluvial verify d --storage two");
+    run(api, "verify d --storage two", 1, "it is missing");
+    run(api, "delete storage one --remove-copies", 1, "no intact copy would stay");
+    run(api, "verify d --storage two --repair", 0, "1 repaired");
+    run(api, "delete storage one --remove-copies", 0, "removed file://");
+
+    fs::create_dir(&source).unwrap();
+    run(api, "cluster remove a --remove-copies", 1, "no intact copy would stay");
+    assert_eq!((tree::difference(&retired, &mirror), states(api)), (String::new(), vec!["two mirror Ready".into()]));
+    fs::rename(&retired, &source).unwrap();
+    run(api, "delete storage two --remove-copies", 0, "removed file://");
+    assert!(!mirror.join("3").exists());
+}
+
+#[test]
+fn a_mirror_that_is_the_source_is_never_removed() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    api.path_dataset("e", &source);
+    for line in ["sync d --to two --wait", "cutover d --to one", "cutover e --to one"] {
+        run(api, line, 0, "");
+    }
+    run(api, "delete storage one --remove-copies", 1, "is its source");
+    run(api, "delete dataset d --remove-copies", 0, "a copy of dataset d stays");
+    assert!(!up.folder().join("two/d/3").exists());
+    run(api, "delete storage one", 0, "holds the source of a dataset");
+    assert_eq!(["one/d", "one/e"].map(|mirror| tree::difference(&source, &up.folder().join(mirror))), ["", ""]);
+}

@@ -1,0 +1,100 @@
+//! Cutovers under mounts that write.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write as _};
+use std::path::Path;
+
+use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::minio::Minio;
+use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
+
+use super::run;
+
+fn append(path: &Path, text: &str) {
+    File::options().append(true).create(true).open(path).unwrap().write_all(text.as_bytes()).unwrap();
+}
+
+/// Appends to a file for as long as a cutover runs and once more, and returns what was acknowledged.
+pub(super) fn write_during(api: &Api, cutover: &str, path: &Path) -> String {
+    std::thread::scope(|scope| {
+        let (command, mut written) = (scope.spawn(|| run(api, cutover, 0, "are equal")), String::new());
+        loop {
+            let (is_last, line) = (command.is_finished(), format!("{}\n", written.len()));
+            append(path, &line);
+            written += &line;
+            if is_last {
+                return written;
+            }
+        }
+    })
+}
+
+#[test]
+fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
+    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
+    let (api, mirror) = (&up.api, up.folder().join("one/set"));
+    writable_dataset(api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);
+    api.path_storage("one", "a", &up.folder().join("one"));
+    minio.create_bucket("data");
+    api.s3_storage("cloud", "a", "data", &minio);
+    run(api, "sync set --to one --wait", 0, "");
+    fs::write(mirror.join("their [notes]"), "theirs").unwrap();
+    let mounted = Mounted::new(api, "set", up.folder().join("mounted"));
+    let at = |name: &str| mounted.directory.join(name);
+    append(&at("log"), "");
+    let reader = File::open(at("log")).unwrap();
+
+    let mut written = write_during(api, "cutover set --to one", &at("log"));
+    assert!([mirror.join("log"), at("log")].iter().all(|log| fs::read_to_string(log).unwrap() == written));
+    assert!(written.starts_with(&std::io::read_to_string(reader).unwrap()));
+    assert_eq!(fs::read_dir(at("")).unwrap().count(), 2);
+    assert_eq!(fs::write(at("their [notes]"), "").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
+
+    written += &write_during(api, "cutover set --to cloud", &at("log"));
+    assert!(minio.get_object("data", "set/log") == written.as_bytes());
+
+    run(api, "cutover set --undo", 0, "not copied back");
+    append(&at("back"), "back");
+    assert!(up.folder().join("home/back").exists());
+    mounted.end(api);
+}
+
+#[test]
+fn writers_are_given_back_when_a_cutover_does_not_finish() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    writable_dataset(api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);
+    api.path_storage("one", "a", &up.folder().join("one"));
+    let [busy, idle] = ["busy", "idle"].map(|name| Mounted::new(api, "set", up.folder().join(name)));
+    let open = File::create(busy.directory.join("open")).unwrap();
+    let writes_to_source = |name: &str| {
+        api.wait_until("dataset", "set", "/status", |status| status["writeHold"].is_null());
+        append(&idle.directory.join(name), name);
+        assert!(up.folder().join("home").join(name).exists());
+    };
+    run(api, "cutover set --to one --deadline 8s", 1, "/busy in cluster a (a file is open for writing");
+    writes_to_source("deadline");
+    for verb in ["cancel", "delete", "pause"] {
+        run(api, &format!("cutover set --to one --deadline 10m --no-wait --name {verb}"), 0, "");
+        api.wait_until("dataset", "set", "/status/writeHold/waitingFor", |all| all[0].is_string() && all[1].is_null());
+        run(api, &format!("op {verb} {verb}"), 0, "");
+        writes_to_source(verb);
+    }
+    drop(open);
+    run(api, "op resume pause", 0, "");
+    api.complete("pause");
+    assert!(up.folder().join("one/set/pause").exists());
+    [busy, idle].into_iter().for_each(|mounted| mounted.end(api));
+}
+
+#[test]
+fn a_cutover_that_would_break_a_mount_is_refused_before_it_copies() {
+    let (up, minio) = (Up::start(1, &["a", "b"]), Minio::start());
+    let api = &up.api;
+    writable_dataset(api, HomeKind::Bucket, "ReadOnlyMany", up.folder(), Some(&minio));
+    api.path_storage("one", "a", &up.folder().join("one"));
+    let mounted = Mounted::by(api, "set", "b", up.folder().join("mounted"));
+    run(api, "cutover set --to one", 1, "in cluster b would stop working: the cluster does not reach");
+    assert!(!up.folder().join("one/set").exists());
+    mounted.end(api);
+}
