@@ -241,7 +241,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
     };
     let problem = report.problem.as_ref();
     status.operation.record_progress("BackingUp", &report.progress, problem);
-    if let Some(written) = &report.written {
+    if let Some(written) = report.written.as_ref().or(report.incomplete.as_deref()) {
         status.bytes_read = written.bytes_read;
         status.forgotten = written.forgotten;
         status.check_problems.clone_from(&written.check_problems);

@@ -321,7 +321,23 @@ pub struct BackupReport {
     pub progress: Progress,
     /// When finished: the snapshot, the bytes read, and the number of snapshots removed by retention.
     pub written: Option<WrittenSnapshot>,
+    /// Instead of `written`, a snapshot that lacks files. It comes with a `problem`, which is all that an older hub sees.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<Box<WrittenSnapshot>>,
     pub problem: Option<Problem>,
+}
+
+impl BackupReport {
+    /// The report of a backup that has written its snapshot.
+    #[must_use]
+    pub fn finished(progress: Progress, written: WrittenSnapshot) -> Self {
+        let Some(files) = written.files.as_ref().filter(|files| files.failed > 0) else {
+            return Self { progress, written: Some(written), ..Self::default() };
+        };
+        let message = format!("snapshot {:.8}; {}", written.snapshot.id, files.line());
+        let problem = Problem { reason: Problem::INCOMPLETE.to_owned(), message, retrying: false };
+        Self { progress, written: None, incomplete: Some(Box::new(written)), problem: Some(problem) }
+    }
 }
 
 /// A snapshot committed to its repository.

@@ -8,6 +8,7 @@ use std::process::Command;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::Mounted;
+use fluvial_tests::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::steps::{file_uri, s3_options};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -340,4 +341,59 @@ fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
     assert!(message.contains("mount its volume"), "{message}");
     api.wait_until("backuprepository", "disk", "/status/conditions/0/reason", |reason| reason == "NotFound");
     assert_eq!(fs::read_dir(&repository).unwrap().count(), 0);
+}
+
+#[test]
+fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [source, repository, homes] = ["source", "repository", "homes"].map(|name| up.folder().join(name));
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("old"), "1").unwrap();
+    api.path_dataset("tree", &source);
+    api.path_storage("homes", "a", &homes);
+    path_repository(api, "disk", "a", &repository, &[]);
+    api.fluvial(&["migrate", "tree", "--to=homes", "--wait", "--timeout=60s"]).unwrap();
+    fs::write(source.join("new"), "2").unwrap();
+    backup(api, "tree", "disk", "grown");
+    assert_eq!(restic(&repository, &["dump", "latest", "/default/tree/new"]).unwrap(), "2");
+
+    fs::write(source.join("newest"), "3").unwrap();
+    api.path_storage("mirrors", "a", &up.folder().join("mirrors"));
+    api.fluvial(&["sync", "tree", "--to=mirrors", "--path=train", "--wait", "--timeout=60s"]).unwrap();
+    fs::write(up.folder().join("mirrors/train/foreign"), "theirs").unwrap();
+    fs::remove_dir_all(&source).unwrap();
+    let status = &backup(api, "tree", "disk", "gone")["status"];
+    let version = format!("took version {:.12} of 20", status["snapshot"]["root"].as_str().unwrap());
+    assert!(status["message"].as_str().unwrap().contains(&version), "{status}");
+    assert_eq!(status["snapshot"]["files"], 3);
+}
+
+#[test]
+fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
+    let (minio, up) = (Minio::start(), Up::start(1, &["a"]));
+    let (api, proxy) = (&up.api, Proxy::start(&minio.endpoint));
+    minio.create_bucket("data");
+    minio.put_object("data", "d/fine", b"12345");
+    api.s3_dataset_at("d", "data/d", &minio, &proxy.endpoint);
+    path_repository(api, "disk", "a", &up.folder().join("repository"), &["--keep-last", "1"]);
+    api.path_storage("homes", "a", &up.folder().join("homes"));
+    backup(api, "d", "disk", "complete");
+    let is_incomplete = |command: &[&str]| {
+        let said = api.fluvial(&[command, &["--repository=disk", "--wait", "--timeout=60s"]].concat()).unwrap_err();
+        assert!(said.contains("Incomplete") && said.contains("1 failed: \"secret\""), "{said}");
+    };
+
+    minio.put_object("data", "d/secret", b"123");
+    proxy.set(Some(Plan { fault: Fault::Status(403), every: 1 }));
+    is_incomplete(&["backup", "d", "--name=lacking"]);
+    let report = api.fluvial(&["op", "report", "lacking", "-o", "csv"]).unwrap();
+    assert!(report.contains("secret,Unreadable"), "{report}");
+    api.wait_until("backuprepository", "disk", "/status/snapshotCount", |count| *count == 2);
+    is_incomplete(&["restore", "again", "--from=default/d", "--to=homes"]);
+
+    proxy.set(None);
+    let status = &backup(api, "d", "disk", "mended")["status"];
+    assert_eq!((&status["bytesRead"], &status["forgotten"]), (&3.into(), &2.into()));
+    assert_eq!(fs::read(folder(&api.home("again", "homes")).join("fine")).unwrap(), b"12345");
 }

@@ -1,10 +1,10 @@
 //! The `rustic_core` backend over [`Files`].
 //!
 //! Packs are written by background tasks, so hashing does not wait for I/O; any other file waits until all packs are
-//! durable. No snapshot is written after a failure, because the library would otherwise skip unreadable files and
-//! continue.
+//! durable. A snapshot is only a draft in memory until it is committed, because the library skips files that fail and
+//! continues. A draft can be the parent of the next one.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use fluvial_transfer::TransferError;
@@ -22,6 +22,7 @@ pub(crate) struct Backend {
     stop: Stop,
     handle: Handle,
     writes: Arc<Writes>,
+    draft: Mutex<Option<(Id, Bytes)>>,
 }
 
 #[derive(Default)]
@@ -60,7 +61,18 @@ impl Drop for WritePermit {
 
 impl Backend {
     pub(crate) fn new(files: Arc<Files>, stop: Stop, handle: Handle) -> Self {
-        Self { files, stop, handle, writes: Arc::default() }
+        Self { files, stop, handle, writes: Arc::default(), draft: Mutex::default() }
+    }
+
+    fn draft(&self) -> MutexGuard<'_, Option<(Id, Bytes)>> {
+        self.draft.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes the latest draft to the repository.
+    pub(crate) fn commit_draft(&self) -> RusticResult<Id> {
+        let (id, bytes) = self.draft().take().filter(|_| !self.stop.stopped()).ok_or_else(Stop::placeholder_error)?;
+        self.convert_error(self.files.write(located(FileType::Snapshot, &name_of(&id)), &[bytes]))?;
+        Ok(id)
     }
 
     fn convert_error<T>(&self, result: Result<T, TransferError>) -> RusticResult<T> {
@@ -120,6 +132,9 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        if let Some((_, bytes)) = self.draft().as_ref().filter(|(draft, _)| draft == id) {
+            return Ok(bytes.clone());
+        }
         self.convert_error(self.files.read(located(kind, &name_of(id))))
     }
 
@@ -145,6 +160,10 @@ impl WriteBackend for Backend {
         self.writes.wait(1, false);
         if self.stop.stopped() {
             return Err(Stop::placeholder_error());
+        }
+        if kind == FileType::Snapshot {
+            *self.draft() = Some((*id, content.slice().concat().into()));
+            return Ok(());
         }
         self.convert_error(self.files.write(located(kind, &name_of(id)), content.slice()))
     }

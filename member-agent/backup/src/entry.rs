@@ -4,6 +4,7 @@
 //! /NAMESPACE/NAME/…                       the files
 //! /NAMESPACE/NAME.fluvial/dataset.json    the entry
 //! /NAMESPACE/NAME.fluvial/digests         BLAKE3 of every file, 32 bytes each, in path order
+//! /NAMESPACE/NAME.fluvial/report.jsonl    the files that the snapshot lacks, if any
 //! ```
 //! A dataset's name contains no dot, so the two never collide, and the entry sorts after the files: it is written when
 //! they have been read. Deliberately absent: values of secrets.
@@ -18,6 +19,8 @@ use serde::{Deserialize, Serialize};
 pub const FORMAT: u32 = 1;
 /// The tag on every snapshot that Fluvial writes.
 pub(crate) const TAG: &str = "fluvial";
+/// The tag on a snapshot that lacks files which could not be read.
+pub(crate) const INCOMPLETE_TAG: &str = "incomplete";
 /// Prefix of the tag that names the dataset.
 const DATASET_TAG: &str = "dataset:";
 

@@ -28,6 +28,17 @@ pub enum BackupError {
     /// Sources that had files have none.
     #[error("{}", fluvial_base::problem::UNEXPECTEDLY_EMPTY)]
     SourceEmpty,
+    /// Most of the listed files were gone when they were read. A retry would take what is left for the dataset.
+    #[error(
+        "{vanished} of {listed} files left the source during the backup, so no snapshot was written; if that is \
+         intended, back up again"
+    )]
+    SourceVanished {
+        /// Files that were gone.
+        vanished: u64,
+        /// Files that were listed.
+        listed: u64,
+    },
     /// A repository that this release cannot use.
     #[error("open repository {backend}: unsupported format {version}; only 1 and 2 can be used")]
     Version {

@@ -4,18 +4,19 @@
 //! dataset's backends without a mount. [`restore()`] exposes a snapshot as a [`fluvial_transfer::backend::StorageBackend`] and
 //! copies from it, so restores are resumed, verified and committed like any copy.
 //!
-//! Invariants: a snapshot is written only if every file was read at its listed version; everything it references is
-//! durable first; writers hold a restic lock, and deletion holds an exclusive one.
+//! Invariants: a snapshot has each listed file in one of its states, or names it in its report; everything it references
+//! is durable first; writers hold a restic lock, and deletion holds an exclusive one.
 //!
 //! Deliberately absent: scheduling (the hub), and local repository caches.
 
 mod backend;
-mod digests;
+mod catalog;
 mod entry;
 mod error;
 mod files;
 mod lock;
 mod meter;
+mod prefetch;
 mod repository;
 mod restore;
 mod save;

@@ -18,6 +18,12 @@ impl Meter {
             .map(|counter| counter.load(Ordering::Relaxed))
     }
 
+    /// Begins another pass over the same files.
+    pub(crate) fn rewind(&self) {
+        self.counts.files_done.store(0, Ordering::Relaxed);
+        self.counts.bytes_done.store(0, Ordering::Relaxed);
+    }
+
     pub(crate) fn file_done(&self) {
         Counts::add(&self.counts.files_done, 1);
     }

@@ -1,12 +1,12 @@
 //! One repository, opened: its snapshots, retention and check. Calls block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use fluvial_transfer::{Location, TransferError};
 use jiff::Timestamp;
-use rustic_core::repofile::SnapshotFile;
+use rustic_core::repofile::{SnapshotFile, SnapshotId};
 use rustic_core::{
     CheckOptions, ConfigOptions, Credentials, KeepOptions, KeyOptions, OpenStatus, PruneOptions, RepositoryBackends,
     RepositoryOptions, jiff as library_time,
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
 use crate::backend::Backend;
-use crate::entry::{Dataset, Entry};
+use crate::entry::{Dataset, Entry, INCOMPLETE_TAG};
 use crate::files::Files;
 use crate::lock::Lock;
 use crate::stop::Stop;
@@ -102,7 +102,7 @@ pub struct Repository {
     pub(crate) inner: rustic_core::Repository<OpenStatus>,
     pub(crate) files: Arc<Files>,
     pub(crate) stop: Stop,
-    backends: RepositoryBackends,
+    store: Arc<Backend>,
 }
 
 impl Repository {
@@ -116,8 +116,8 @@ impl Repository {
             Err(BackupError::NoRepository { .. }) => {}
             Err(error) => return Err(error),
         }
-        let (files, stop, backends) = backends(target, handle, cancel)?;
-        let bare = rustic_core::Repository::new(&options(), &backends);
+        let (files, stop, store) = open_store(target, handle, cancel)?;
+        let bare = rustic_core::Repository::new(&options(), &backends(&store));
         let bare = bare.map_err(|error| BackupError::library("make", files.backend(), &error))?;
         files.create()?;
         let mut config = ConfigOptions::default();
@@ -141,13 +141,13 @@ impl Repository {
     /// # Errors
     /// [`BackupError::NoRepository`], [`BackupError::WrongPassword`], [`BackupError::Version`], or a backend error.
     pub fn open(target: &Target, handle: &Handle, cancel: CancellationToken) -> Result<Self, BackupError> {
-        let (files, stop, backends) = backends(target, handle, cancel)?;
+        let (files, stop, store) = open_store(target, handle, cancel)?;
         let backend = files.backend().to_owned();
         if files.config_size()?.is_none() {
             return Err(BackupError::NoRepository { backend });
         }
         let open = |password: &str| {
-            let bare = rustic_core::Repository::new(&options(), &backends);
+            let bare = rustic_core::Repository::new(&options(), &backends(&store));
             bare.and_then(|bare| bare.open(&Credentials::password(password)))
                 .map_err(|error| BackupError::library("open", &backend, &error))
         };
@@ -163,14 +163,18 @@ impl Repository {
         if !(1..=2).contains(&version) {
             return Err(BackupError::Version { backend, version });
         }
-        Ok(Self { inner, files, stop, backends })
+        Ok(Self { inner, files, stop, store })
     }
 
     fn backend(&self) -> &str {
         self.files.backend()
     }
 
-    fn convert_error<T>(&self, op: &'static str, result: rustic_core::RusticResult<T>) -> Result<T, BackupError> {
+    pub(crate) fn convert_error<T>(
+        &self,
+        op: &'static str,
+        result: rustic_core::RusticResult<T>,
+    ) -> Result<T, BackupError> {
         self.stop.settle(result.map_err(|error| BackupError::library(op, self.backend(), &error)))
     }
 
@@ -191,7 +195,7 @@ impl Repository {
 
     /// Loads the index, for reading contents.
     pub(crate) fn indexed(&self) -> Result<Arc<Indexed>, BackupError> {
-        let again = rustic_core::Repository::new(&options(), &self.backends);
+        let again = rustic_core::Repository::new(&options(), &backends(&self.store));
         let again = again.and_then(|bare| bare.open(&Credentials::Masterkey(self.inner.key())));
         self.convert_error("read the index", again.and_then(|open| open.to_indexed())).map(Arc::new)
     }
@@ -219,6 +223,13 @@ impl Repository {
             summary
         };
         Ok((all.iter().map(summarize).collect(), count))
+    }
+
+    /// Makes a draft visible, and returns it with its final id.
+    pub(crate) fn commit(&self, mut draft: SnapshotFile) -> Result<SnapshotFile, BackupError> {
+        let id = self.inner.save_snapshots(vec![draft.clone()]).and_then(|()| self.store.commit_draft());
+        draft.id = self.convert_error("write the snapshot", id)?.into();
+        Ok(draft)
     }
 
     pub(crate) fn all(&self) -> Result<Vec<SnapshotFile>, BackupError> {
@@ -268,19 +279,19 @@ impl Repository {
                     datasets.entry(dataset).or_default().push(snapshot);
                 }
             }
-            let now = library_time::Zoned::now();
             for snapshots in datasets.into_values() {
-                let judged = self.convert_error("apply retention", keep.apply(snapshots, &now))?;
-                forgotten.extend(judged.into_iter().filter(|judged| !judged.keep).map(|judged| judged.snapshot.id));
-            }
-            if !forgotten.is_empty() {
-                self.convert_error("forget snapshots", self.inner.delete_snapshots(&forgotten))?;
+                forgotten.extend(self.convert_error("apply retention", expired(&keep, &snapshots))?);
             }
         }
         // The lock is exclusive, so unused packs can be deleted immediately.
         let mut options = PruneOptions::default();
         options.instant_delete = true;
+        // Planning fails if a snapshot that stays lacks data, so nothing is forgotten before it.
+        options.ignore_snaps.clone_from(&forgotten);
         let plan = self.convert_error("plan pruning", self.inner.prune_plan(&options))?;
+        if !forgotten.is_empty() {
+            self.convert_error("forget snapshots", self.inner.delete_snapshots(&forgotten))?;
+        }
         self.convert_error("prune", self.inner.prune(&options, plan))?;
         Ok(forgotten.len())
     }
@@ -334,15 +345,19 @@ fn retry_if_index_in_use<T>(mut check: impl FnMut() -> T) -> T {
     check()
 }
 
-fn backends(
+fn backends(store: &Arc<Backend>) -> RepositoryBackends {
+    RepositoryBackends::new(store.clone(), None)
+}
+
+fn open_store(
     target: &Target,
     handle: &Handle,
     cancel: CancellationToken,
-) -> Result<(Arc<Files>, Stop, RepositoryBackends), BackupError> {
+) -> Result<(Arc<Files>, Stop, Arc<Backend>), BackupError> {
     let files = Arc::new(Files::open(&target.location, handle.clone())?);
     let stop = Stop::new(cancel);
     let backend = Backend::new(files.clone(), stop.clone(), handle.clone());
-    Ok((files, stop, RepositoryBackends::new(Arc::new(backend), None)))
+    Ok((files, stop, Arc::new(backend)))
 }
 
 fn options() -> RepositoryOptions {
@@ -386,6 +401,21 @@ pub(crate) fn entry(
         what: format!("the entry of snapshot {}: {error}", snapshot.id),
     };
     serde_json::from_slice(&text).map(Some).map_err(what)
+}
+
+/// The snapshots of one dataset that retention does not keep. An incomplete one never displaces a complete one.
+fn expired(keep: &KeepOptions, all: &[SnapshotFile]) -> rustic_core::RusticResult<Vec<SnapshotId>> {
+    let complete: Vec<_> = all.iter().filter(|snapshot| !snapshot.tags.contains(INCOMPLETE_TAG)).cloned().collect();
+    // With one file that always fails, no snapshot is complete. A run in which all fail must not displace the rest.
+    let last_complete = complete.iter().map(|snapshot| &snapshot.time).max();
+    let since = all.iter().filter(|snapshot| Some(&snapshot.time) > last_complete);
+    let fullest = since.max_by_key(|snapshot| (summarize(snapshot).files, snapshot.time.timestamp()));
+    let mut kept = BTreeSet::from_iter(fullest.map(|snapshot| snapshot.id));
+    let now = library_time::Zoned::now();
+    for snapshots in [complete, all.to_vec()].into_iter().filter(|snapshots| !snapshots.is_empty()) {
+        kept.extend(keep.apply(snapshots, &now)?.into_iter().filter(|judged| judged.keep).map(|it| it.snapshot.id));
+    }
+    Ok(all.iter().map(|snapshot| snapshot.id).filter(|id| !kept.contains(id)).collect())
 }
 
 /// Converts a retention policy for `rustic_core`, or returns `None` if everything is kept.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::listing::OpenMount;
@@ -19,10 +20,10 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
+use crate::catalog::{SavedDigests, saved_report};
 use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
-use crate::save::SavedDigests;
 use crate::snapshot_backend::{SnapshotBackend, Top};
 use crate::tree::{Walk, entry_of, is_restored, mode_from_restic};
 
@@ -58,6 +59,8 @@ pub struct Restored {
     pub copy: CopyReport,
     /// The mode of the top directory, if the snapshot records one.
     pub top_mode: Option<u32>,
+    /// What its backup could not save of the chosen paths. The rows are in the block store.
+    pub lacks: Summary,
 }
 
 /// Starts or resumes a restore.
@@ -84,7 +87,13 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         // Dropping a lock waits for its thread and removes its file.
         let lock = opened.lock;
         let _ = fluvial_seams::spawn_blocking(move || drop(lock)).await;
-        Ok(Restored { snapshot: opened.snapshot, entry: opened.entry, copy: copied?, top_mode: opened.top_mode })
+        Ok(Restored {
+            snapshot: opened.snapshot,
+            entry: opened.entry,
+            copy: copied?,
+            top_mode: opened.top_mode,
+            lacks: opened.lacks,
+        })
     }
     .boxed()
 }
@@ -95,6 +104,7 @@ struct Opened {
     entry: Option<Entry>,
     root: Option<Root>,
     top_mode: Option<u32>,
+    lacks: Summary,
     lock: Lock,
 }
 
@@ -108,7 +118,12 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     let entry = owner.as_ref().map(|owner| entry(&indexed, &snapshot, owner, at)).transpose()?.flatten();
     let top = top(&repository, &indexed, &snapshot, owner.as_ref())?;
     let mut summary = summarize(&snapshot);
-    summary.root = entry.as_ref().map(|entry| entry.root.clone());
+    let mut lacks = Summary::default();
+    if let (Some(owner), Some(entry)) = (&owner, &entry) {
+        (summary.files, summary.bytes) = (entry.totals.files, entry.totals.bytes);
+        summary.root = Some(entry.root.clone());
+        lacks = saved_report(&repository, &indexed, &snapshot, owner, &job.paths, blocks)?;
+    }
     let backend = format!("snapshot {} in {at}", snapshot.id);
     let digests = match &owner {
         Some(owner) if entry.is_some() => Some(SavedDigests::open(&indexed, &snapshot, owner, at)?),
@@ -123,7 +138,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     }
     let top_mode = top.mode;
     let backend = SnapshotBackend::new(backend, indexed, top, Selection::new(&job.paths), repository.stop.clone());
-    Ok(Opened { backend, snapshot: summary, entry, root, top_mode, lock })
+    Ok(Opened { backend, snapshot: summary, entry, root, top_mode, lacks, lock })
 }
 
 /// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
-use fluvial_base::manifest::{Entry as ManifestEntry, Root, Selection, Totals, walk};
+use fluvial_base::file_report::{Reason, Summary};
+use fluvial_base::manifest::{Root, Selection, Totals};
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::listing::{Listing, OpenMount};
-use fluvial_transfer::{BlockStore, TransferError};
+use fluvial_transfer::{Access, BlockStore, TransferError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustic_core::repofile::{NodeType, SnapshotFile};
@@ -16,12 +17,16 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
-use crate::digests::{self, Digests};
-use crate::entry::{Dataset, operation_tag};
+use crate::catalog::{SavedDigests, saved_report};
+use crate::entry::{Dataset, INCOMPLETE_TAG, operation_tag};
 use crate::meter::Meter;
+use crate::prefetch::ParentFile;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
-use crate::source::{Catalog, Entries, KnownFiles, ParentFile, Shared, Source};
+use crate::source::{Backup, Entries, KnownFiles, Outcome, Pass, Source};
 use crate::tree::{Indexed, Walk, size_and_time};
+
+/// Passes over the listing, and so attempts at a file that changes after its first part was read.
+const PASSES: u32 = 3;
 
 /// What to back up, and where.
 #[derive(Debug, Clone)]
@@ -55,6 +60,8 @@ pub struct Saved {
     pub totals: Totals,
     /// Bytes read; the rest was reused from the parent snapshot.
     pub bytes_read: u64,
+    /// The files that it lacks. The rows are in the block store.
+    pub files: Summary,
 }
 
 /// Runs a backup.
@@ -70,18 +77,10 @@ pub fn save<'a>(
     async move {
         let handle = Handle::current();
         let scratch = blocks.scratch()?;
-        let mounts = job.sources.clone();
-        let file = scratch.path().join("source");
-        let listed = Listing::of(&file, &mounts, Detail::Full);
-        let listing = tokio::select! {
-            biased;
-            () = cancel.cancelled() => return Err(TransferError::Cancelled { op: "back up" }.into()),
-            listing = Box::pin(listed) => listing?,
-        };
         let (blocks, child) = (blocks.clone(), cancel.child_token());
         // Cancel the library's threads if this future is dropped.
         let guard = child.clone().drop_guard();
-        let run = move || run(job, scratch.path(), listing, blocks, meter, handle, child);
+        let run = move || run(job, scratch.path(), blocks, meter, handle, child);
         let saved = fluvial_seams::spawn_blocking(run).await;
         drop(guard);
         saved.map_err(|_| TransferError::Cancelled { op: "back up" })?
@@ -92,116 +91,133 @@ pub fn save<'a>(
 fn run(
     job: Save,
     scratch: &Path,
-    mut listing: Listing,
     blocks: BlockStore,
     meter: Arc<Meter>,
     handle: Handle,
     cancel: CancellationToken,
 ) -> Result<Saved, BackupError> {
+    let repository = Repository::open(&job.repository, &handle, cancel.clone())?;
+    let _shared = repository.lock(false)?;
+    let indexed = repository.indexed()?;
+    if let Some(saved) = written_before(&repository, &indexed, &job, &blocks)? {
+        return Ok(saved);
+    }
+    let listed =
+        handle.block_on(cancel.run_until_cancelled(Listing::of_sources(&scratch.join("source"), &job.sources)));
+    let mut listing = listed.ok_or(TransferError::Cancelled { op: "back up" })??;
     if let Some(root) = job.source_root {
         listing = listing.of_version(&scratch.join("version"), root, &blocks)?;
         listing.require_all_files()?;
     }
-    let bare = listing.build_undigested(&blocks)?;
-    if job.expects_files && bare.totals.files == 0 {
+    let listed = listing.sums()?;
+    if job.expects_files && listed.files == 0 {
         return Err(BackupError::SourceEmpty);
     }
-    meter.files_total.store(bare.totals.files, Ordering::Relaxed);
-    meter.bytes_total.store(bare.totals.bytes, Ordering::Relaxed);
-    let repository = Repository::open(&job.repository, &handle, cancel)?;
-    let _shared = repository.lock(false)?;
-    let stop = repository.stop.clone();
-    let indexed = repository.indexed()?;
-    let backend = repository.files.backend();
-    if let Some(saved) = written_before(&repository, &indexed, &job)? {
-        return Ok(saved);
-    }
-    let parent = repository.find("latest", &job.dataset).ok();
-    let parent = parent.filter(|parent| Dataset::of_tags(&parent.tags).as_ref() == Some(&job.dataset));
-    let digests = Digests::create(&scratch.join("digests"), regular_files(&listing)?)?;
-    let shared = Arc::new(Shared {
-        handle,
-        mounts: job.sources.clone(),
-        digests,
-        meter,
-        stop: stop.clone(),
-        pending: Mutex::new(0),
-        none_pending: Condvar::new(),
-    });
-    let catalog = Arc::new(Catalog {
-        shared: shared.clone(),
-        listing,
-
-        blocks: blocks.clone(),
-        bare,
-        dataset: job.dataset.clone(),
-        objects: job.catalog,
-        built: OnceLock::new(),
-    });
-    let before =
-        parent.as_ref().map(|parent| parent_files(&indexed, parent, &job.dataset, backend)).transpose()?.flatten();
-    let manifest = job.source_root.map(|root| manifest_of(root, &blocks));
-    let entries = Entries::new(shared.clone(), job.dataset.clone(), catalog.clone(), manifest, before);
-    let source = Source { entries: Mutex::new(Some(entries)) };
+    meter.files_total.store(listed.files, Ordering::Relaxed);
+    meter.bytes_total.store(listed.bytes, Ordering::Relaxed);
     let options = SnapshotOptions::default().host(Some(job.host)).command(Some("fluvial backup".to_owned()));
-    let snapshot = options.add_tags(&job.dataset.tags(&job.id)).and_then(|options| options.to_snapshot());
-    let snapshot = snapshot.map_err(|error| BackupError::library("back up", backend, &error))?;
-    let mut parents = ParentOptions::default();
-    match &parent {
-        Some(parent) => parents.parents = vec![parent.id.to_hex().as_str().to_owned()],
-        None => parents.force = true,
+    let blank = options.add_tags(&job.dataset.tags(&job.id)).and_then(|options| options.to_snapshot());
+    let blank = repository.convert_error("back up", blank)?;
+    let backup = Arc::new(Backup {
+        handle,
+        mounts: job.sources,
+        listing,
+        is_pinned: job.source_root.is_some(),
+        dataset: job.dataset,
+        objects: job.catalog,
+        blocks,
+        scratch: scratch.to_owned(),
+        meter,
+        stop: repository.stop.clone(),
+    });
+    let (mut draft, Outcome { built, report, .. }) = write_draft(&repository, indexed, &backup, blank)?;
+    check_vanished(&backup, report.count(Reason::Vanished), listed.files)?;
+    if report.failed > 0 {
+        draft.tags.add(INCOMPLETE_TAG.to_owned());
     }
-    let mut backup = BackupOptions::default();
-    backup.no_scan = true;
-    backup.parent_opts = parents;
-    let written = indexed.archive(&backup, &source, snapshot, &[job.dataset.files()]);
-    let written = written.map_err(|error| BackupError::library("back up", backend, &error));
-    let written = stop.settle(written)?;
-    let built = catalog.built.get().copied().ok_or_else(|| lost("the digests"))?;
-    let mut snapshot = summarize(&written);
+    let mut snapshot = summarize(&repository.commit(draft)?);
     (snapshot.files, snapshot.bytes) = (built.totals.files, built.totals.bytes);
     snapshot.root = Some(built.root.to_string());
-    let bytes_read = shared.meter.counts.bytes_read.load(Ordering::Relaxed);
-    Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read })
+    let bytes_read = backup.meter.counts.bytes_read.load(Ordering::Relaxed);
+    Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read, files: report })
+}
+
+/// Saves the files. Each further pass has the last draft for its parent, so it reads only what that lacks.
+fn write_draft(
+    repository: &Repository,
+    mut indexed: Arc<Indexed>,
+    backup: &Arc<Backup>,
+    mut blank: SnapshotFile,
+) -> Result<(SnapshotFile, Outcome), BackupError> {
+    let (dataset, backend) = (&backup.dataset, repository.files.backend());
+    let latest = repository.find("latest", dataset).ok();
+    let mut parent = latest.filter(|parent| Dataset::of_tags(&parent.tags).as_ref() == Some(dataset));
+    let (mut number, mut earlier) = (1, None);
+    loop {
+        let pass = Arc::new(Pass::new(backup.clone(), number)?);
+        let before = parent.as_ref().map(|parent| parent_files(&indexed, parent, dataset, backend)).transpose()?;
+        let source = Source { entries: Mutex::new(Some(Entries::new(pass.clone(), before.flatten(), earlier))) };
+        let mut parents = ParentOptions::default();
+        match &parent {
+            Some(parent) => parents.parents = vec![parent.id.to_hex().as_str().to_owned()],
+            None => parents.force = true,
+        }
+        let mut options = BackupOptions::default();
+        options.no_scan = true;
+        options.parent_opts = parents;
+        let draft = indexed.archive(&options, &source, blank.clone(), &[dataset.files()]);
+        let draft = repository.convert_error("back up", draft)?;
+        let summary = draft.summary.clone().unwrap_or_default();
+        // The library only logs a file that fails for reasons of its own.
+        let agrees = |it: &&Outcome| it.built.totals.files + it.catalog_files == summary.total_files_processed;
+        let Some(outcome) = pass.outcome.get().filter(agrees) else {
+            let message = "the files that were stored are not those that were read".to_owned();
+            return Err(BackupError::Repository { op: "back up", backend: backend.to_owned(), message });
+        };
+        if !outcome.was_interrupted || number == PASSES {
+            return Ok((draft, outcome.clone()));
+        }
+        let next = blank.summary.get_or_insert_default();
+        (next.data_added, next.data_added_packed) = (summary.data_added, summary.data_added_packed);
+        (number, parent, earlier) = (number + 1, Some(draft), Some(pass.saved.clone()));
+        backup.meter.rewind();
+        drop(indexed);
+        indexed = repository.indexed()?;
+    }
+}
+
+/// Files come and go in a source that is in use, but one that is unmounted or deleted must not become a snapshot.
+fn check_vanished(backup: &Backup, vanished: u64, listed: u64) -> Result<(), BackupError> {
+    if vanished > listed / 2 {
+        return Err(BackupError::SourceVanished { vanished, listed });
+    }
+    for mount in backup.mounts.iter().filter(|mount| vanished > 0 && mount.backend.source_detail() == Detail::Full) {
+        backup.handle.block_on(mount.backend.probe(Access::Read))?;
+    }
+    Ok(())
 }
 
 /// Finds the snapshot from an earlier, interrupted attempt of this operation.
-fn written_before(repository: &Repository, indexed: &Indexed, job: &Save) -> Result<Option<Saved>, BackupError> {
+fn written_before(
+    repository: &Repository,
+    indexed: &Indexed,
+    job: &Save,
+    blocks: &BlockStore,
+) -> Result<Option<Saved>, BackupError> {
     let tag = operation_tag(&job.id);
     let Some(written) = repository.all()?.into_iter().find(|snapshot| snapshot.tags.contains(&tag)) else {
         return Ok(None);
     };
     let backend = repository.files.backend();
-    let Some(entry) = entry(indexed, &written, &job.dataset, backend)? else { return Ok(None) };
+    let Some(entry) = repository.stop.settle(entry(indexed, &written, &job.dataset, backend))? else { return Ok(None) };
     let damaged =
         |_| BackupError::Damaged { backend: backend.to_owned(), what: format!("root {:?} of an entry", entry.root) };
     let root: Root = entry.root.parse().map_err(damaged)?;
     let mut snapshot = summarize(&written);
     (snapshot.files, snapshot.bytes) = (entry.totals.files, entry.totals.bytes);
     snapshot.root = Some(entry.root.clone());
-    Ok(Some(Saved { snapshot, root, totals: entry.totals, bytes_read: 0 }))
-}
-
-fn lost(what: &str) -> BackupError {
-    TransferError::Build { why: format!("{what} of some files are missing after all were read") }.into()
-}
-
-/// Regular files of a listing: each has a digest.
-fn regular_files(listing: &Listing) -> Result<u64, BackupError> {
-    let (mut files, mut last) = (0, None);
-    loop {
-        let page = listing.page(last.as_ref())?;
-        let Some(end) = page.last() else { return Ok(files) };
-        files += page.iter().filter(|row| matches!(row.entry, ManifestEntry::File(_))).count() as u64;
-        last = Some(end.path.clone());
-    }
-}
-
-fn manifest_of(root: Root, blocks: &BlockStore) -> KnownFiles<ManifestEntry> {
-    let convert_error = |source| BackupError::from(TransferError::Manifest { op: "back up", source });
-    let entries: Box<dyn Iterator<Item = _> + Send> =
-        Box::new(walk(root, blocks.getter()).map(move |entry| entry.map_err(convert_error)));
-    entries.peekable()
+    let files = saved_report(repository, indexed, &written, &job.dataset, &[], blocks)?;
+    Ok(Some(Saved { snapshot, root, totals: entry.totals, bytes_read: 0, files }))
 }
 
 /// The files of the parent snapshot with their digests; `None` if it has no entry that can be read.
@@ -216,53 +232,12 @@ fn parent_files(
     let Ok(mut digests) = SavedDigests::open(indexed, parent, dataset, backend) else { return Ok(None) };
     let files = Walk::new(indexed.clone(), tree, Selection::default(), backend)?.filter_map(move |step| match step {
         Ok((path, node)) if node.node_type == NodeType::File => {
-            let (size, time) = size_and_time(&node.meta);
-            Some(digests.next().map(|digest| (path, (size, time, digest))))
+            let (size_and_time, ctime, revision) = (size_and_time(&node.meta), node.meta.ctime, node.meta.inode);
+            Some(digests.next().map(|digest| (path, ParentFile { size_and_time, ctime, revision, digest })))
         }
         Ok(_) => None,
         Err(error) => Some(Err(error)),
     });
     let files: Box<dyn Iterator<Item = _> + Send> = Box::new(files);
     Ok(Some(files.peekable()))
-}
-
-/// The digests of a snapshot, one after the other.
-pub(crate) struct SavedDigests {
-    indexed: Arc<Indexed>,
-    file: rustic_core::vfs::OpenFile,
-    backend: String,
-    offset: usize,
-    page: bytes::Bytes,
-}
-
-impl SavedDigests {
-    pub(crate) fn open(
-        indexed: &Arc<Indexed>,
-        snapshot: &SnapshotFile,
-        dataset: &Dataset,
-        backend: &str,
-    ) -> Result<Self, BackupError> {
-        let convert_error = |error| BackupError::library("read the digests of a snapshot", backend, &error);
-        let node = indexed.node_from_path(snapshot.tree, &dataset.catalog().join("digests"));
-        let file =
-            indexed.open_file(&node.map_err(|error| convert_error(*error))?).map_err(|error| convert_error(*error))?;
-        Ok(Self { indexed: indexed.clone(), file, backend: backend.to_owned(), offset: 0, page: bytes::Bytes::new() })
-    }
-
-    /// The digest of the next file; `None` at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<fluvial_base::manifest::Digest>, BackupError> {
-        const PAGE: usize = 2048 * digests::LENGTH as usize;
-        if self.page.is_empty() {
-            let read = self.indexed.read_file_at(&self.file, self.offset, PAGE);
-            self.page =
-                read.map_err(|error| BackupError::library("read the digests of a snapshot", &self.backend, &error))?;
-            self.offset += self.page.len();
-        }
-        let length = digests::LENGTH as usize;
-        if self.page.len() < length {
-            return Ok(None);
-        }
-        let digest = <[u8; 32]>::try_from(self.page.split_to(length).as_ref());
-        Ok(digest.ok().map(fluvial_base::manifest::Digest::from_bytes))
-    }
 }

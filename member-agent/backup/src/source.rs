@@ -1,17 +1,19 @@
 //! A dataset as a `rustic_core` source: entries in path order, with readahead of contents.
 //!
-//! Files with the same size, mtime and digest as in the parent snapshot are skipped. Others are hashed, and checked
-//! against the manifest's digest if it has one. Memory: at most [`WINDOW_BYTES`] of prefetched first parts, plus three
-//! parts of [`PART`] per library thread (one per CPU).
+//! Files that the parent snapshot has are skipped. Others are hashed, and checked against the manifest's digest if it has
+//! one. The library leaves out a file whose reader fails. Memory: [`WINDOW_BYTES`] of prefetched first parts by their
+//! listed sizes, plus three parts of [`PART`] per library thread (one per CPU).
 
 use std::collections::VecDeque;
-use std::io::{self, Cursor, Read};
+use std::io::{self, Read};
 use std::iter::Peekable;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::{Buf as _, Bytes};
-use fluvial_base::manifest::{Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root};
+use fluvial_base::file_report::{Reason, ReportedFile, Summary};
+use fluvial_base::manifest::{Built, DIRECTORY_MODE, Digest, Entry, RelativePath};
+use fluvial_transfer::backend::{Detail, written_mode};
 use fluvial_transfer::listing::{Listed, Listing, OpenMount};
 use fluvial_transfer::{BlockStore, TransferError};
 use rustic_core::repofile::{Metadata, Node, NodeType};
@@ -20,14 +22,15 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::BackupError;
-use crate::digests::Digests;
+use crate::catalog::{self, CatalogFile};
 use crate::entry::{Dataset, FORMAT};
 use crate::meter::Meter;
+use crate::prefetch::{PART, ParentFile, Prefetch, file_problem, read_part, revision};
 use crate::stop::Stop;
 use crate::tree::{mode_to_restic, time_to_restic};
 
-/// Bytes per backend request.
-const PART: u64 = 4 << 20;
+/// Saved entries that are recorded in one transaction.
+const BATCH: usize = 1000;
 /// Readahead depth per file, in parts.
 const READAHEAD_DEPTH: usize = 2;
 /// Bytes of first parts that are fetched ahead, over all files.
@@ -38,53 +41,112 @@ const WINDOW_FILES: usize = 64;
 /// A path-ordered stream of previously known file metadata.
 pub(crate) type KnownFiles<T> = Peekable<Box<dyn Iterator<Item = Result<(RelativePath, T), BackupError>> + Send>>;
 
-/// Size, time and digest of a file in the parent snapshot.
-pub(crate) type ParentFile = (u64, i64, Option<Digest>);
-
-/// What the threads of one backup share.
-pub(crate) struct Shared {
+/// What all passes of one backup work with.
+pub(crate) struct Backup {
     pub(crate) handle: Handle,
     pub(crate) mounts: Vec<OpenMount>,
-    pub(crate) digests: Digests,
+    /// What to save, and the report.
+    pub(crate) listing: Listing,
+    /// The listing is that of a version, whose files must not change.
+    pub(crate) is_pinned: bool,
+    pub(crate) dataset: Dataset,
+    /// The catalog objects.
+    pub(crate) objects: serde_json::Value,
+    pub(crate) blocks: BlockStore,
+    pub(crate) scratch: PathBuf,
     pub(crate) meter: Arc<Meter>,
     pub(crate) stop: Stop,
-    /// The number of files yielded but not yet finished.
-    pub(crate) pending: Mutex<u64>,
-    pub(crate) none_pending: Condvar,
 }
 
-impl Shared {
-    /// Waits until every file that was yielded has been read or left out as unchanged.
-    pub(crate) fn wait(&self) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        while *pending > 0 {
-            pending = self.none_pending.wait(pending).unwrap_or_else(PoisonError::into_inner);
-        }
+/// What the threads of one pass over the listing share.
+pub(crate) struct Pass {
+    backup: Arc<Backup>,
+    /// The entries of the draft as they were read, with digests.
+    pub(crate) saved: Listing,
+    /// Set once every file has been read.
+    pub(crate) outcome: OnceLock<Outcome>,
+    tally: Mutex<Tally>,
+    none_pending: Condvar,
+}
+
+#[derive(Default)]
+struct Tally {
+    /// The number of files yielded but not yet finished.
+    pending: u64,
+    unrecorded: Vec<Listed>,
+    was_interrupted: bool,
+}
+
+/// What a pass has put in its draft.
+#[derive(Clone)]
+pub(crate) struct Outcome {
+    pub(crate) built: Built,
+    pub(crate) report: Summary,
+    pub(crate) catalog_files: u64,
+    /// A file changed after the library had begun with it. Only another pass can try it again.
+    pub(crate) was_interrupted: bool,
+}
+
+impl Pass {
+    pub(crate) fn new(backup: Arc<Backup>, number: u32) -> Result<Self, BackupError> {
+        let saved = Listing::create(&backup.scratch.join(format!("saved-{number}")))?;
+        Ok(Self { backup, saved, outcome: OnceLock::new(), tally: Mutex::default(), none_pending: Condvar::new() })
     }
 
-    fn count(&self, more: bool) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        if more {
-            *pending += 1;
-        } else {
-            *pending -= 1;
-            self.none_pending.notify_all();
-        }
+    fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks for a part of a file.
-    fn fetch(&self, row: &Listed, offset: u64) -> JoinHandle<Result<Bytes, TransferError>> {
-        let mount = &self.mounts[row.mount];
-        let (backend, tag) = (mount.backend.clone(), row.tag.clone());
-        let path = row.path.strip_prefix(&mount.path).unwrap_or_else(|| row.path.clone());
-        let length = size_of(&row.entry).saturating_sub(offset).min(PART);
-        self.handle.spawn(async move {
-            backend.read(&path, Some(&tag), offset, length).await.map_err(|error| match error {
-                // The file was there when the source was listed.
-                TransferError::NotFound { backend, path, .. } => TransferError::Changed { backend, path },
-                error => error,
-            })
-        })
+    /// Records an entry of the draft.
+    fn record(&self, mut row: Listed, digest: Option<Digest>) -> Result<(), TransferError> {
+        if let Entry::File(file) = &mut row.entry {
+            file.digest = digest;
+        }
+        let mut tally = self.tally();
+        tally.unrecorded.push(row);
+        if tally.unrecorded.len() < BATCH { Ok(()) } else { self.saved.put(&std::mem::take(&mut tally.unrecorded)) }
+    }
+
+    /// Reports an error that concerns only this path, and returns any other.
+    fn report(&self, path: &RelativePath, error: TransferError) -> Result<Reason, TransferError> {
+        let (reason, message) = file_problem(error, self.backup.is_pinned)?;
+        self.backup.listing.report(&ReportedFile::new(path, reason, message))?;
+        Ok(reason)
+    }
+
+    /// Waits for every file that was yielded, and writes the catalog files.
+    fn finish(&self) -> Result<Vec<CatalogFile>, BackupError> {
+        let Backup { listing, blocks, dataset, objects, scratch, .. } = &*self.backup;
+        let idle = self.none_pending.wait_while(self.tally(), |tally| tally.pending > 0);
+        let tally = std::mem::take(&mut *idle.unwrap_or_else(PoisonError::into_inner));
+        self.saved.put(&tally.unrecorded)?;
+        let (built, report) = (self.saved.build(blocks, |row| Ok(row.entry))?, listing.store_report(blocks)?);
+        let entry = crate::entry::Entry {
+            format: FORMAT,
+            dataset: dataset.clone(),
+            root: built.root.to_string(),
+            totals: built.totals,
+            catalog: objects.clone(),
+        };
+        let files = catalog::write(scratch, &entry, built.root, &report, blocks)?;
+        let catalog_files = files.len() as u64;
+        let _ = self.outcome.set(Outcome { built, report, catalog_files, was_interrupted: tally.was_interrupted });
+        Ok(files)
+    }
+}
+
+/// A task that is aborted when dropped.
+struct Task<T>(JoinHandle<T>);
+
+impl<T> Task<T> {
+    fn wait(mut self, handle: &Handle) -> Result<T, TransferError> {
+        handle.block_on(&mut self.0).map_err(|_| TransferError::Cancelled { op: "read" })
+    }
+}
+
+impl<T> Drop for Task<T> {
+    fn drop(&mut self) {
+        self.0.abort();
     }
 }
 
@@ -92,7 +154,7 @@ fn size_of(entry: &Entry) -> u64 {
     entry.totals().bytes
 }
 
-/// The source of one backup. Its entries can be iterated once.
+/// The source of one pass. Its entries can be iterated once.
 pub(crate) struct Source {
     pub(crate) entries: Mutex<Option<Entries>>,
 }
@@ -112,152 +174,152 @@ impl ReadSource for Source {
 
 /// The entries: directories above the files, the files, the catalog entry.
 pub(crate) struct Entries {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) dataset: Dataset,
-    pub(crate) catalog: Arc<Catalog>,
-    pub(crate) manifest: Option<KnownFiles<Entry>>,
-    pub(crate) parent: Option<KnownFiles<ParentFile>>,
-    pub(crate) began: jiff::Timestamp,
+    pass: Arc<Pass>,
+    parent: Option<KnownFiles<ParentFile>>,
+    /// What the previous pass saved. It stays as it is.
+    earlier: Option<Listing>,
+    began: jiff::Timestamp,
     page: VecDeque<Listed>,
     last: Option<RelativePath>,
-    files: u64,
-    window: VecDeque<(u64, ReadSourceEntry<Opened>)>,
+    /// Prefetches, with the bytes that each counts for in `ahead`.
+    window: VecDeque<(u64, Task<Prefetched>)>,
     ahead: u64,
     state: State,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+type Prefetched = (Prefetch, Result<Option<Bytes>, TransferError>);
+
 enum State {
     Top,
     Files,
-    Ended,
+    Finishing,
+    Catalog(std::vec::IntoIter<CatalogFile>),
 }
 
 impl Entries {
-    pub(crate) fn new(
-        shared: Arc<Shared>,
-        dataset: Dataset,
-        catalog: Arc<Catalog>,
-        manifest: Option<KnownFiles<Entry>>,
-        parent: Option<KnownFiles<ParentFile>>,
-    ) -> Self {
+    pub(crate) fn new(pass: Arc<Pass>, parent: Option<KnownFiles<ParentFile>>, earlier: Option<Listing>) -> Self {
         Self {
-            shared,
-            dataset,
-            catalog,
-            manifest,
+            pass,
             parent,
+            earlier,
             began: jiff::Timestamp::now(),
             page: VecDeque::new(),
             last: None,
-            files: 0,
             window: VecDeque::new(),
             ahead: 0,
             state: State::Top,
         }
     }
 
+    fn step(&mut self) -> Result<Option<ReadSourceEntry<Opened>>, BackupError> {
+        let backup = self.pass.backup.clone();
+        while !backup.stop.stopped() {
+            match &mut self.state {
+                State::Top => {
+                    let mode = backup.handle.block_on(fluvial_transfer::listing::top_mode(&backup.mounts))?;
+                    self.state = State::Files;
+                    return Ok(Some(directory(backup.dataset.files(), mode.unwrap_or(DIRECTORY_MODE))));
+                }
+                State::Files => {
+                    self.fill()?;
+                    let Some((ahead, task)) = self.window.pop_front() else {
+                        // The library looks one entry ahead: it begins with the last file only once it has this.
+                        self.state = State::Finishing;
+                        return Ok(Some(directory(backup.dataset.catalog(), DIRECTORY_MODE)));
+                    };
+                    self.ahead -= ahead;
+                    if let Some(entry) = self.entry(task.wait(&backup.handle)?)? {
+                        return Ok(Some(entry));
+                    }
+                }
+                State::Finishing => self.state = State::Catalog(self.pass.finish()?.into_iter()),
+                State::Catalog(files) => {
+                    let Some(CatalogFile { name, size, contents }) = files.next() else { break };
+                    let meta = file_metadata(size, 0o644, Some(self.began));
+                    let entry = node(backup.dataset.catalog().join(name), NodeType::File, meta);
+                    return Ok(Some(ReadSourceEntry { open: Some(Opened::Catalog(contents)), ..entry }));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// Fetches ahead until the window is full or everything is in it.
     fn fill(&mut self) -> Result<(), BackupError> {
-        if self.state == State::Top {
-            let mode = self.shared.handle.block_on(fluvial_transfer::listing::top_mode(&self.shared.mounts))?;
-            self.window.push_back((0, directory(self.dataset.files(), mode.unwrap_or(DIRECTORY_MODE))));
-            self.state = State::Files;
-        }
-        while self.state == State::Files && self.window.len() < WINDOW_FILES && self.ahead < WINDOW_BYTES {
+        let Backup { listing, mounts, handle, is_pinned, .. } = &*self.pass.backup;
+        while self.window.len() < WINDOW_FILES && self.ahead < WINDOW_BYTES {
             if self.page.is_empty() {
-                self.page = self.catalog.listing.page(self.last.as_ref())?.into();
+                self.page = listing.page(self.last.as_ref())?.into();
                 self.last = self.page.back().map(|row| row.path.clone()).or(self.last.take());
             }
-            match self.page.pop_front() {
-                Some(row) => {
-                    let (ahead, entry) = self.entry(row)?;
-                    self.ahead += ahead;
-                    self.window.push_back((ahead, entry));
-                }
-                None => {
-                    self.state = State::Ended;
-                    self.catalog()?;
+            let Some(row) = self.page.pop_front() else { break };
+            let saved = self.earlier.as_ref().map(|earlier| earlier.get(&row.path)).transpose()?.flatten();
+            let mount = mounts[row.mount].clone();
+            let needs_lookup = !is_pinned && saved.is_none() && mount.backend.source_detail() == Detail::Tags;
+            let row = saved.unwrap_or(row);
+            let parent = advance(&mut self.parent, &row.path)?;
+            let is_known =
+                |parent: ParentFile| parent.is_unchanged(&row) || (needs_lookup && parent.has_contents_of(&row));
+            let is_known = parent.is_some_and(is_known);
+            if !row.entry.is_directory() {
+                match listing.reported(&row.path)? {
+                    Some(Reason::Unreadable | Reason::Archived) if !is_known => continue,
+                    Some(Reason::Unsupported) | None => {}
+                    Some(_) => listing.clear_report(&row.path)?,
                 }
             }
+            let ahead = if is_known { 0 } else { size_of(&row.entry).min(PART) };
+            let mut prefetch = Prefetch { mount, row, parent, needs_lookup, is_pinned: *is_pinned };
+            let task = handle.spawn(async move {
+                let first = prefetch.run().await;
+                (prefetch, first)
+            });
+            self.ahead += ahead;
+            self.window.push_back((ahead, Task(task)));
         }
         Ok(())
     }
 
-    fn entry(&mut self, row: Listed) -> Result<(u64, ReadSourceEntry<Opened>), BackupError> {
-        let path = self.dataset.files().join(row.path.as_str());
-        let file = match &row.entry {
-            Entry::Directory { mode } => return Ok((0, directory(path, *mode))),
+    /// The entry for the library; `None` if it is left out.
+    fn entry(&self, prefetched: Prefetched) -> Result<Option<ReadSourceEntry<Opened>>, BackupError> {
+        let (Prefetch { mut row, parent, .. }, first) = prefetched;
+        let first = match first {
+            Ok(first) => first,
+            Err(error) => {
+                self.pass.report(&row.path, error)?;
+                if !row.entry.is_directory() {
+                    return Ok(None);
+                }
+                // Its mode is unknown, and rights never widen.
+                row.entry = Entry::Directory { mode: 0o700 };
+                None
+            }
+        };
+        let path = self.pass.backup.dataset.files().join(row.path.as_str());
+        let unchanged = parent.filter(|parent| parent.is_unchanged(&row));
+        let entry = match &mut row.entry {
+            Entry::Directory { mode } => directory(path, *mode),
             Entry::Symlink { target } => {
-                self.shared.meter.file_done();
-                return Ok((
-                    0,
-                    node(
-                        path,
-                        NodeType::from_link(Path::new(target)),
-                        Metadata { mode: Some(0o777), ..Default::default() },
-                    ),
-                ));
+                self.pass.backup.meter.file_done();
+                node(path, NodeType::from_link(Path::new(target)), Metadata { mode: Some(0o777), ..Default::default() })
             }
-            Entry::File(file) => *file,
+            Entry::File(file) => {
+                // A snapshot has no owners, so restic gives the file to root.
+                file.mode = written_mode(file.mode);
+                let meta = Metadata {
+                    // The library reads a file unless its size, mtime and ctime are the parent's.
+                    ctime: unchanged.map_or(Some(self.began), |parent| parent.ctime),
+                    inode: revision(&row.tag),
+                    ..file_metadata(file.size, file.mode, time_to_restic(file.mtime_ns))
+                };
+                self.pass.tally().pending += 1;
+                let unchanged = unchanged.and_then(|parent| parent.digest);
+                let open = Some(Opened::File(Box::new(Pending { pass: self.pass.clone(), row, unchanged, first })));
+                return Ok(Some(ReadSourceEntry { open, ..node(path, NodeType::File, meta) }));
+            }
         };
-        let number = self.files;
-        self.files += 1;
-        let expected = match advance(&mut self.manifest, &row.path)? {
-            Some(Entry::File(File { digest, .. })) => digest,
-            _ => None,
-        };
-        let before = advance(&mut self.parent, &row.path)?
-            .filter(|(size, time, _)| (*size, *time) == (file.size, file.mtime_ns));
-        let known = before.and_then(|(_, _, digest)| digest);
-        let unchanged = known.filter(|known| expected.is_none_or(|expected| expected == *known));
-        if let Some(digest) = unchanged {
-            self.shared.digests.set(number, &digest)?;
-        }
-        let time = time_to_restic(file.mtime_ns);
-        // The library also compares ctime, so change it to force a read when the content may differ despite equal size
-        // and mtime.
-        let changed = if before.is_some() && unchanged.is_none() { Some(self.began) } else { time };
-        let meta = Metadata {
-            mode: Some(mode_to_restic(file.mode)),
-            mtime: time,
-            atime: time,
-            ctime: changed,
-            size: file.size,
-            links: 1,
-            ..Metadata::default()
-        };
-        let first = (unchanged.is_none() && file.size > 0).then(|| self.shared.fetch(&row, 0));
-        let ahead = if first.is_some() { file.size.min(PART) } else { 0 };
-        self.shared.count(true);
-        let file = Pending { shared: self.shared.clone(), row, number, expected, first, opened: false };
-        let mut entry = node(path, NodeType::File, meta);
-        entry.open = Some(Opened::File(Box::new(file)));
-        Ok((ahead, entry))
-    }
-
-    fn catalog(&mut self) -> Result<(), BackupError> {
-        let folder = self.dataset.catalog();
-        self.window.push_back((0, directory(folder.clone(), DIRECTORY_MODE)));
-        for (name, size, opened) in [
-            ("dataset.json", self.catalog.entry_size()?, Opened::Entry(self.catalog.clone())),
-            ("digests", self.catalog.digests_size(), Opened::Digests(self.catalog.clone())),
-        ] {
-            let time = Some(self.began);
-            let meta = Metadata {
-                mode: Some(0o644),
-                mtime: time,
-                atime: time,
-                ctime: time,
-                size,
-                links: 1,
-                ..Metadata::default()
-            };
-            let mut entry = node(folder.join(name), NodeType::File, meta);
-            entry.open = Some(opened);
-            self.window.push_back((0, entry));
-        }
-        Ok(())
+        self.pass.record(row, None)?;
+        Ok(Some(entry))
     }
 }
 
@@ -265,17 +327,13 @@ impl Iterator for Entries {
     type Item = RusticResult<ReadSourceEntry<Opened>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.shared.stop.stopped() {
-            return None;
-        }
-        if let Err(error) = self.fill() {
-            self.shared.stop.fail(error);
-            return None;
-        }
-        let (ahead, entry) = self.window.pop_front()?;
-        self.ahead -= ahead;
-        Some(Ok(entry))
+        self.step().map_err(|error| self.pass.backup.stop.fail(error)).ok()?.map(Ok)
     }
+}
+
+fn file_metadata(size: u64, mode: u32, time: Option<jiff::Timestamp>) -> Metadata {
+    let mode = Some(mode_to_restic(mode));
+    Metadata { mode, mtime: time, atime: time, ctime: time, size, links: 1, ..Metadata::default() }
 }
 
 /// Advances the stream to `path` and returns its value, if any.
@@ -309,58 +367,47 @@ fn directory(path: PathBuf, mode: u32) -> ReadSourceEntry<Opened> {
 /// What an entry is read from.
 pub(crate) enum Opened {
     File(Box<Pending>),
-    Entry(Arc<Catalog>),
-    Digests(Arc<Catalog>),
+    Catalog(std::fs::File),
 }
 
 impl ReadSourceOpen for Opened {
     type Reader = Box<dyn Read + Send>;
 
     fn open(self) -> RusticResult<Self::Reader> {
-        let convert_error = |catalog: &Catalog, result: Result<Box<dyn Read + Send>, BackupError>| {
-            result.map_err(|error| {
-                catalog.shared.stop.fail(error);
-                Stop::placeholder_error()
-            })
-        };
         match self {
             Self::File(file) => Ok(Box::new(FileReader::new(file))),
-            Self::Entry(catalog) => convert_error(&catalog, catalog.read_entry()),
-            Self::Digests(catalog) => convert_error(&catalog, catalog.clone().read_digests()),
+            Self::Catalog(file) => Ok(Box::new(file)),
         }
     }
 }
 
 /// A yielded file. If it is dropped unopened, the library found it unchanged.
 pub(crate) struct Pending {
-    shared: Arc<Shared>,
+    pass: Arc<Pass>,
     row: Listed,
-    number: u64,
-    expected: Option<Digest>,
-    first: Option<JoinHandle<Result<Bytes, TransferError>>>,
-    opened: bool,
+    /// The digest in the parent snapshot, until the file is opened.
+    unchanged: Option<Digest>,
+    first: Option<Bytes>,
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        if let Some(first) = self.first.take() {
-            first.abort();
+        if self.unchanged.is_some() {
+            self.pass.backup.meter.unchanged(size_of(&self.row.entry));
+            if let Err(error) = self.pass.record(self.row.clone(), self.unchanged) {
+                self.pass.backup.stop.fail(error.into());
+            }
         }
-        if !self.opened {
-            self.shared.meter.unchanged(size_of(&self.row.entry));
-        }
-        self.shared.count(false);
+        self.pass.tally().pending -= 1;
+        self.pass.none_pending.notify_all();
     }
 }
 
 /// Reads a file by parts.
 struct FileReader {
     file: Box<Pending>,
-    size: u64,
-    /// Bytes requested and, in `received_bytes`, received.
     requested_bytes: u64,
-    received_bytes: u64,
-    parts: VecDeque<JoinHandle<Result<Bytes, TransferError>>>,
+    parts: VecDeque<Task<Result<Bytes, TransferError>>>,
     part: Bytes,
     hasher: blake3::Hasher,
     done: bool,
@@ -368,61 +415,56 @@ struct FileReader {
 
 impl FileReader {
     fn new(mut file: Box<Pending>) -> Self {
-        file.opened = true;
-        let size = size_of(&file.row.entry);
-        let parts: VecDeque<_> = file.first.take().into_iter().collect();
-        let requested_bytes = if parts.is_empty() { 0 } else { size.min(PART) };
-        Self {
-            file,
-            size,
-            requested_bytes,
-            received_bytes: 0,
-            parts,
-            part: Bytes::new(),
-            hasher: blake3::Hasher::new(),
-            done: false,
-        }
+        file.unchanged = None;
+        let requested_bytes = if file.first.is_some() { PART } else { 0 };
+        let hasher = blake3::Hasher::new();
+        Self { file, requested_bytes, parts: VecDeque::new(), part: Bytes::new(), hasher, done: false }
     }
 
     /// The next part; empty at the end.
-    fn next(&mut self) -> Result<Bytes, BackupError> {
-        let shared = self.file.shared.clone();
-        while self.parts.len() <= READAHEAD_DEPTH && self.requested_bytes < self.size {
-            self.parts.push_back(shared.fetch(&self.file.row, self.requested_bytes));
-            self.requested_bytes = self.size.min(self.requested_bytes + PART);
+    fn next(&mut self) -> Result<Bytes, TransferError> {
+        let Pending { pass, row, first, .. } = &mut *self.file;
+        let Backup { mounts, handle, meter, .. } = &*pass.backup;
+        while self.parts.len() + usize::from(first.is_some()) <= READAHEAD_DEPTH
+            && self.requested_bytes < size_of(&row.entry)
+        {
+            let (mount, row, offset) = (mounts[row.mount].clone(), row.clone(), self.requested_bytes);
+            self.parts.push_back(Task(handle.spawn(async move { read_part(&mount, &row, offset).await })));
+            self.requested_bytes += PART;
         }
-        let Some(part) = self.parts.pop_front() else {
-            self.finish()?;
-            return Ok(Bytes::new());
+        let part = match first.take() {
+            Some(part) => part,
+            None => self.parts.pop_front().map_or(Ok(Bytes::new()), |part| part.wait(handle)?)?,
         };
-        let cancelled = |_| TransferError::Cancelled { op: "read" };
-        let part = shared.handle.block_on(part).map_err(cancelled)??;
-        let expected = (self.size - self.received_bytes).min(PART);
-        if part.len() as u64 != expected {
-            let backend = shared.mounts[self.file.row.mount].backend.name().to_owned();
-            return Err(TransferError::Changed { backend, path: self.file.row.path.to_string() }.into());
-        }
         self.hasher.update(&part);
-        self.received_bytes += expected;
-        shared.meter.read(expected);
-        if self.received_bytes == self.size {
+        meter.read(part.len() as u64);
+        if self.parts.is_empty() {
             self.finish()?;
         }
         Ok(part)
     }
 
     /// Records the digest at end of file, failing if it differs from the manifest's.
-    fn finish(&mut self) -> Result<(), BackupError> {
+    fn finish(&mut self) -> Result<(), TransferError> {
         if std::mem::replace(&mut self.done, true) {
             return Ok(());
         }
+        let Pending { pass, row, .. } = &*self.file;
         let digest = Digest::from_bytes(*self.hasher.finalize().as_bytes());
-        if self.file.expected.is_some_and(|expected| expected != digest) {
-            return Err(TransferError::SourceDiffers { paths: vec![self.file.row.path.clone()] }.into());
+        if row.entry.digest().is_some_and(|expected| expected != digest) {
+            return Err(TransferError::SourceDiffers { paths: vec![row.path.clone()] });
         }
-        self.file.shared.digests.set(self.file.number, &digest)?;
-        self.file.shared.meter.file_done();
-        Ok(())
+        pass.backup.meter.file_done();
+        pass.record(row.clone(), Some(digest))
+    }
+
+    /// Reports the file, or stops the backup if the error concerns more.
+    fn fail(&self, error: TransferError) {
+        let Pending { pass, row, .. } = &*self.file;
+        match pass.report(&row.path, error) {
+            Ok(reason) => pass.tally().was_interrupted |= reason == Reason::Changing,
+            Err(error) => pass.backup.stop.fail(error.into()),
+        }
     }
 }
 
@@ -433,11 +475,11 @@ impl Read for FileReader {
         let mut filled = 0;
         while filled < buffer.len() {
             if self.part.is_empty() {
-                if self.file.shared.stop.stopped() {
+                if self.file.pass.backup.stop.stopped() {
                     return Err(io::Error::other("the operation has stopped"));
                 }
                 self.part = self.next().map_err(|error| {
-                    self.file.shared.stop.fail(error);
+                    self.fail(error);
                     io::Error::other("the file cannot be read; the reason is reported separately")
                 })?;
                 if self.part.is_empty() {
@@ -450,85 +492,5 @@ impl Read for FileReader {
             filled += length;
         }
         Ok(filled)
-    }
-}
-
-/// Builds the catalog entry, which is complete only after every file is read.
-pub(crate) struct Catalog {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) listing: Listing,
-
-    pub(crate) blocks: BlockStore,
-    /// The manifest without digests.
-    pub(crate) bare: Built,
-    pub(crate) dataset: Dataset,
-    pub(crate) objects: serde_json::Value,
-    pub(crate) built: OnceLock<Built>,
-}
-
-impl Catalog {
-    pub(crate) fn text(&self, root: Root) -> Result<Vec<u8>, BackupError> {
-        let entry = crate::entry::Entry {
-            format: FORMAT,
-            dataset: self.dataset.clone(),
-            root: root.to_string(),
-            totals: self.bare.totals,
-            catalog: self.objects.clone(),
-        };
-        serde_json::to_vec_pretty(&entry).map_err(|error| TransferError::Build { why: error.to_string() }.into())
-    }
-
-    /// The entry's size, known in advance because all roots have the same length.
-    pub(crate) fn entry_size(&self) -> Result<u64, BackupError> {
-        Ok(self.text(self.bare.root)?.len() as u64)
-    }
-
-    pub(crate) fn digests_size(&self) -> u64 {
-        self.shared.digests.size()
-    }
-
-    /// Waits for all files, checks that the source is unchanged, and returns the entry.
-    pub(crate) fn read_entry(&self) -> Result<Box<dyn Read + Send>, BackupError> {
-        self.shared.wait();
-        if self.shared.stop.stopped() {
-            return Err(TransferError::Cancelled { op: "back up" }.into());
-        }
-        let mut number = 0;
-        let built = self.listing.build(&self.blocks, |row| {
-            let Entry::File(file) = row.entry else { return Ok(row.entry) };
-            let digest = self.shared.digests.get(number).ok().flatten();
-            number += 1;
-            let why =
-                || TransferError::Build { why: format!("{:?} has no digest after it was read", row.path.as_str()) };
-            Ok(Entry::File(File { digest: Some(digest.ok_or_else(why)?), ..file }))
-        })?;
-        let text = self.text(built.root)?;
-        let _ = self.built.set(built);
-        Ok(Box::new(Cursor::new(text)))
-    }
-
-    /// Waits for all files.
-    pub(crate) fn read_digests(self: Arc<Self>) -> Result<Box<dyn Read + Send>, BackupError> {
-        self.shared.wait();
-        Ok(Box::new(DigestReader { catalog: self, offset: 0 }))
-    }
-}
-
-struct DigestReader {
-    catalog: Arc<Catalog>,
-    offset: u64,
-}
-
-impl Read for DigestReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let rest = self.catalog.digests_size() - self.offset;
-        let length = usize::try_from(rest).unwrap_or(usize::MAX).min(buffer.len());
-        let read = self.catalog.shared.digests.read_at(&mut buffer[..length], self.offset);
-        read.inspect_err(|error| {
-            let error = io::Error::new(error.kind(), error.to_string());
-            self.catalog.shared.stop.fail(BackupError::file("read digests", Path::new("digests"), error));
-        })?;
-        self.offset += length as u64;
-        Ok(length)
     }
 }

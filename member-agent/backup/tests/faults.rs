@@ -150,19 +150,15 @@ async fn unexpectedly_empty_source_leaves_no_snapshot_and_no_listing() {
 }
 
 #[tokio::test]
-async fn file_deleted_during_a_backup_fails_only_that_attempt() {
+async fn retention_forgets_nothing_if_a_snapshot_that_stays_lacks_data() {
     let bench = Bench::new().await;
-    let source = bench.path("source");
-    (0..1000).for_each(|number| fs::write(source.join(format!("f{number:04}")), "1").unwrap());
-    let meter = Arc::new(fluvial_backup::Meter::default());
-    let delete_once_listed = async {
-        // Reads take turns with this loop on the runtime's only thread, so the last file is still unread.
-        while meter.now()[2] == 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        fs::remove_file(source.join("f0999")).unwrap();
-    };
-    let saving = save(bench.job(&source), &bench.blocks, meter.clone(), CancellationToken::new());
-    let error = tokio::join!(saving, delete_once_listed).0.unwrap_err();
-    assert!(error.is_transient() && error.to_string().contains("f0999"), "{error}");
+    for size in [10, 1 << 20] {
+        fs::write(bench.path("source/f"), noise(1, size)).unwrap();
+        bench.save(&bench.path("source")).await.unwrap();
+    }
+    let packs = files_below(&bench.path("repository/data"));
+    fs::remove_file(packs.iter().max_by_key(|pack| pack.metadata().unwrap().len()).unwrap()).unwrap();
+    let retention = Retention { last: Some(1), ..Retention::default() };
+    bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap_err();
+    assert_eq!(files_below(&bench.path("repository/snapshots")).len(), 2);
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use fluvial_backup::{BackupError, Retention};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath, TreeBuilder};
 use fluvial_transfer::{Location, TransferError};
 
 use crate::support::{Bench, describe, files_below, make_tree, noise, restic};
@@ -213,4 +214,33 @@ async fn a_snapshot_of_a_relative_path_is_restored() {
         bench.restore(id, summary["snapshot_id"].as_str().unwrap(), &[]).await.unwrap();
         assert_eq!(describe(&bench.path(id)), describe(&bench.path("source")), "{typed}");
     }
+}
+
+#[tokio::test]
+async fn no_restore_gives_a_setuid_or_setgid_file() {
+    let bench = Bench::new().await;
+    let mode = |path| bench.path(path).metadata().unwrap().permissions().mode() & 0o7777;
+    fs::write(bench.path("source/tool"), "1").unwrap();
+    fs::set_permissions(bench.path("source/tool"), fs::Permissions::from_mode(0o6755)).unwrap();
+    bench.save(&bench.path("source")).await.unwrap();
+    bench.restic(&["restore", "latest", "--target", bench.path("by-restic").to_str().unwrap()]).unwrap();
+    bench.restore("new", "latest", &[]).await.unwrap();
+    assert_eq!([mode("by-restic/team/bert/tool"), mode("new/tool")], [0o755; 2]);
+
+    // An older snapshot has the bits in its tree and in its root.
+    let tool = bench.path("by-restic/team/bert/tool");
+    fs::set_permissions(&tool, fs::Permissions::from_mode(0o6755)).unwrap();
+    fs::File::open(&tool).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    let file = File { size: 1, mtime_ns: 0, mode: 0o6755, digest: Some(Digest::of(b"1")) };
+    let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| bench.blocks.put(&bytes).map(drop));
+    tree.push(&RelativePath::parse("tool").unwrap(), Entry::File(file)).unwrap();
+    let (root, path) = (tree.finish().unwrap().root, bench.path("by-restic/team/bert.fluvial/dataset.json"));
+    let mut entry: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    entry["root"] = root.to_string().into();
+    fs::write(path, entry.to_string()).unwrap();
+    let mut restic = std::process::Command::new("restic");
+    restic.args(["--no-cache", "--repo=../repository", "backup", "--tag=fluvial,dataset:team/bert", "team"]);
+    restic.env("RESTIC_PASSWORD", crate::support::PASSWORD).current_dir(bench.path("by-restic"));
+    assert!(restic.output().unwrap().status.success());
+    assert_eq!((bench.restore("old", "latest", &[]).await.unwrap().copy.root, mode("old/tool")), (root, 0o755));
 }

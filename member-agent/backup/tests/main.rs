@@ -3,4 +3,5 @@
 
 mod faults;
 mod interoperation;
+mod live_sources;
 mod support;

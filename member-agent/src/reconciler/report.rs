@@ -88,6 +88,7 @@ impl From<BackupError> for WorkError {
                 "NotFound"
             }
             BackupError::SourceEmpty => Problem::SOURCE_EMPTY,
+            BackupError::SourceVanished { .. } => Problem::SOURCE_CHANGED,
             BackupError::Version { .. } => "Unsupported",
             BackupError::Locked { .. } | BackupError::LockLost { .. } => "Locked",
             BackupError::Damaged { .. } => "Corrupt",

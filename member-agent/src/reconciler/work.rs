@@ -266,7 +266,7 @@ impl WorkContext {
             }
             Work::Backup(_) => {
                 let progress = self.last_progress(id);
-                Report::Backup(BackupReport { progress, written: None, problem: Some(problem) })
+                Report::Backup(BackupReport { progress, problem: Some(problem), ..BackupReport::default() })
             }
             Work::Repository(work) => Report::Repository(RepositoryReport {
                 request: work.request.clone(),

@@ -237,9 +237,20 @@ fn complete(
     status.root = Some(version.root.clone());
     status.operation.record_progress("CuttingOver", &report.copy.progress, None);
     let id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
-    let message = format!("snapshot {id} is restored and verified");
+    let files = report.copy.result.as_ref().map(|result| result.files.clone()).unwrap_or_default();
+    let (is_incomplete, lacks) = (files.failed > 0, files.line());
+    let mut message = format!("snapshot {id} is restored and verified");
+    if !lacks.is_empty() {
+        message += &format!("; it lacks files: in its backup, {lacks}");
+    }
+    status.operation.report = files.non_empty();
+    let (phase, reason) = if is_incomplete {
+        (OperationPhase::Failed, Problem::INCOMPLETE)
+    } else {
+        (OperationPhase::Complete, "Restored")
+    };
     if spec.directory.is_some() {
-        return Ok(finish(inputs, status, OperationPhase::Complete, "Restored", &message));
+        return Ok(finish(inputs, status, phase, reason, &message));
     }
     let storage = inputs.storages.get(&spec.storage);
     let storage =
@@ -265,6 +276,14 @@ fn complete(
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
             let mut known = dataset.status.take().unwrap_or_default();
+            if is_incomplete && known.homes.iter().any(|other| other.uri != home.uri) {
+                let message = format!(
+                    "snapshot {id} would replace copies of dataset {} that may have the files it lacks: name a complete \
+                     snapshot, a new dataset or a directory; in its backup, {lacks}",
+                    spec.dataset
+                );
+                return Err(("PartOfVersion", message));
+            }
             // A Storage holds one version, so an older home there is removed.
             let others = known.homes.into_iter().filter(|other| other.uri != home.uri);
             let retire = |other: Home| {
@@ -290,7 +309,7 @@ fn complete(
     let restored = dataset.status.get_or_insert_default();
     restored.top_mode = report.top_mode;
     derive_phase_and_sizes(restored, dataset.metadata.generation);
-    let mut next = finish(inputs, status, OperationPhase::Complete, "Restored", &message);
+    let mut next = finish(inputs, status, phase, reason, &message);
     next.dataset = Some(dataset);
     Ok(next)
 }

@@ -5,6 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::desired::{RepositoryTask, RestoreWork};
 use crate::field::FieldErrors;
+use crate::file_report::Summary;
 use crate::kinds::backuprepository::{CHECK_REQUESTED, PRUNE_REQUESTED};
 use crate::kinds::{
     BackupRepositorySpec, ClusterSpec, ClusterStatus, DataBackupSpec, DataRestore, DataRestoreSpec, DatasetSpec,
@@ -164,6 +165,17 @@ fn a_backup_ends_with_its_snapshot_or_with_the_agents_reason() {
     assert_eq!((done.status.operation.phase, done.assignment), (OperationPhase::Complete, None));
     assert_eq!((done.status.bytes_read, done.status.forgotten), (7, 1));
 
+    let mut report =
+        BackupReport::finished(Progress::default(), WrittenSnapshot { files: Some(one_failed()), ..written.clone() });
+    assert_eq!(world.backup(&started, assigned, Some(&report)).status.operation.report, Some(one_failed()));
+    // An older hub does not see the field.
+    for incomplete in [report.incomplete.take(), None] {
+        let done =
+            world.backup(&started, assigned, Some(&BackupReport { incomplete, ..report.clone() })).status.operation;
+        assert_eq!((done.phase, done.reason.as_str()), (OperationPhase::Failed, "Incomplete"));
+        assert!(done.message.starts_with("snapshot ffffffff; 1 failed: cold"), "{}", done.message);
+    }
+
     let damaged = WrittenSnapshot { check_problems: Some(vec!["pack gone".into()]), ..written };
     let report = BackupReport { written: Some(damaged), ..BackupReport::default() };
     let done = world.backup(&started, assigned, Some(&report));
@@ -287,6 +299,24 @@ fn restore_updates_an_existing_dataset_only_if_its_uid_matches() {
             (OperationPhase::Failed, "DatasetNotFound")
         );
     }
+}
+
+fn one_failed() -> Summary {
+    Summary { failed: 1, reasons: [("Archived".into(), 1)].into(), examples: vec!["cold".into()], ..Summary::default() }
+}
+
+#[test]
+fn incomplete_snapshot_is_restored_but_replaces_no_copy() {
+    let world = world("s3://bucket/r", "");
+    let (cluster, work) = world.restore(&restoring("st"), Some(&world.dataset), None, None).assignment.unwrap();
+    let mut report = restored(None);
+    report.copy.result.get_or_insert_default().files = one_failed();
+    let done = world.restore(&restoring("st"), Some(&world.dataset), Some((&cluster, &work)), Some(&report));
+    assert_eq!((done.status.operation.reason.as_str(), done.assignment), ("Incomplete", None));
+    let mut with_copy = done.dataset.unwrap();
+    with_copy.status.as_mut().unwrap().homes[0].uri = "file:///homes/team/d/older".into();
+    let next = world.restore(&restoring("st"), Some(&with_copy), Some((&cluster, &work)), Some(&report));
+    assert_eq!((next.status.operation.reason.as_str(), next.dataset), ("PartOfVersion", None));
 }
 
 #[test]

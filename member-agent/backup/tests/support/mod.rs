@@ -169,7 +169,7 @@ pub fn make_tree(root: &Path) {
         ("Grüße/日本語/ütf", noise(1, 70_000), 0o640),
         ("deep/a/b/c/d/large.bin", noise(2, 9 << 20), 0o444),
         ("deep/a.b/sorts", b"before a/".to_vec(), 0o644),
-        ("deep/a-b", b"and before that".to_vec(), 0o4755),
+        ("deep/a-b", b"and before that".to_vec(), 0o1755),
         ("-rf", b"looks like an option".to_vec(), 0o644),
         ("back\\slash", b"b".to_vec(), 0o644),
     ];

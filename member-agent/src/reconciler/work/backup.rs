@@ -68,47 +68,53 @@ impl WorkContext {
                 }
             }
         };
+        blocks::push_report(&self.link, &self.blocks, &saved.files).await?;
         let mut written = WrittenSnapshot {
             snapshot: snapshot_info(saved.snapshot),
             bytes_read: saved.bytes_read,
+            files: saved.files.non_empty(),
             ..WrittenSnapshot::default()
         };
-        self.prune_and_check(work, repository, &mut written, cancel).await?;
+        self.check_and_prune(work, repository, &mut written, cancel).await?;
         let totals = report::totals(saved.totals);
         let mut progress = progress(&meter, started);
         (progress.files_done, progress.bytes_done) = (totals.files, totals.bytes);
         (progress.files_total, progress.bytes_total) = (totals.files, totals.bytes);
-        Ok(Report::Backup(BackupReport { progress, written: Some(written), problem: None }))
+        Ok(Report::Backup(BackupReport::finished(progress, written)))
     }
 
-    /// Applies retention and checks the repository after a backup. The snapshot is already saved, so failures only add
+    /// Checks the repository and applies retention after a backup. The snapshot is already saved, so failures only add
     /// a remark.
-    async fn prune_and_check(
+    async fn check_and_prune(
         &self,
         work: &BackupWork,
         repository: Target,
         written: &mut WrittenSnapshot,
         cancel: &CancellationToken,
     ) -> Result<(), WorkError> {
+        if work.check {
+            match with_repository(repository.clone(), cancel, |open| open.check(false)).await.map_err(WorkError::from) {
+                Ok(checked) => written.check_problems = Some(checked.problems),
+                Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
+                Err(WorkError::Problem(problem)) => {
+                    written.remark.push_str(&format!("not checked: {}: {}", problem.reason, problem.message));
+                }
+            }
+        }
         if let Some(keep) = work.retention.clone() {
+            if work.check && written.check_problems.as_ref().is_none_or(|problems| !problems.is_empty()) {
+                let separator = if written.remark.is_empty() { "" } else { "; " };
+                written.remark += &format!("{separator}retention was not applied");
+                return Ok(());
+            }
             let dataset = Dataset { namespace: work.dataset.namespace.clone(), name: work.dataset.name.clone() };
             let pruned =
-                with_repository(repository.clone(), cancel, move |open| open.prune(&retention(&keep), Some(&dataset)))
-                    .await;
+                with_repository(repository, cancel, move |open| open.prune(&retention(&keep), Some(&dataset))).await;
             match pruned.map_err(WorkError::from) {
                 Ok(forgotten) => written.forgotten = forgotten as u64,
                 Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
                 Err(WorkError::Problem(problem)) => {
                     written.remark = format!("retention was not applied: {}: {}", problem.reason, problem.message);
-                }
-            }
-        }
-        if work.check {
-            match with_repository(repository, cancel, |open| open.check(false)).await.map_err(WorkError::from) {
-                Ok(checked) => written.check_problems = Some(checked.problems),
-                Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
-                Err(WorkError::Problem(problem)) => {
-                    written.remark.push_str(&format!("not checked: {}: {}", problem.reason, problem.message));
                 }
             }
         }
@@ -146,8 +152,11 @@ impl WorkContext {
         };
         let restored = self.follow_copy(id, generation, changes, copy, unfinished).await?;
         blocks::push(&self.link, &self.blocks, restored.copy.root).await?;
+        blocks::push_report(&self.link, &self.blocks, &restored.lacks).await?;
+        let mut copy = report::copied(&restored.copy, &work.copy.target);
+        copy.result.get_or_insert_default().files = restored.lacks;
         Ok(Report::Restore(RestoreReport {
-            copy: report::copied(&restored.copy, &work.copy.target),
+            copy,
             snapshot: Some(snapshot_info(restored.snapshot)),
             catalog: restored.entry.map(|entry| entry.catalog.to_string()),
             top_mode: restored.top_mode.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
