@@ -17,8 +17,7 @@ fn copies_stay_until_the_source_or_another_copy_is_checked() {
     fs::rename(&source, &retired).unwrap();
     fs::remove_file(mirror.join("3")).unwrap();
 
-    run(api, "delete storage one --remove-copies", 1, "fluvial verify d --storage two");
-    run(api, "verify d --storage two", 1, "it is missing");
+    run(api, "delete storage one --remove-copies", 1, "it is missing");
     run(api, "delete storage one --remove-copies", 1, "no intact copy would stay");
     run(api, "verify d --storage two --repair", 0, "1 repaired");
     run(api, "delete storage one --remove-copies", 0, "removed file://");
@@ -44,4 +43,15 @@ fn a_mirror_that_is_the_source_is_never_removed() {
     assert!(!up.folder().join("two/d/3").exists());
     run(api, "delete storage one", 0, "holds the source of a dataset");
     assert_eq!(["one/d", "one/e"].map(|mirror| tree::difference(&source, &up.folder().join(mirror))), ["", ""]);
+}
+
+#[test]
+fn removal_verifies_the_copy_that_stays_when_the_source_is_retired() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    run(api, "migrate d --to one --wait", 0, "");
+    run(api, "migrate d --to two --wait", 0, "");
+    fs::remove_dir_all(source).unwrap();
+    run(api, "delete storage one --remove-copies", 0, "in two is intact");
+    assert_eq!(states(api), ["two copy Ready"]);
 }

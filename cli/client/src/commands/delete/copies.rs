@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::Dataset;
+use fluvial_api::kinds::{DataMigrate, Dataset, MigrateMode};
 use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -16,7 +16,9 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::commands::progress::Progress;
 use crate::commands::query::QUERY;
+use crate::commands::{migrate, operation};
 use crate::{client, objects, output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -98,7 +100,7 @@ impl CopyOptions {
         }
         let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
         let removing = request_removal(client, target, &copies).await.with_context(not_deleted)?;
-        wait(client, &sql, &removing, timeout).await.with_context(not_deleted)?;
+        wait(client, target, &sql, &removing, timeout).await.with_context(not_deleted)?;
         for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
             eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
         }
@@ -146,17 +148,31 @@ async fn request_removal(client: &Client, target: Target<'_>, copies: &[Row]) ->
     Ok(removing)
 }
 
-async fn wait(client: &Client, sql: &str, removing: &BTreeSet<String>, timeout: Duration) -> Result<()> {
-    let deadline = Instant::now() + timeout;
+async fn wait(
+    client: &Client,
+    target: Target<'_>,
+    sql: &str,
+    removing: &BTreeSet<String>,
+    timeout: Duration,
+) -> Result<()> {
+    let (mut deadline, mut verified) = (Instant::now() + timeout, BTreeSet::new());
     loop {
         let left = list(client, sql).await.context("the removal of its copies continues")?;
-        let Some(Row { namespace, dataset, uri, .. }) = left.iter().find(|copy| removing.contains(&copy.uri)) else {
+        let Some(row @ Row { namespace, dataset, uri, .. }) = left.iter().find(|copy| removing.contains(&copy.uri))
+        else {
             return Ok(());
         };
         // The right to remove copies does not include that to read the dataset.
         let found = objects::require::<Dataset>(client, namespace, dataset).await.ok();
-        if let Some(why) = found.and_then(|found| found.status?.removal?.refusal) {
-            bail!("{} of dataset {dataset} is kept: {}", output::plain(uri), output::plain(&why));
+        let status = found.and_then(|found| found.status).unwrap_or_default();
+        if let Some(why) = status.removal.as_ref().and_then(|removal| removal.refusal.as_ref()) {
+            let kept = format!("{} of dataset {dataset} is kept: {}", output::plain(uri), output::plain(why));
+            let mut others =
+                status.homes.iter().filter(|home| status.is_current(home) && !removing.contains(&home.uri));
+            let other = others.find(|home| verified.insert(home.uri.clone())).context(kept.clone())?;
+            verify(client, row, &other.storage).await.context(kept)?;
+            request_removal(client, target, std::slice::from_ref(row)).await?;
+            deadline = Instant::now() + timeout;
         }
         if Instant::now() >= deadline {
             bail!(
@@ -167,4 +183,15 @@ async fn wait(client: &Client, sql: &str, removing: &BTreeSet<String>, timeout: 
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Has a copy that stays read, so that the hub can rely on it in place of the source.
+async fn verify(client: &Client, Row { namespace, dataset, .. }: &Row, storage: &str) -> Result<()> {
+    eprintln!("verifying the copy of {dataset} in Storage {storage}, which is to stay");
+    let mut request = DataMigrate::new(namespace, "", migrate::spec(dataset, Some(storage), None, MigrateMode::Verify));
+    request.metadata.generate_name = format!("{dataset}-");
+    let (name, _) = operation::make(client, &request).await?;
+    let ended = migrate::follow(client, namespace, &name, operation::DAY, &mut Progress::stderr()).await?;
+    eprintln!("{}", output::plain(&ended.operation.message));
+    Ok(())
 }
