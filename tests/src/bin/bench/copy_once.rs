@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use fluvial_model::manifest::RelativePath;
+use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Progress, SourceMount, copy};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -24,6 +25,9 @@ pub(crate) struct Arguments {
     target: String,
     /// Directory for the journal and blocks.
     state: PathBuf,
+    /// Make a pass over a mirror instead of a new copy.
+    #[arg(long)]
+    mirror: bool,
 }
 
 /// Builds a location, with S3 credentials from the environment.
@@ -41,10 +45,11 @@ pub(crate) fn location(uri: String) -> Result<Location> {
 }
 
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
-    let Arguments { source, target, state } = arguments;
+    let Arguments { source, target, state, mirror } = arguments;
     std::fs::create_dir_all(&state).context("creating the state directory")?;
     let sources = vec![SourceMount { path: RelativePath::root(), location: location(source)? }];
-    let job = CopyJob::new("bench", sources, location(target)?);
+    let mode = if mirror { Mode::Mirror { previous: None, max_delete: None } } else { Mode::Create };
+    let job = CopyJob { mode, ..CopyJob::new("bench", sources, location(target)?) };
     let journal = Journal::open(state.join("journal.db"))?;
     let blocks = BlockStore::open(state.join("blocks"))?;
     let (progress, _) = watch::channel(Progress::default());

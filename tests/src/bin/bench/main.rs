@@ -32,6 +32,7 @@ mod outage;
 mod place;
 mod programs;
 mod rclone;
+mod resync;
 mod side;
 mod size;
 mod transfer;

@@ -18,7 +18,7 @@ use crate::measured::{self, Usage};
 use crate::movers::{CopyTool, CopyTools, End};
 use crate::rclone::Setting;
 use crate::size::Size;
-use crate::{copy_once, programs};
+use crate::{copy_once, programs, resync};
 
 const AREA: &str = "transfer";
 const BUCKET: &str = "bench";
@@ -126,6 +126,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
             peaks.peer.extend(rounds.peer);
         }
     }
+    resync::run(&bench.this, bench.folder.path(), report).await?;
     let highest = |runs: &[Usage]| [runs.iter().map(|run| run.peak_mib).fold(0.0, f64::max)];
     report.add(Case {
         area: AREA,
