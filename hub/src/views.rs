@@ -21,7 +21,7 @@
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`machine`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
-//! | `GET …/namespaces/NS/{datasets,datamigrates,databackups}/NAME/report` | the files that it names ([`report`]) |
+//! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores}/NAME/report` | the files that it names ([`report`]) |
 //!
 //! Invariants: each call needs the permission listed in [`rights`]; a file's bytes belong to the requested version, or
 //! the response is aborted.
@@ -50,6 +50,7 @@ mod tree;
 
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, post};
+use fluvial_model::kinds::{DataBackup, DataRestore};
 
 use self::handler::boxed;
 pub use self::state::{MetricSources, ViewsState};
@@ -93,7 +94,11 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ),
         (
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/databackups/{name}/report",
-            get(boxed(report::of_backup)),
+            get(boxed(report::of_operation::<DataBackup>)),
+        ),
+        (
+            "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/datarestores/{name}/report",
+            get(boxed(report::of_operation::<DataRestore>)),
         ),
     ]
 }

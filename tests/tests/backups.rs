@@ -390,7 +390,8 @@ fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
     let report = api.fluvial(&["op", "report", "lacking", "-o", "csv"]).unwrap();
     assert!(report.contains("secret,Unreadable"), "{report}");
     api.wait_until("backuprepository", "disk", "/status/snapshotCount", |count| *count == 2);
-    is_incomplete(&["restore", "again", "--from=default/d", "--to=homes"]);
+    is_incomplete(&["restore", "again", "--from=default/d", "--to=homes", "--name=partial"]);
+    assert_eq!(api.fluvial(&["op", "report", "partial", "-o", "csv"]).unwrap(), report);
 
     proxy.set(None);
     let status = &backup(api, "d", "disk", "mended")["status"];

@@ -3,7 +3,7 @@
 use axum::extract::{Path, State};
 use axum::response::Response;
 use fluvial_model::file_report::{self, Summary};
-use fluvial_model::kinds::{DataBackup, DataMigrate, Dataset};
+use fluvial_model::kinds::{DataMigrate, Dataset, Operation};
 use fluvial_model::resource::Resource;
 use fluvial_raft::Consistency;
 use serde_json::{Map, Value, json};
@@ -19,9 +19,12 @@ pub(super) async fn of_dataset(State(state): State<ViewsState>, name: Name) -> R
     respond(&state, vec![(None, status.report)]).await
 }
 
-pub(super) async fn of_backup(State(state): State<ViewsState>, name: Name) -> Result<Response, ApiError> {
-    let status = read::<DataBackup>(&state, name).await?.status.unwrap_or_default();
-    respond(&state, vec![(None, status.operation.report)]).await
+pub(super) async fn of_operation<O: Operation>(
+    State(state): State<ViewsState>,
+    name: Name,
+) -> Result<Response, ApiError> {
+    let report = read::<O>(&state, name).await?.operation_status().and_then(|status| status.report.clone());
+    respond(&state, vec![(None, report)]).await
 }
 
 pub(super) async fn of_migration(State(state): State<ViewsState>, name: Name) -> Result<Response, ApiError> {

@@ -92,7 +92,10 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
         ) => Some((Verb::Delete, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
         // A report names files. That of an operation may be of any dataset in its namespace.
-        (&Method::GET | &Method::HEAD, ["apis", DATA_GROUP, _, "namespaces", namespace, resource, name, "report"]) => {
+        (
+            &Method::GET | &Method::HEAD,
+            ["apis", DATA_GROUP | FLUVIAL_GROUP, _, "namespaces", namespace, resource, name, "report"],
+        ) => {
             let name = if *resource == "datasets" { name } else { "" };
             let on = ActionTarget::Resource {
                 group: DATA_GROUP,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_api::display::age;
-use fluvial_api::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, OPERATIONS};
+use fluvial_api::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, OPERATIONS};
 use fluvial_api::resource::{KindInfo, Resource as _};
 use http::Method;
 use jiff::Timestamp;
@@ -177,7 +177,8 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<S
         ))
     });
     let path = |(kind, name)| {
-        let info = [&DataMigrate::INFO, &DataBackup::INFO].into_iter().find(|info| info.kind == kind)?;
+        let info =
+            [&DataMigrate::INFO, &DataBackup::INFO, &DataRestore::INFO].into_iter().find(|info| info.kind == kind)?;
         Some(operation::path(info, namespace, name))
     };
     started.chain([(info.kind, name)]).filter_map(path).collect()

@@ -99,6 +99,13 @@ const LINES: &[Line] = &[
         Open::Authorized,
         404,
     ),
+    (
+        "GET",
+        "{fleet}/namespaces/default/datarestores/none/report",
+        "{fleet}/namespaces/{namespace}/datarestores/{name}/report",
+        Open::Authorized,
+        404,
+    ),
     ("GET", "{dataset}/diff?from=x", "{dataset}/diff", Open::Authorized, 404),
     ("GET", "{dataset}/clusters?machine=x", "{dataset}/clusters", Open::Authorized, 200),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/check", "{fleet}/storages/{name}/check", Open::Authorized, 404),

@@ -144,7 +144,7 @@ class AsyncRun(AsyncResource):
         rows: list[dict[str, str]] = []
         for name in (await self.refresh())._operations():
             rows += await (await self.step(name)).report()
-        if self._kind in (kinds.MIGRATE, kinds.BACKUP):
+        if self._kind in (kinds.MIGRATE, kinds.BACKUP, kinds.RESTORE):
             response = await self._hub.send("GET", f"{self._path}/report")
             rows = [json.loads(line) for line in response.content.splitlines()]
             if rows and "error" in rows[-1]:

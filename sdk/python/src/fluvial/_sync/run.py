@@ -145,7 +145,7 @@ class Run(Resource):
         rows: list[dict[str, str]] = []
         for name in (self.refresh())._operations():
             rows += (self.step(name)).report()
-        if self._kind in (kinds.MIGRATE, kinds.BACKUP):
+        if self._kind in (kinds.MIGRATE, kinds.BACKUP, kinds.RESTORE):
             response = self._hub.send("GET", f"{self._path}/report")
             rows = [json.loads(line) for line in response.content.splitlines()]
             if rows and "error" in rows[-1]:
