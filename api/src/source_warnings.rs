@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::dialect::MAX_WARNINGS;
+use crate::dialect::{UNTRIMMED_PASSWORD, is_ignored};
 use crate::names::printable;
 use crate::uri::Uri;
 
@@ -20,7 +21,7 @@ pub fn warnings(spec: &Value) -> Vec<String> {
         keys.extend(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
     }
     // Dotted names have their warning from `dialect`.
-    keys.retain(|key| *key != "skip_unsupported" && !crate::dialect::is_ignored(key));
+    keys.retain(|key| *key != "skip_unsupported" && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
     let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
     let following = || mounts().filter(|mount| mount["followLinks"] == true);
     let follows = following().next().is_some();
