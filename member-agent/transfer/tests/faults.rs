@@ -235,6 +235,34 @@ async fn constantly_changing_source_fails_naming_the_path() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_never_stops_growing_is_copied_if_it_is_only_appended_to() {
+    use std::os::unix::fs::FileExt as _;
+    for (size, has_header) in [(100, false), (3 << 20, false), (100, true), (3 << 20, true)] {
+        let bench = Bench::new();
+        write(&bench.path("source"), "log", &bytes(1, size), 0o644, 1);
+        let (source, target) = (local(&bench.path("source")), local(&bench.path("mirror")));
+        let log = std::sync::Mutex::new(fs::File::options().write(true).open(bench.path("source/log")).unwrap());
+        let grow: Hook = Box::new(move |_, _| {
+            let log = log.lock().unwrap();
+            let length = log.metadata().unwrap().len();
+            log.write_all_at(b"line\n", length).unwrap();
+            if has_header {
+                log.write_all_at(&length.to_le_bytes(), 0).unwrap();
+            }
+        });
+        let backend = Arc::new(Wrapped::new(source.open().unwrap(), grow, nothing()));
+        let (job, mounts) = (mirror(&source, &target, None), vec![OpenMount { path: RelativePath::root(), backend }]);
+        let report = copy_between(job.clone(), bench.context(), mounts, job.open_target().unwrap()).await.unwrap();
+        let is_prefix =
+            |copied: Vec<u8>| copied.len() > size && fs::read(bench.path("source/log")).unwrap().starts_with(&copied);
+        assert_eq!(fs::read(bench.path("mirror/log")).ok().map(is_prefix), (!has_header).then_some(true));
+        assert_eq!(report.is_complete(), !has_header);
+        copy(job, bench.context()).await.unwrap();
+        assert_same(&bench.path("source"), &bench.path("mirror"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn files_may_vanish_during_a_copy_but_not_most_of_them() {
     for (vanishing, fails) in [(2, false), (6, true)] {
         let bench = Bench::new();

@@ -15,6 +15,8 @@ use fluvial_transfer::{CopyJob, CopyReport, Location, ScanHistory, Verify, copy,
 use tokio_util::sync::CancellationToken;
 
 use crate::support::azurite::Azurite;
+use crate::support::gcs::Gcs;
+use crate::support::oss::Oss;
 use crate::support::proxy::{Act, Proxy};
 use crate::support::*;
 
@@ -58,7 +60,14 @@ fn counts(report: &CopyReport) -> [u64; 5] {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
     let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
-    for target in [local(&disk.path("mirror")), minio.location("mirror"), azurite.location("mirror")] {
+    let (gcs, oss) = (Gcs::start(), Oss::start(None));
+    let buckets = [
+        minio.location("mirror"),
+        azurite.location("mirror"),
+        gcs.location_at(gcs.port, "mirror"),
+        oss.location_at(oss.port, "mirror"),
+    ];
+    for target in buckets.into_iter().chain([local(&disk.path("mirror"))]) {
         let (bench, none) = (Bench::new(), Attributes::default());
         let (root, source) = (bench.path("source"), local(&bench.path("source")));
         for name in ["same", "edited", "gone", "taken", "old/small", "single"] {

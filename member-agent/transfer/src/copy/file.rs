@@ -15,7 +15,7 @@ use super::job::Mode;
 use super::reuse::Candidates;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
-use crate::backend::{Attributes, Detail, Found, Written};
+use crate::backend::{Attributes, Detail, Found, Tag, Written};
 use crate::listing::Listed;
 
 /// Attempts at a file that keeps changing. One of a single part is cheap to read again.
@@ -30,7 +30,7 @@ enum Outcome {
 
 /// Copies a file or symlink, or reports why it cannot.
 pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), TransferError> {
-    let candidates = shared.candidates(&row)?;
+    let (candidates, listed_size) = (shared.candidates(&row)?, row.size());
     let mut outcome = Box::pin(shared.attempt(&row, &candidates)).await;
     let attempts = if row.size() > shared.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
     for attempt in 1..attempts {
@@ -43,6 +43,9 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
             // A further write within the same tick of the file system's clock would leave the tag as it is.
             shared.journal.forget_source_tag(&shared.job.id, &row.path)?;
         }
+    }
+    if matches!(outcome, Err(FileError::Changed)) && row.size() > listed_size && shared.detail(&row) == Detail::Full {
+        outcome = Box::pin(shared.attempt_appended(&mut row, &candidates)).await;
     }
     match outcome {
         Ok(Outcome::Reused) => return Ok(()),
@@ -142,6 +145,40 @@ impl Shared {
             return Err(FileError::Changed);
         }
         self.write_whole(row, row.entry.clone(), &self.attributes(row).await?, (data, memory), candidates).await
+    }
+
+    /// Copies a file that grows faster than it can be read, such as a log, up to the length that it has now. That is one of its
+    /// states only if it is appended to and nothing else, which repeated reads must show.
+    async fn attempt_appended(
+        self: &Arc<Self>,
+        row: &mut Listed,
+        candidates: &Candidates,
+    ) -> Result<Outcome, FileError> {
+        let ((backend, path), earlier_size) = (self.source(row), row.size());
+        let any = Tag(String::new());
+        let digest_of = async |size| {
+            self.digest_at(backend, &path, &any, size)
+                .await
+                .map_err(|error| self.source_error(error))?
+                .ok_or(FileError::Changed)
+        };
+        let beginning = digest_of(earlier_size).await?;
+        let file = match backend.stat(&path).await.map_err(|error| self.source_error(error))?.entry {
+            Entry::File(file) if file.size >= earlier_size => {
+                File { digest: Some(digest_of(file.size).await?), ..file }
+            }
+            _ => return Err(FileError::Changed),
+        };
+        if digest_of(earlier_size).await? != beginning {
+            return Err(FileError::Changed);
+        }
+        (row.entry, row.tag) = (Entry::File(file), any);
+        if file.size > self.part_size(file.size) {
+            return self.large(row, &file, &Attributes::default()).await.map(|()| Outcome::Written);
+        }
+        let memory = self.memory(file.size).await?;
+        let data = self.read(row, 0, file.size).await?;
+        self.write_whole(row, row.entry.clone(), &Attributes::default(), (data, memory), candidates).await
     }
 
     /// Writes an entry that was read in one piece. An object may have turned out to be a symlink.

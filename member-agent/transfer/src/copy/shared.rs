@@ -147,7 +147,7 @@ impl Shared {
     pub(super) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Bytes, FileError> {
         let (backend, path) = self.source(row);
         let data =
-            backend.read(&path, Some(&row.tag), offset, length).await.map_err(|error| self.source_error(error))?;
+            backend.read(&path, version(&row.tag), offset, length).await.map_err(|error| self.source_error(error))?;
         if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
     }
 
@@ -184,7 +184,7 @@ impl Shared {
     ) -> Result<Option<Digest>, TransferError> {
         if size <= self.job.part_size {
             let _memory = self.memory(size).await?;
-            let back = backend.read(path, Some(tag), 0, size).await?;
+            let back = backend.read(path, version(tag), 0, size).await?;
             return if back.len() as u64 == size { hash(back, Digest::of).await.map(Some) } else { Ok(None) };
         }
         let part_size = self.job.part_size;
@@ -195,7 +195,7 @@ impl Shared {
                 let (offset, length) = (number as u64 * part_size, part_length(size, part_size, number));
                 async move {
                     let _memory = shared.memory(length).await?;
-                    let back = backend.read(&path, Some(&tag), offset, length).await?;
+                    let back = backend.read(&path, version(&tag), offset, length).await?;
                     let whole = back.len() as u64 == length;
                     Ok::<_, TransferError>((
                         number,
@@ -239,6 +239,11 @@ impl Shared {
         }
         Ok(results)
     }
+}
+
+/// The version to read. An empty tag takes any, for a caller that checks the digest.
+fn version(tag: &Tag) -> Option<&Tag> {
+    (!tag.0.is_empty()).then_some(tag)
 }
 
 pub(super) async fn hash<T: Send + 'static>(
