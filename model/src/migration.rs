@@ -58,6 +58,10 @@ fn begin(state: &mut State<'_>) -> Next {
     if !operation.spec.dry_run && !dependency::check(&mut state.status.operation, dependency_state, now) {
         return Next::Idle;
     }
+    // A follower that rests keeps showing the result of its last pass.
+    if operation.spec.follow.is_some() && state.inputs.dataset.is_some() && !follow::is_due(state) {
+        return Next::Idle;
+    }
     if let Some(earlier) = earlier {
         return state.wait(format!("waits for {earlier}, which migrates the same dataset"));
     }

@@ -19,6 +19,8 @@ fn bucket_notification_triggers_a_new_version() {
     minio.put_object("data", "set2/first", b"1");
     let before = api.s3_dataset("set", "data/set", &minio)["status"].clone();
     let unconcerned = api.s3_dataset("outside", "data/set2", &minio)["status"]["scannedTime"].clone();
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    api.fluvial(&["sync", "set", "--to", "disk", "--follow", "--interval", "1h", "--wait"]).unwrap();
     minio.notify("data");
     minio.notify("other");
 
@@ -29,6 +31,7 @@ fn bucket_notification_triggers_a_new_version() {
     let after = api.wait_until("dataset", "set", "/status/files", |files| *files == 51);
 
     assert_ne!(after["status"]["root"], before["root"]);
+    api.wait_until("dataset", "set", "/status/homes/0/files", |files| *files == 51);
     let root = before["root"].as_str().unwrap();
     let differs = api.fluvial(&["dataset", "diff", "set", root]).unwrap();
     assert!(differs.contains("set/später 7") || differs.contains("später 7"), "{differs}");

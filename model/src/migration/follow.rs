@@ -15,10 +15,11 @@ const MAX_PAUSE: SignedDuration = SignedDuration::from_mins(10);
 /// Each update of the lag is a write to the store.
 const LAG_STEP_SECONDS: u64 = 10;
 
-/// Changes with each notification, rescan and edit, but not with the passes of other followers.
+/// Changes with each notification, rescan, cutover and edit, but not with the passes of other followers.
 fn triggers(operation: &DataMigrate, known: &DatasetStatus) -> String {
-    let generations = (operation.metadata.generation, known.observed_generation);
-    format!("{}/{}/{}/{}", generations.0, generations.1, known.listed_changes, known.rescan_handled)
+    let DatasetStatus { observed_generation, listed_changes, rescan_handled, cutover, .. } = known;
+    let cutover = cutover.as_ref().map_or("", |cutover| &cutover.storage);
+    format!("{}/{observed_generation}/{listed_changes}/{rescan_handled}/{cutover}", operation.metadata.generation)
 }
 
 /// Whether the next pass may begin.

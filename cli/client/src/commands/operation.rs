@@ -264,7 +264,7 @@ pub(crate) async fn follow(
     let path = path(info, namespace, name)?;
     let deadline = Instant::now() + within;
     let mut reason = String::new();
-    let mut passes_before = None;
+
     let ended = loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
@@ -279,9 +279,8 @@ pub(crate) async fn follow(
                 }
                 reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
                 progress.show(&now);
-                // A sync that follows its source never ends, so the result is that of its next pass.
-                let passes = status["follow"]["passes"].as_u64().unwrap_or(0);
-                if now.phase.is_final() || passes > *passes_before.get_or_insert(passes) {
+                // A sync that follows its source never ends, so the result is that of its latest pass.
+                if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
                     break Ok(status);
                 }
             }
