@@ -367,14 +367,6 @@ impl Listing {
         }
         builder.finish().map_err(built)
     }
-
-    /// Builds the manifest without digests.
-    ///
-    /// # Errors
-    /// As [`Listing::build`].
-    pub fn build_undigested(&self, blocks: &BlockStore) -> Result<Built, TransferError> {
-        self.build(blocks, |row| Ok(row.entry))
-    }
 }
 
 pub(crate) fn built(error: BuildError<TransferError>) -> TransferError {

@@ -38,10 +38,7 @@ impl WorkContext {
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
         let repository = target(&work.repository, secrets)?;
-        let source_root = work.root.as_deref().map(str::parse).transpose()?;
-        if let Some(root) = source_root {
-            blocks::pull(&self.link, &self.blocks, root).await?;
-        }
+        let source_root = self.pulled(work.root.as_deref()).await?;
         let job = Save {
             id: work.operation.clone(),
             repository: repository.clone(),
