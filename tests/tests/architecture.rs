@@ -112,6 +112,11 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "the REST API stores objects and decides nothing",
     },
     AllowedDependencies {
+        from: "fluvial-hub-sql",
+        to: &["fluvial-seams"],
+        why: "it encodes rows for SQL tools, and reaches the catalog only through the hub's checks",
+    },
+    AllowedDependencies {
         from: "fluvial-hub-planner",
         to: &["fluvial-hub-core", "fluvial-model", "fluvial-raft", "fluvial-certs"],
         why: "the planner meets the API and the agents only in the store",
@@ -128,6 +133,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-hub-api",
             "fluvial-hub-planner",
             "fluvial-hub-fleet",
+            "fluvial-hub-sql",
             "fluvial-model",
             "fluvial-proto",
             "fluvial-raft",
