@@ -42,6 +42,13 @@ pub fn human_bytes(bytes: u64) -> String {
     format!("{value:.2}{unit}")
 }
 
+/// Reads a positive duration such as `90s`, `1h 30m`, `30d` or `2w`.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
+    let span: jiff::Span = text.trim().parse().ok()?;
+    span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok().filter(jiff::SignedDuration::is_positive)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,6 +11,8 @@ use crate::names::{NameRule, label_key_problem, label_value_problem};
 
 /// The annotation in which client-side apply keeps the manifest that it applied.
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// The annotation in which the hub records the user who created an object.
+pub const CREATOR: &str = "fluvial.io/creator";
 /// The maximum total size of an object's annotations, as in Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 
@@ -88,6 +90,12 @@ pub struct OwnerReference {
 }
 
 impl ObjectMeta {
+    /// The user who created the object, if that was recorded.
+    #[must_use]
+    pub fn creator(&self) -> Option<&str> {
+        self.annotations.get(CREATOR).map(String::as_str)
+    }
+
     /// Reports every rule that the metadata breaks.
     pub fn validate(&self, rule: NameRule, errors: &mut FieldErrors) {
         let path = Path::root("metadata");

@@ -11,8 +11,8 @@ use thiserror::Error;
 use crate::kinds::dataset::{Removal, scanned};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::report::Version;
 use crate::uri::contains;
+use crate::versions::{self, Found};
 
 /// The condition of a Dataset that lists the copies which stayed in deleted Storages.
 pub const UNTRACKED: &str = "UntrackedCopies";
@@ -66,20 +66,14 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
 }
 
 /// Makes a version that was copied or restored the dataset's current one.
-pub fn make_current(status: &mut DatasetStatus, version: &Version) {
-    let Version { root, totals, digested } = version;
-    // Scans have no digests, so only their totals can be compared with a copy.
-    let is_other = (status.files, status.total_bytes) != (totals.files, totals.bytes)
-        || (status.digested && status.root.as_ref() != Some(root));
-    if let Some(scanned) = status.scanned_root.as_mut().filter(|_| is_other) {
+pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
+    versions::start_history(status, found.time);
+    let previous = status.version;
+    versions::make_current(status, found);
+    if let Some(scanned) = status.scanned_root.as_mut().filter(|_| status.version != previous) {
         // Otherwise a scan of unchanged sources would keep this version.
-        scanned.clone_from(root);
+        scanned.clone_from(&found.manifest.root);
     }
-    status.set_root(root);
-    status.digested = *digested;
-    status.files = totals.files;
-    status.directories = totals.directories;
-    status.total_bytes = totals.bytes;
 }
 
 /// Selects copies of a dataset; all of them by default.
@@ -302,18 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_earlier_roots_are_remembered_once_each() {
-        let mut status = status(&["one"]);
-        for number in (0..=101).chain([100, 100]) {
-            let version = Version { root: number.to_string(), totals: Default::default(), digested: true };
-            make_current(&mut status, &version);
-        }
-        assert_eq!(status.earlier_roots[..2], ["101", "99"]);
-        assert!(status.has_root("100") && status.has_root("1") && !status.has_root("0"));
-        assert!(status.has_root("r"), "a home still has it");
-    }
 
-    #[test]
     fn a_copy_counts_for_its_own_storage_and_old_records_stay_valid() {
         let mut bound = status(&["st"]);
         reconcile(&mut bound, &storages("one", "a", "file:///st/"), Timestamp::UNIX_EPOCH);

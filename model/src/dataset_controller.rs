@@ -25,6 +25,7 @@ use crate::kinds::{
 use crate::meta::ConditionStatus;
 use crate::report::{CachePhase, CacheReport, Problem, Report, ScanReport};
 use crate::uri::Uri;
+use crate::versions::{self, Found};
 use crate::{registration, route};
 
 mod context;
@@ -57,6 +58,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         next.status.source_cluster = ended.previous_cluster;
     }
     next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
+    versions::start_history(&mut next.status, inputs.now);
     writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
     scan(inputs, &mut next);
@@ -65,6 +67,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     mounts::plan(inputs, &mut next);
     hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
+    versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.now);
     summary(inputs, &mut next.status, &next.cache_locations);
     next
 }
@@ -137,16 +140,13 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
                 return;
             }
-            Some(ScanReport { found: Some(version), skipped, files, top_mode, .. }) => {
+            Some(ScanReport { found: Some(version), listed_as, skipped, files, top_mode, .. }) => {
                 let status = &mut next.status;
                 // If the sources are unchanged, keep the version and everything learned about it since.
                 let same = known && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
                 if !same {
-                    status.set_root(&version.root);
-                    status.digested = version.digested;
-                    status.files = version.totals.files;
-                    status.directories = version.totals.directories;
-                    status.total_bytes = version.totals.bytes;
+                    let (listed_as, cause) = (listed_as.as_deref(), rescan::cause(dataset));
+                    versions::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
                 }
                 status.observed_generation = generation;
                 status.scanned_root = Some(version.root.clone());

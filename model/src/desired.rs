@@ -6,6 +6,8 @@
 //! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
 //! never has different content.
 
+use std::collections::BTreeMap;
+
 pub use fluvial_base::cache::{DatasetKey, caches_of};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -363,6 +365,9 @@ pub struct ProcessWork {
     /// Additional datasets mounted on that machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<ProcessMount>,
+    /// For pods: the number of the version that each pinned claim, `NAME` or `NAME@REF`, shows.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub versions: BTreeMap<String, u64>,
     /// The path at which the process sees the dataset, or its `sub_path`.
     pub mount_path: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]

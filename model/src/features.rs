@@ -14,6 +14,8 @@ pub const SYNC: &str = "sync";
 pub const SOURCE_FILTERS: &str = "source-filters";
 /// A source at the root of a dataset with others beside it.
 pub const NESTED_SOURCES: &str = "nested-sources";
+/// Caches, mounts and volumes that are pinned to a version.
+pub const VERSIONS: &str = "versions";
 
 /// The features of this build.
 pub const SUPPORTED: &[&str] = &[NESTED_SOURCES, SOURCE_FILTERS, SYNC];

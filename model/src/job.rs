@@ -209,6 +209,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         timeout_seconds: spec.timeout_seconds,
         cancel: false,
         has_started: false,
+        versions: BTreeMap::new(),
         directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
         others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
     };

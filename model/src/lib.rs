@@ -36,6 +36,7 @@ pub mod rotation;
 pub mod route;
 pub mod schedule;
 pub mod share;
+pub mod versions;
 pub mod workflow;
 
 use fluvial_api::substitution;

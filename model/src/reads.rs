@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
 use crate::desired::DatasetKey;
-use crate::kinds::{Cluster, ClusterState, Dataset, SnapshotInfo, Storage};
+use crate::kinds::dataset::history::UnknownVersion;
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
 use crate::route::{self, Source};
 
@@ -79,13 +80,44 @@ pub struct Candidate {
     pub local: bool,
 }
 
+/// The manifest that is read for a reference. A whole root stands for itself, unless a copy has replaced it.
+///
+/// # Errors
+/// If the history has no such version.
+pub fn manifest(status: &DatasetStatus, reference: &str) -> Result<Root, UnknownVersion> {
+    let version = status.resolve(reference)?;
+    let is_exact = status.root.as_deref() == Some(reference) || (!version.digested && version.has_root(reference));
+    let root = if is_exact { reference } else { &version.root };
+    root.parse().map_err(|_| UnknownVersion::NotFound(reference.to_owned()))
+}
+
+/// What is said of a version that no source or copy holds.
+#[must_use]
+pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
+    let version = dataset.status.as_ref().and_then(|status| status.version_of(root));
+    let version = version.map_or_else(
+        || format!("{root:.12}"),
+        |version| match version.tags.first() {
+            Some(tag) => format!("{} ({tag})", version.number),
+            None => version.number.to_string(),
+        },
+    );
+    format!(
+        "no copy of version {version} of dataset \"{}\" is left: its files can be listed, but only a backup can bring them back",
+        dataset.metadata.name
+    )
+}
+
 /// The sources that hold a version. The mounts are assumed to hold the current and the last scanned one.
 #[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let root = Some(root.to_string());
     let mut as_of = dataset.clone();
     let status = as_of.status.get_or_insert_default();
-    let in_mounts = status.root == root || status.scanned_root == root;
+    let version = root.as_deref().and_then(|root| status.version_of(root));
+    let in_mounts = (status.root == root && status.rollback.is_none())
+        || status.scanned_root == root
+        || (version.is_some() && version == crate::versions::at_sources(status));
     status.root = root;
     let mut sources = route::sources(&as_of, storages);
     sources.retain(|source| in_mounts || source.root.is_some());

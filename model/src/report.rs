@@ -73,7 +73,7 @@ pub enum Report {
 }
 
 /// The result of a scan.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanReport {
     /// The dataset generation that was scanned.
     pub generation: i64,
@@ -81,6 +81,9 @@ pub struct ScanReport {
     #[serde(default)]
     pub request: String,
     pub found: Option<Version>,
+    /// As [`PassResult::listed_as`], if the version has some digests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed_as: Option<String>,
     /// A human-readable summary of what the scan skipped; empty if it skipped nothing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub skipped: String,

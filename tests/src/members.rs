@@ -381,9 +381,7 @@ fn done(work: &Work) -> Option<Report> {
             request: scan.request.clone(),
             found: Some(Version { root: "ab".repeat(32), totals, digested: false }),
             problem: None,
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
+            ..ScanReport::default()
         })),
         Work::Cache(cache) => Some(Report::Cache(CacheReport {
             phase: CachePhase::Ready,

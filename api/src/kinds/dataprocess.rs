@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
+use super::dataset::history::{VersionId, reference_problem, split_reference};
 use super::embedded::{EnvVar, PodSpec, ResourceRequirements, Volume, VolumeMount};
 use super::operation::{self, Operation as _, OperationKind, OperationStatus, Policy, RunAfter};
 use super::runtime::PodMetadata;
@@ -79,6 +80,8 @@ pub struct DataProcessSpec {
 pub struct MountedDataset {
     pub name: String,
     pub namespace: Option<String>,
+    /// The number, tag or root of a version to mount read-only. Defaults to the one that is current at the start.
+    pub version: Option<String>,
     pub mount_path: String,
     pub sub_path: Option<String>,
 }
@@ -87,6 +90,8 @@ pub struct MountedDataset {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClaimedDataset {
     pub dataset: String,
+    /// What follows the `@` in the name of the claim.
+    pub version: Option<String>,
     pub mount_path: String,
     pub sub_path: String,
     pub read_only: bool,
@@ -147,6 +152,12 @@ pub struct DataProcessStatus {
     /// The output that the process wrote to the file named by `FLUVIAL_RESULT`, for later steps to use.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub result: String,
+    /// The versions that it reads.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<VersionId>,
+    /// The versions that hold what it wrote.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outputs: Vec<VersionId>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub infos: BTreeMap<String, String>,
 }
@@ -194,11 +205,14 @@ impl DataProcessSpec {
         let seen = |mount: &Value| {
             let volume: &Value = volumes.iter().find(|volume| volume["name"] == mount["name"])?;
             let claim = volume.get("persistentVolumeClaim")?;
+            let name = text(claim, "claimName");
+            let (dataset, version) = split_reference(&name);
             Some(ClaimedDataset {
-                dataset: text(claim, "claimName"),
+                dataset: dataset.to_owned(),
+                version: version.map(str::to_owned),
                 mount_path: text(mount, "mountPath"),
                 sub_path: text(mount, "subPath"),
-                read_only: claim["readOnly"] == true || mount["readOnly"] == true,
+                read_only: version.is_some() || claim["readOnly"] == true || mount["readOnly"] == true,
             })
         };
         mounts.iter().filter_map(seen).collect()
@@ -209,6 +223,12 @@ impl DataProcessSpec {
         let at = spec.key("dataset");
         if self.dataset.name.is_empty() {
             errors.required(&at.key("name"), "the dataset to process");
+        }
+        let claimed = self.claims().into_iter().map(|claim| (spec.key("processor"), claim.version));
+        for (at, version) in claimed.chain([(at.key("version"), self.dataset.version.clone())]) {
+            if let Some((version, problem)) = version.as_deref().and_then(|it| Some((it, reference_problem(it)?))) {
+                errors.invalid(&at, version, format!("a version's number, tag or root {problem}"));
+            }
         }
         let mount_path = &self.dataset.mount_path;
         let goes_astray = |path: &str| path.split('/').any(|part| part == ".." || part == ".") || path.contains('\0');

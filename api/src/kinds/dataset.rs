@@ -1,6 +1,7 @@
 //! ① Dataset: what the data is, where it came from, and where its copies of record are.
 
 pub mod annotations;
+pub mod history;
 mod home;
 pub mod scanned;
 
@@ -12,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+use self::history::{Rollback, UnknownVersion, Version};
 pub use self::home::{Cutover, Home, HomeState, Removal, WriteHold};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
@@ -189,9 +191,14 @@ pub struct DatasetStatus {
     /// The manifest root of the current version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// The roots of up to 100 earlier versions, the newest first. They do not keep manifests from being deleted.
+    /// The number of the current version.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub version: u64,
+    /// The history, in the order of the numbers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub earlier_roots: Vec<String>,
+    pub versions: Vec<Version>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
     /// Whether every file's digest is part of `root`, or only sizes and times as listed.
     pub digested: bool,
     pub total_bytes: u64,
@@ -273,23 +280,43 @@ pub struct DatasetStatus {
 }
 
 impl DatasetStatus {
-    /// Keeps the list below 7 KB.
-    const MAX_EARLIER_ROOTS: usize = 100;
+    /// The version that a number, a tag, or a root or its prefix names.
+    ///
+    /// # Errors
+    /// If none does, or several.
+    pub fn resolve(&self, reference: &str) -> Result<&Version, UnknownVersion> {
+        history::resolve(&self.versions, reference)
+    }
 
-    /// Sets the current root, and remembers the one that it replaces.
-    pub fn set_root(&mut self, root: &str) {
-        if let Some(previous) = self.root.replace(root.to_owned()) {
-            self.earlier_roots.insert(0, previous);
-        }
-        self.earlier_roots.retain(|earlier| earlier != root);
-        self.earlier_roots.truncate(Self::MAX_EARLIER_ROOTS);
+    #[must_use]
+    pub fn version_numbered(&self, number: u64) -> Option<&Version> {
+        self.versions.iter().find(|version| version.number == number)
+    }
+
+    #[must_use]
+    pub fn current_version(&self) -> Option<&Version> {
+        self.version_numbered(self.version)
+    }
+
+    /// The version that has this root or alias.
+    #[must_use]
+    pub fn version_of(&self, root: &str) -> Option<&Version> {
+        let current = self.current_version().filter(|_| self.root.as_deref() == Some(root));
+        current.or_else(|| self.versions.iter().find(|version| version.has_root(root)))
+    }
+
+    /// The versions whose bytes are to be kept: tagged, in use, or rolled back to.
+    pub fn kept_versions(&self) -> impl Iterator<Item = &Version> {
+        let held = self.rollback.as_ref().map(|rollback| rollback.version);
+        self.versions.iter().filter(move |it| !it.tags.is_empty() || it.in_use || Some(it.number) == held)
     }
 
     /// Whether `root` is the current version, an earlier one, or that of the last scan or of a home.
     #[must_use]
     pub fn has_root(&self, root: &str) -> bool {
         let homes = self.homes.iter().map(|home| &home.root);
-        self.root.iter().chain(&self.scanned_root).chain(&self.earlier_roots).chain(homes).any(|own| own == root)
+        self.root.iter().chain(&self.scanned_root).chain(homes).any(|own| own == root)
+            || self.version_of(root).is_some()
     }
 
     /// Whether a home is Ready and holds the current version.
@@ -391,6 +418,7 @@ impl Resource for Dataset {
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         annotations::validate_rescan(&self.metadata, errors);
+        annotations::validate_history(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
         let spec = Path::root("spec");
         let mounts = spec.key("mounts");

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::dataset::history::validate_reference;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
@@ -22,6 +23,9 @@ object!(
 pub struct DatasetMountSpec {
     /// A dataset of the same namespace.
     pub dataset: String,
+    /// The number, tag or root of a version to mount read-only. Without it the mount follows the dataset.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
     /// The member cluster, of platform `host`.
     pub cluster: String,
     /// An absolute path on the member's machine. The directory must be empty or not exist.
@@ -71,6 +75,12 @@ pub struct DatasetMountStatus {
     /// The mounted version; absent if the mount is writable or forwards to an engine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
+    /// The number of the version that `spec.version` named at first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// A file of that version that could not be read, and why.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub unreadable: String,
     /// How complete files are read: `passthrough` (by the kernel, from the cache file) or `daemon`; or `read-write`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mode: String,
@@ -119,6 +129,7 @@ impl Resource for DatasetMount {
         if self.spec.dataset.is_empty() {
             errors.required(&spec.key("dataset"), "the name of a dataset in the same namespace");
         }
+        validate_reference(&self.spec.version, &spec.key("version"), errors);
         if self.spec.cluster.is_empty() {
             errors.required(&spec.key("cluster"), "the name of a member cluster");
         }

@@ -27,6 +27,9 @@ object!(
 #[serde(rename_all = "camelCase", default)]
 pub struct PlacementSpec {
     pub datasets: DatasetChoice,
+    /// The number, tag or root of the version to cache. Without it the caches follow the datasets.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
     pub clusters: ClusterChoice,
     /// Paths of the dataset to cache; all if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -5,6 +5,7 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use fluvial_api::field::{Cause, FieldError, FieldErrors};
+use fluvial_api::kinds::dataset::history::UnknownVersion;
 use fluvial_api::resource::KindInfo;
 use fluvial_base::causes::chain;
 use fluvial_raft::StoreError;
@@ -65,8 +66,12 @@ pub enum ApiError {
     Forbidden { subject: Option<Subject>, message: String },
     #[error("the server could not find the requested resource: {path}")]
     NoSuchPath { path: String },
-    #[error("dataset \"{dataset}\" has no version {root}: see `root` and `earlierRoots` in its status")]
-    NoSuchVersion { dataset: String, root: String },
+    #[error("dataset \"{dataset}\" {why}")]
+    NoSuchVersion { dataset: String, why: UnknownVersion },
+    #[error("{message}")]
+    VersionGone { message: String },
+    #[error("{message}")]
+    SourceChanged { message: String },
     #[error("{} \"{}\" not found", .0.resource(), .0.name)]
     NotFound(Subject),
     #[error("{message}")]
@@ -143,6 +148,8 @@ impl ApiError {
             Self::AlreadyExists(_) => (StatusCode::CONFLICT, "AlreadyExists"),
             Self::Conflict { .. } | Self::NotNow { .. } => (StatusCode::CONFLICT, "Conflict"),
             Self::Expired { .. } => (StatusCode::GONE, "Expired"),
+            Self::VersionGone { .. } => (StatusCode::GONE, "VersionGone"),
+            Self::SourceChanged { .. } => (StatusCode::CONFLICT, "SourceChanged"),
             Self::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge"),
             Self::TooSlow { .. } => (StatusCode::REQUEST_TIMEOUT, "Timeout"),
             Self::UnsupportedMediaType { .. } => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType"),
@@ -192,6 +199,9 @@ impl ApiError {
             Self::Invalid { errors, .. } => {
                 let causes: Vec<Value> = errors.0.iter().map(cause).collect();
                 details.insert("causes".into(), Value::Array(causes));
+            }
+            Self::NoSuchVersion { .. } => {
+                details.insert("causes".into(), json!([{ "reason": "NoSuchVersion", "message": self.to_string() }]));
             }
             Self::FutureVersion { .. } => {
                 let cause = json!({ "reason": "ResourceVersionTooLarge", "message": "Too large resource version" });

@@ -7,14 +7,13 @@ use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::{DATA_GROUP, Dataset};
 use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_model::names::printable;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 
 use crate::access::Verb;
 use crate::api::allowed;
 use crate::objects::{Objects, visit_all};
-use crate::reads::has_version;
+use crate::reads::resolve;
 use crate::status::{ApiError, Subject};
 
 pub(super) fn subject(name: &str) -> Subject {
@@ -28,11 +27,7 @@ pub(super) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> R
 
 /// The version that was asked for, or the dataset's current one.
 pub(super) async fn version(objects: &Objects, dataset: &Dataset, asked: Option<&str>) -> Result<Root, ApiError> {
-    let root = parse_root(dataset, asked)?;
-    if has_version(objects, dataset, root).await? {
-        return Ok(root);
-    }
-    Err(ApiError::NoSuchVersion { dataset: dataset.metadata.name.clone(), root: root.to_string() })
+    resolve(objects, dataset, asked).await
 }
 
 /// One side of a diff: a [`version`] of the dataset, or of another in its namespace that the caller may compare too.
@@ -43,7 +38,8 @@ pub(super) async fn comparable_version(
     caller: &Extensions,
 ) -> Result<Root, ApiError> {
     let own = version(objects, dataset, asked).await;
-    let Err(ApiError::NoSuchVersion { root, .. }) = &own else { return own };
+    let root = asked.unwrap_or_default();
+    let (Err(ApiError::NoSuchVersion { .. }), Ok(other)) = (&own, root.parse()) else { return own };
     let namespace = dataset.metadata.namespace.as_str();
     let may_compare = |name: &str| {
         let on =
@@ -57,23 +53,7 @@ pub(super) async fn comparable_version(
         found = found || statuses.any(|status| status.has_root(root));
     })
     .await?;
-    if found { parse_root(dataset, asked) } else { own }
-}
-
-fn parse_root(dataset: &Dataset, asked: Option<&str>) -> Result<Root, ApiError> {
-    let current = || dataset.status.as_ref().and_then(|status| status.root.as_deref());
-    match asked.filter(|text| !text.is_empty()).or_else(current) {
-        Some(text) => {
-            text.parse().map_err(|error| ApiError::BadRequest(format!("root \"{}\": {error}", printable(text))))
-        }
-        None => Err(ApiError::Unavailable {
-            message: format!(
-                "dataset \"{}\" has not been scanned yet: its contents are unknown",
-                dataset.metadata.name
-            ),
-            retry_after_seconds: 1,
-        }),
-    }
+    if found { Ok(other) } else { own }
 }
 
 /// A path of a dataset; slashes at its ends do not matter, and empty is the dataset itself.

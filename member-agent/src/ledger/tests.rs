@@ -46,9 +46,7 @@ fn last_report(text: &str) -> Report {
         request: String::new(),
         found: None,
         problem: Some(problem),
-        skipped: String::new(),
-        top_mode: None,
-        files: None,
+        ..ScanReport::default()
     })
 }
 

@@ -238,9 +238,7 @@ impl WorkContext {
                     request,
                     found: None,
                     problem: Some(problem),
-                    skipped: String::new(),
-                    files: None,
-                    top_mode: None,
+                    ..ScanReport::default()
                 })
             }
             Work::Cache(cache) => {
@@ -320,6 +318,7 @@ impl WorkContext {
             generation,
             request,
             found: Some(version),
+            listed_as: found.listed_root.map(|root| root.to_string()),
             problem: None,
             skipped: found.skipped.line(),
             files: found.skipped.non_empty(),

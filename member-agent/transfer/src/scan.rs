@@ -40,6 +40,8 @@ pub struct Scan {
     pub totals: Totals,
     /// Whether all files have digests: only if the root is [`ScanHistory::current`].
     pub digested: bool,
+    /// The root without digests, if the scan has computed any.
+    pub listed_root: Option<Root>,
     /// What the sources have and the manifest does not, and what cannot be read.
     pub skipped: Summary,
 }
@@ -85,7 +87,13 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
         blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
     }
     blocking(move || {
-        let built = described.build(&blocks, |row| Ok(row.entry))?;
+        let mut has_digests = false;
+        let built = described.build(&blocks, |row| {
+            has_digests |= row.entry.digest().is_some();
+            Ok(row.entry)
+        })?;
+        let listed_root = has_digests.then(|| described.build(&blocks, |row| Ok(row.entry.without_digest())));
+        let listed_root = listed_root.transpose()?.map(|built| built.root);
         let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
         let skipped = listed.store_report(&blocks)?;
         if let Some(kept) = &history.listing {
@@ -95,7 +103,13 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
             synced.and_then(|()| std::fs::rename(described.file(), kept)).map_err(failed)?;
         }
         drop(scratch);
-        Ok(Scan { root: current.unwrap_or(built.root), totals: built.totals, digested: current.is_some(), skipped })
+        Ok(Scan {
+            root: current.unwrap_or(built.root),
+            totals: built.totals,
+            digested: current.is_some(),
+            listed_root,
+            skipped,
+        })
     })
     .await
 }

@@ -13,14 +13,16 @@ use super::{endpoint, refreshed_repository};
 use crate::copies;
 use crate::dataset_controller::derive_phase_and_sizes;
 use crate::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
+use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
     BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
     MigrateVerify, OperationPhase, Storage, StorageSpec,
 };
 use crate::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
-use crate::report::{MigratePhase, Problem, RestoreReport, Version};
+use crate::report::{MigratePhase, Problem, RestoreReport};
 use crate::route::{self, Source};
 use crate::uri::Uri;
+use crate::versions::Found;
 
 /// The inputs for reconciling a restore.
 #[derive(Debug, Clone, Copy)]
@@ -267,11 +269,15 @@ fn complete(
         mirror: false,
         verified_time: inputs.now,
         operation: inputs.operation.metadata.uid.clone(),
+        kept: Vec::new(),
+        kept_bytes: 0,
     };
     if !home.is_in(storage) {
         let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
         return Err(("StorageNotFound", message));
     }
+    let listed_as = report.copy.result.as_ref().and_then(|result| result.listed_as.as_deref());
+    let version = Found { manifest: &version, listed_as, cause: Cause::Restore, time: inputs.now };
     let mut dataset = match inputs.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
@@ -314,7 +320,7 @@ fn complete(
     Ok(next)
 }
 
-fn filled(mut status: DatasetStatus, version: &Version, home: Home) -> DatasetStatus {
+fn filled(mut status: DatasetStatus, version: &Found<'_>, home: Home) -> DatasetStatus {
     status.homes.push(home);
     copies::make_current(&mut status, version);
     status
@@ -322,7 +328,7 @@ fn filled(mut status: DatasetStatus, version: &Version, home: Home) -> DatasetSt
 
 /// Recreates a dataset from the metadata in a snapshot, or without mounts if there is none. Its version is the restored
 /// one; its mounts are scanned only on request.
-fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Version, home: Home) -> Dataset {
+fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found<'_>, home: Home) -> Dataset {
     let metadata = &inputs.operation.metadata;
     let entry: Option<Dataset> = catalog.and_then(|text| serde_json::from_str(text).ok());
     let spec = entry.as_ref().map_or_else(DatasetSpec::default, |entry| entry.spec.clone());

@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::endpoint::mount_endpoints;
 pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, REQUESTED, every};
+use crate::kinds::dataset::history::Cause;
 use crate::kinds::dataset::scanned;
 use crate::kinds::operation::{OperationStatus, RequestedScan};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus};
@@ -196,6 +197,17 @@ pub fn expects_files(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(has_files)
         && dataset.spec.access_modes.iter().all(|mode| mode == "ReadOnlyMany")
         && mount_endpoints(dataset).iter().any(|source| source.uri.is_local())
+}
+
+/// Why the running scan was started.
+pub(super) fn cause(dataset: &Dataset) -> Cause {
+    if !dataset.status.as_ref().is_some_and(has_pending_change) {
+        Cause::Scan
+    } else if dataset.spec.access_modes.iter().all(|mode| mode == "ReadOnlyMany") {
+        Cause::Notification
+    } else {
+        Cause::Write
+    }
 }
 
 /// Records the start of a scan, unless one is running.

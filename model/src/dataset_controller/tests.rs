@@ -111,9 +111,7 @@ impl World {
                 request: "/".into(),
                 found: Some(version),
                 problem: None,
-                skipped: String::new(),
-                top_mode: None,
-                files: None,
+                ..ScanReport::default()
             }),
         );
         self.dataset.status = Some(self.plan().status);
@@ -179,9 +177,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
             request: "/".into(),
             found: None,
             problem: Some(problem),
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
+            ..ScanReport::default()
         }),
     );
     assert_eq!(work_by_cluster(&world.plan()).len(), 2);
@@ -195,9 +191,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
             request: "/".into(),
             found: Some(version),
             problem: None,
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
+            ..ScanReport::default()
         }),
     );
     let next = world.plan();
@@ -220,9 +214,7 @@ fn unreadable_source_fails_with_each_agents_error() {
             request: "/".into(),
             found: None,
             problem: Some(problem),
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
+            ..ScanReport::default()
         }),
     );
     let status = world.plan().status;
@@ -246,9 +238,7 @@ fn only_the_owning_cluster_scans_files_in_a_storage() {
             request: "/".into(),
             found: None,
             problem: Some(problem),
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
+            ..ScanReport::default()
         }),
     );
     assert_eq!(work_by_cluster(&world.plan()), [scan], "no other cluster is assigned the scan");
@@ -301,9 +291,7 @@ fn scan_finds(world: &mut World, root: &str, files: u64) -> Plan {
             request,
             found: Some(version),
             problem: None,
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
+            ..ScanReport::default()
         }),
     );
     let next = world.plan();
@@ -402,15 +390,7 @@ fn failed_rescan_keeps_the_version() {
     world.add_report(
         "a",
         "scan",
-        Report::Scan(ScanReport {
-            generation: 1,
-            request,
-            found: None,
-            problem,
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
-        }),
+        Report::Scan(ScanReport { generation: 1, request, found: None, problem, ..ScanReport::default() }),
     );
     let status = world.plan().status;
     assert_eq!((status.phase, status.root.as_deref()), (DatasetPhase::Bound, Some("r")));
@@ -514,6 +494,8 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
         verified_time: Timestamp::UNIX_EPOCH,
         operation: String::new(),
         mirror: false,
+        kept: Vec::new(),
+        kept_bytes: 0,
     };
     world.dataset.status.as_mut().unwrap().homes.push(home);
     let next = world.plan();
@@ -646,15 +628,7 @@ fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
         let request = rescan::request(&world.dataset, world.now).unwrap();
         let totals = Totals { files, ..Totals::default() };
         let found = Some(Version { root: root.into(), totals, digested: false });
-        let report = ScanReport {
-            generation: 1,
-            request,
-            found,
-            problem: None,
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
-        };
+        let report = ScanReport { generation: 1, request, found, problem: None, ..ScanReport::default() };
         world.add_report("a", "scan", Report::Scan(report));
         let next = world.plan();
         assert!(next.assignments.is_empty());
@@ -675,7 +649,7 @@ fn first_scan_moves_on_from_a_cluster_that_cannot_reach_the_server() {
     let mut world = World::new("s3://bucket/x", &["a", "b"]);
     let problem = Some(Problem { reason: Problem::UNREACHABLE.into(), message: "no route".into(), retrying: true });
     let (request, skipped) = ("/".to_owned(), String::new());
-    let report = ScanReport { generation: 1, request, found: None, problem, skipped, top_mode: None, files: None };
+    let report = ScanReport { generation: 1, request, found: None, problem, skipped, ..ScanReport::default() };
     world.add_report("a", "scan", Report::Scan(report));
     world.scanned_by("b");
     assert_eq!(world.dataset.status.unwrap().source_cluster.as_deref(), Some("b"));

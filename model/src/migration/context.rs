@@ -8,11 +8,13 @@ use crate::dataset_controller::derive_size_texts;
 use crate::dependency::DependencyState;
 use crate::desired::{MigrateWork, ServeWork, Task};
 use crate::file_report::Reason;
+use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
     Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link,
     OperationPhase, Storage,
 };
 use crate::report::{MigrateReport, Problem, Version};
+use crate::versions::{self, Found};
 use crate::{copies, route};
 
 /// The inputs for reconciling a migration.
@@ -131,6 +133,8 @@ impl<'a> State<'a> {
             verified_time: self.inputs.now,
             operation: self.inputs.operation.metadata.uid.clone(),
             mirror: !self.inputs.operation.spec.mode.makes_new_copy(),
+            kept: Vec::new(),
+            kept_bytes: 0,
         }
     }
 
@@ -145,9 +149,22 @@ impl<'a> State<'a> {
             || (was_listed_since && !is_same)
     }
 
+    fn found<'r>(&self, report: &'r MigrateReport, manifest: &'r Version) -> Found<'r> {
+        let cause = if self.inputs.operation.spec.mode.makes_new_copy() { Cause::Migration } else { Cause::Sync };
+        let listed_as = report.result.as_ref().and_then(|result| result.listed_as.as_deref());
+        Found { manifest, listed_as, cause, time: self.inputs.now }
+    }
+
+    /// Enters a copied version into the history, without making it the current one.
+    pub(super) fn record_version(&mut self, report: &MigrateReport, version: &Version) {
+        let found = self.found(report, version);
+        versions::record(&mut self.known, &found);
+    }
+
     /// Makes a copied version the dataset's. A pass that has listed the sources counts as a scan.
     pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
-        copies::make_current(&mut self.known, version);
+        let found = self.found(report, version);
+        copies::make_current(&mut self.known, &found);
         derive_size_texts(&mut self.known);
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result) {
             self.known.scanned_root.clone_from(&result.listed_as);

@@ -184,6 +184,7 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
         set_version(home, version, HomeState::Ready, now);
         let home = home.clone();
         if is_superseded {
+            state.record_version(report, version);
             message += "; the dataset has a newer version by now, which needs another migration";
         } else {
             state.make_current(work, report, version);

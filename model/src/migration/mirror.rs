@@ -126,6 +126,7 @@ pub(super) fn ended(
             set_version(home, version, HomeState::Ready, now);
             state.status.root = Some(version.root.clone());
             if state.is_superseded(work, report) {
+                state.record_version(report, version);
                 return Ok(format!(
                     "{} is synced: {done}{remarks}; the source has changed again since",
                     work.target.uri

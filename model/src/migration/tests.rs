@@ -305,6 +305,8 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
             verified_time: NOW,
             operation: String::new(),
             mirror: false,
+            kept: Vec::new(),
+            kept_bytes: 0,
         };
         world.dataset.status.as_mut().unwrap().homes.push(other);
         let (cluster, work) = world.started();
@@ -466,6 +468,8 @@ fn home(storage: &str, root: &str) -> Home {
         verified_time: NOW,
         operation: String::new(),
         mirror: false,
+        kept: Vec::new(),
+        kept_bytes: 0,
     }
 }
 

@@ -1,8 +1,9 @@
-//! ① Dataset settings and requests that are given as annotations or labels: scans, emptying caches, and prefetching
-//! before pods start.
+//! ① Dataset settings and requests that are given as annotations or labels: scans, the history, emptying caches, and
+//! prefetching before pods start.
 
 use jiff::SignedDuration;
 
+use crate::display::parse_duration;
 use crate::field::{FieldErrors, Path};
 use crate::kinds::LoadTier;
 use crate::meta::ObjectMeta;
@@ -32,6 +33,34 @@ pub(crate) fn validate_rescan(metadata: &ObjectMeta, errors: &mut FieldErrors) {
 pub fn every(metadata: &ObjectMeta) -> Option<SignedDuration> {
     let every: SignedDuration = metadata.annotations.get(EVERY)?.trim().parse().ok()?;
     (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
+}
+
+/// The annotation with the number of untagged versions that the history keeps.
+pub const KEEP_VERSIONS: &str = "fluvial.io/keep-versions";
+/// The annotation with how long it keeps them after they were replaced, such as `30d`.
+pub const KEEP_VERSIONS_FOR: &str = "fluvial.io/keep-versions-for";
+
+/// The value of [`KEEP_VERSIONS`], if set and valid.
+#[must_use]
+pub fn keep_versions(metadata: &ObjectMeta) -> Option<usize> {
+    metadata.annotations.get(KEEP_VERSIONS)?.trim().parse().ok().filter(|count| (1..=1000).contains(count))
+}
+
+/// The value of [`KEEP_VERSIONS_FOR`], if set and valid.
+#[must_use]
+pub fn keep_versions_for(metadata: &ObjectMeta) -> Option<SignedDuration> {
+    parse_duration(metadata.annotations.get(KEEP_VERSIONS_FOR)?)
+}
+
+pub(crate) fn validate_history(metadata: &ObjectMeta, errors: &mut FieldErrors) {
+    for (key, is_valid, expected) in [
+        (KEEP_VERSIONS, keep_versions(metadata).is_some(), "must be a number from 1 to 1000"),
+        (KEEP_VERSIONS_FOR, keep_versions_for(metadata).is_some(), "must be a duration, such as 12h or 30d"),
+    ] {
+        if let Some(text) = metadata.annotations.get(key).filter(|_| !is_valid) {
+            errors.invalid(&Path::root("metadata").key("annotations").key(key), text, expected);
+        }
+    }
 }
 
 /// The Dataset label that prefetches it before its pods start: `disk`, or `page-cache` to also load it into the node's memory.

@@ -55,9 +55,21 @@ pub struct Home {
     /// Whether it is updated in place, and may share its directory with other files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirror: bool,
+    /// The roots of other versions that can be read from it, together with the files that were set aside.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<String>,
+    /// The size of those files.
+    #[serde(default)]
+    pub kept_bytes: u64,
 }
 
 impl Home {
+    /// Whether the version with this root can be read from it.
+    #[must_use]
+    pub fn holds(&self, root: &str) -> bool {
+        self.state == HomeState::Ready && self.root == root
+    }
+
     /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
     #[must_use]
     pub fn is_in(&self, storage: &Storage) -> bool {

@@ -92,7 +92,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
     }
     let (dataset, read_only, node) = (arguments.dataset, arguments.read_only, arguments.node.unwrap_or_default());
-    let spec = DatasetMountSpec { dataset, cluster, directory: shown.to_owned(), node, read_only };
+    let spec =
+        DatasetMountSpec { dataset, cluster, directory: shown.to_owned(), node, read_only, version: String::new() };
     let name = name_of(&spec);
     let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
         // A shared dataset may only be mounted read-only.

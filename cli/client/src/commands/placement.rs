@@ -90,6 +90,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
     let spec = PlacementSpec {
+        version: String::new(),
         datasets: DatasetChoice { names: arguments.datasets, selector: arguments.dataset_selector },
         clusters: ClusterChoice {
             names: arguments.clusters,

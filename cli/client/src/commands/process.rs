@@ -114,6 +114,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
         dataset: MountedDataset {
             name: arguments.dataset.clone(),
             namespace: None,
+            version: None,
             mount_path: arguments.mount_path.clone(),
             sub_path: arguments.sub_path.clone(),
         },

@@ -1,18 +1,75 @@
-//! The sources of a dataset, and the secrets needed to read them.
+//! The versions of a dataset, their sources, and the secrets needed to read them.
 
 use std::collections::HashMap;
 
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::desired::Endpoint;
-use fluvial_model::kinds::{Dataset, Storage};
+use fluvial_model::kinds::dataset::history::UnknownVersion;
+use fluvial_model::kinds::{BackupRepository, CacheLocation, Dataset, Storage};
 use fluvial_model::manifest::Root;
 use fluvial_model::reads;
+use fluvial_model::resource::Resource as _;
 use fluvial_model::route::Source;
-use fluvial_raft::Consistency;
+use fluvial_raft::{Consistency, ListRequest};
+
+/// The manifest of the version that a reference names, or of the current one.
+pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&str>) -> Result<Root, ApiError> {
+    let (name, status) = (&dataset.metadata.name, dataset.status.as_ref());
+    let Some(reference) = reference.filter(|text| !text.is_empty()) else {
+        return status.and_then(|status| status.root.as_ref()?.parse().ok()).ok_or_else(|| ApiError::Unavailable {
+            message: format!("dataset \"{name}\" has not been scanned yet: its contents are unknown"),
+            retry_after_seconds: 1,
+        });
+    };
+    let not_found = || UnknownVersion::NotFound(reference.to_owned());
+    let why = match status.ok_or_else(not_found).and_then(|status| reads::manifest(status, reference)) {
+        Ok(root) => return Ok(root),
+        Err(why) => why,
+    };
+    // Copies, caches and snapshots may be older than the history.
+    match reference.parse() {
+        Ok(root) if has_version(objects, dataset, root).await? => Ok(root),
+        _ => Err(ApiError::NoSuchVersion { dataset: name.clone(), why }),
+    }
+}
+
+/// Whether a version is the dataset's own: its status, one of its caches or one of its snapshots names the root.
+pub async fn has_version(objects: &Objects, dataset: &Dataset, root: Root) -> Result<bool, ApiError> {
+    let root = root.to_string();
+    if dataset.status.as_ref().is_some_and(|status| status.has_root(&root))
+        || !caches_of(objects, dataset, &root).await?.is_empty()
+    {
+        return Ok(true);
+    }
+    let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
+    let mut snapshots =
+        repositories.into_iter().filter_map(|stored| stored.object.status).flat_map(|status| status.snapshots);
+    Ok(snapshots.any(|snapshot| snapshot.root == root && reads::is_snapshot_of(&snapshot, dataset)))
+}
+
+/// The dataset's caches that hold a version.
+pub(super) async fn caches_of(
+    objects: &Objects,
+    dataset: &Dataset,
+    root: &str,
+) -> Result<Vec<CacheLocation>, ApiError> {
+    let name = &dataset.metadata.name;
+    let prefix = CacheLocation::INFO.key(&dataset.metadata.namespace, &format!("{name}."));
+    let request = ListRequest { prefix, consistency: Consistency::Stale, ..ListRequest::default() };
+    let mut caches = Vec::new();
+    for item in objects.store.list(request).await?.items {
+        let cache = objects.decode::<CacheLocation>(&item)?.object;
+        if cache.spec.dataset == *name && cache.status.as_ref().and_then(|status| status.root.as_deref()) == Some(root)
+        {
+            caches.push(cache);
+        }
+    }
+    Ok(caches)
+}
 
 /// The sources that hold a version.
-pub(super) async fn sources(objects: &Objects, dataset: &Dataset, root: Root) -> Result<Vec<Source>, ApiError> {
+pub async fn sources(objects: &Objects, dataset: &Dataset, root: Root) -> Result<Vec<Source>, ApiError> {
     let storages = objects.list::<Storage>(Consistency::Stale).await?;
     let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
     Ok(reads::sources(dataset, &storages, root))

@@ -146,6 +146,8 @@ async fn dataset_with_homes_survives_deregistration() {
         verified_time: jiff::Timestamp::UNIX_EPOCH,
         operation: String::new(),
         mirror: false,
+        kept: Vec::new(),
+        kept_bytes: 0,
     };
     migrated.status = Some(DatasetStatus { homes: vec![home], ..DatasetStatus::default() });
     hub.put(&migrated.key(), serde_json::to_vec(&migrated).unwrap()).await;

@@ -160,9 +160,7 @@ impl Filler {
             request: "/".to_owned(),
             found: Some(version.clone()),
             problem: None,
-            skipped: String::new(),
-            top_mode: None,
-            files: None,
+            ..ScanReport::default()
         };
         let mut status = DatasetStatus {
             root: Some(version.root.clone()),

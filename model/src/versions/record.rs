@@ -1,0 +1,139 @@
+//! ⑧ Enters manifests into the history.
+//!
+//! A scan's manifest lacks the digests that a copy's has, so one content has several roots. They share a *listing*: the root
+//! without any digest. Invariants: a root names at most one version; two different roots with all digests never name the same.
+
+use jiff::Timestamp;
+
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::history::{Cause, Version};
+use crate::report;
+
+/// A manifest that an agent has made.
+#[derive(Debug, Clone, Copy)]
+pub struct Found<'a> {
+    pub manifest: &'a report::Version,
+    /// Its root without digests, if the agent has said so.
+    pub listed_as: Option<&'a str>,
+    pub cause: Cause,
+    pub time: Timestamp,
+}
+
+fn short(root: &str) -> String {
+    root.chars().take(16).collect()
+}
+
+/// Gives a dataset that has a version from before histories were kept its first entry.
+pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
+    let Some(root) = status.root.clone().filter(|_| status.versions.is_empty()) else { return };
+    let scanned = status.scanned_root.clone().filter(|scanned| *scanned != root);
+    status.version = 1;
+    status.versions.push(Version {
+        number: 1,
+        time: status.scanned_time.unwrap_or(now),
+        listing: short(scanned.as_ref().unwrap_or(&root)),
+        root,
+        aliases: scanned.into_iter().collect(),
+        digested: status.digested,
+        files: status.files,
+        directories: status.directories,
+        bytes: status.total_bytes,
+        ..Version::default()
+    });
+}
+
+/// The version with this listing: the current one, or else the newest.
+fn listed_as<'a>(status: &'a DatasetStatus, root: &str) -> Option<&'a Version> {
+    let listing = short(root);
+    status.current_version().into_iter().chain(status.versions.iter().rev()).find(|it| it.listing == listing)
+}
+
+/// The version that the sources had when they were last listed.
+#[must_use]
+pub fn at_sources(status: &DatasetStatus) -> Option<&Version> {
+    let scanned = status.scanned_root.as_deref()?;
+    listed_as(status, scanned).or_else(|| status.version_of(scanned))
+}
+
+/// The version that has the manifest's content.
+fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version> {
+    let report::Version { root, totals, digested } = found.manifest;
+    if !digested {
+        // A scan adds digests only where a listing would hide a change, and then its root is no version's listing.
+        return listed_as(status, root).or_else(|| status.version_of(root));
+    }
+    let similar = match found.listed_as {
+        Some(listing) => listed_as(status, listing),
+        // An older agent has copied the sources just after their scan, and only the totals can be compared.
+        None if found.cause == Cause::Migration => {
+            status.current_version().filter(|it| (it.files, it.bytes) == (totals.files, totals.bytes))
+        }
+        None => None,
+    };
+    status.version_of(root).or(similar.filter(|it| !it.digested && it.aliases.is_empty()))
+}
+
+/// Makes the manifest's root a name of the version with its content, which is added if there is none. Returns its number.
+pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
+    start_history(status, found.time);
+    let report::Version { root, totals, digested } = found.manifest;
+    let is_named = status.versions.iter().any(|version| version.has_root(root));
+    let number = find(status, found).map(|version| version.number);
+    if let Some(version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
+        version.aliases.extend((!is_named).then(|| root.clone()));
+        return version.number;
+    }
+    let number = status.versions.last().map_or(1, |last| last.number + 1);
+    status.versions.push(Version {
+        number,
+        time: found.time,
+        root: root.clone(),
+        listing: short(found.listed_as.unwrap_or(root)),
+        digested: *digested,
+        files: totals.files,
+        directories: totals.directories,
+        bytes: totals.bytes,
+        cause: found.cause,
+        ..Version::default()
+    });
+    number
+}
+
+/// [`add_alias`], after which a manifest with all digests is the one that the version is read by.
+pub fn record(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
+    let number = add_alias(status, found);
+    if let Some(version) = status.versions.iter_mut().find(|it| it.number == number && found.manifest.digested) {
+        if let Some(alias) = version.aliases.iter_mut().find(|alias| **alias == found.manifest.root) {
+            std::mem::swap(alias, &mut version.root);
+        }
+        version.digested = true;
+    }
+    number
+}
+
+/// [`record`]s the manifest, and makes it the current one unless the dataset is rolled back to another version.
+pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
+    let number = record(status, found);
+    if status.rollback.is_some() {
+        switch_to(status, status.version, found.time);
+    } else {
+        switch_to(status, number, found.time);
+        // Equal listings do not prove that an earlier copy has these bytes: the dataset's readers take the manifest as it is.
+        (status.root, status.digested) = (Some(found.manifest.root.clone()), found.manifest.digested);
+    }
+}
+
+/// Makes a version of the history the current one.
+pub(super) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp) {
+    for version in &mut status.versions {
+        if version.number == number {
+            version.replaced_time = None;
+            (status.root, status.digested) = (Some(version.root.clone()), version.digested);
+            (status.files, status.directories, status.total_bytes) =
+                (version.files, version.directories, version.bytes);
+        } else if version.number == status.version {
+            version.replaced_time = Some(now);
+        }
+    }
+    status.version = number;
+}
