@@ -380,6 +380,7 @@ mod tests {
             { "name": "a", "mountPath": "/models", "subPath": "new" }, { "name": "b", "mountPath": "/scratch" },
         ]);
         let expected = ClaimedDataset {
+            version: None,
             dataset: "models".into(),
             mount_path: "/models".into(),
             sub_path: "new".into(),

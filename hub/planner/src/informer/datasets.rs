@@ -242,6 +242,8 @@ mod tests {
             verified_time: NOW,
             operation: String::new(),
             mirror: false,
+            kept: Vec::new(),
+            kept_bytes: 0,
         };
         let homes = homes.iter().map(home).collect();
         dataset.status = Some(DatasetStatus { root: Some("r".into()), homes, ..DatasetStatus::default() });
