@@ -13,6 +13,8 @@ use crate::names::{NameRule, label_key_problem, label_value_problem};
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The annotation in which the hub records the user who created an object.
 pub const CREATOR: &str = "fluvial.io/creator";
+/// The annotation that says what a dataset holds.
+pub const DESCRIPTION: &str = "fluvial.io/description";
 /// The maximum total size of an object's annotations, as in Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 
@@ -94,6 +96,12 @@ impl ObjectMeta {
     #[must_use]
     pub fn creator(&self) -> Option<&str> {
         self.annotations.get(CREATOR).map(String::as_str)
+    }
+
+    /// Attributes an object that the hub makes to the creator of the one that asked for it.
+    pub fn inherit_creator(&mut self, from: &Self) {
+        self.annotations.remove(CREATOR);
+        self.annotations.extend(from.creator().map(|creator| (CREATOR.to_owned(), creator.to_owned())));
     }
 
     /// Reports every rule that the metadata breaks.

@@ -15,6 +15,7 @@ pub mod catalog;
 mod checks;
 pub mod continuation;
 mod copies;
+mod creator;
 mod delete_request;
 pub mod discovery;
 mod explicit_defaults;

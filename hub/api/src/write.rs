@@ -40,7 +40,7 @@ use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::state::ApiState;
-use super::{explicit_defaults, grants, protobuf, scale};
+use super::{creator, explicit_defaults, grants, protobuf, scale};
 
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -165,6 +165,7 @@ async fn insert(
         let name = stored::meta(&object, "name").to_owned();
         let info = &target.kind.info;
         subject = Subject::new(info, &name);
+        creator::record(info, &parts.extensions, &mut object);
         admission::apply_defaults(info, &mut object, None);
         validate(target, &name, &object, None)?;
         grants::check(&parts.extensions, target, &object, None)?;
@@ -563,6 +564,7 @@ fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Re
             return Err(ApiError::invalid(subject.clone(), "metadata.finalizers", message));
         }
     }
+    creator::keep(old, &mut new);
     admission::apply_defaults(&target.kind.info, &mut new, Some(old));
     Ok(new)
 }

@@ -339,6 +339,7 @@ fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found
         // This rescan request was already handled in the original federation.
         dataset.metadata.annotations.remove(crate::dataset_controller::rescan::REQUESTED);
     }
+    dataset.metadata.inherit_creator(metadata);
     dataset.metadata.generation = 1;
     dataset.metadata.creation_timestamp = Some(inputs.now);
     let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };

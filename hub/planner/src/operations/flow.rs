@@ -112,6 +112,7 @@ async fn make(
         ..ObjectMeta::default()
     };
     metadata.labels.insert(STEP_OF.to_owned(), flow.metadata.name.clone());
+    metadata.inherit_creator(&flow.metadata);
     clock::begin(&mut metadata, context.clock.now());
     let mut object = json!({
         "apiVersion": kind.info.api_version(), "kind": kind.info.kind, "metadata": metadata, "spec": begin.spec,

@@ -124,6 +124,7 @@ async fn add_run<O: Recurring>(
     let meta = run.meta_mut();
     name.clone_into(&mut meta.name);
     begin(meta, context.clock.now());
+    meta.inherit_creator(owner);
     meta.labels.clone_from(&owner.labels);
     meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
     // Inherit the hub's finalizers for this kind.

@@ -1,0 +1,31 @@
+//! ① Records who created an object.
+//!
+//! Invariant: clients cannot set, change or remove the annotation.
+
+use fluvial_api::kinds::{DATA_GROUP, FLUVIAL_GROUP};
+use fluvial_api::meta::CREATOR;
+use fluvial_api::resource::{KindInfo, Scope};
+use fluvial_hub_core::access::Caller;
+use http::Extensions;
+use serde_json::Value;
+
+/// Names the caller in a new object.
+pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Value) {
+    // On Kubernetes' own kinds, tools such as Terraform take an annotation that they did not set for drift.
+    let is_recorded = info.scope == Scope::Namespaced && [DATA_GROUP, FLUVIAL_GROUP].contains(&info.group);
+    let caller = extensions.get::<Caller>().and_then(Caller::user_info).filter(|_| is_recorded);
+    set(object, caller.map(|who| who.user));
+}
+
+/// Carries the creator over to an updated object.
+pub(super) fn keep(old: &Value, new: &mut Value) {
+    set(new, old["metadata"]["annotations"][CREATOR].as_str());
+}
+
+fn set(object: &mut Value, creator: Option<&str>) {
+    if let Some(creator) = creator {
+        object["metadata"]["annotations"][CREATOR] = creator.into();
+    } else if let Some(Value::Object(annotations)) = object.pointer_mut("/metadata/annotations") {
+        annotations.remove(CREATOR);
+    }
+}
