@@ -11,7 +11,7 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -85,13 +85,30 @@ pub struct Refusal {
     pub action: String,
 }
 
-/// The namespaces in which an action is allowed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AllowedNamespaces {
-    /// In all namespaces, and at cluster scope.
-    Everywhere,
-    /// Only in these namespaces.
-    Namespaces(BTreeSet<String>),
+/// Some objects of one resource, by namespace and name. An empty namespace or name stands for all.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reach(BTreeMap<String, BTreeSet<String>>);
+
+impl Reach {
+    #[must_use]
+    pub fn contains(&self, namespace: &str, name: &str) -> bool {
+        ["", namespace].iter().filter_map(|it| self.0.get(*it)).any(|names| names.contains("") || names.contains(name))
+    }
+
+    /// Each namespace and name.
+    pub fn entries(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().flat_map(|(namespace, names)| names.iter().map(|name| (namespace.as_str(), name.as_str())))
+    }
+}
+
+impl<'a> FromIterator<(&'a str, &'a str)> for Reach {
+    fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(entries: I) -> Self {
+        let mut reach = Self::default();
+        for (namespace, name) in entries {
+            reach.0.entry(namespace.to_owned()).or_default().insert(name.to_owned());
+        }
+        reach
+    }
 }
 
 /// Why something is allowed.
@@ -158,18 +175,24 @@ impl Policy {
         self.role(namespace, role)
     }
 
-    /// The namespaces in which `who` may apply `verb` to all objects of a resource.
+    /// The objects of a resource to which bindings let `who` apply `verb`.
     #[must_use]
-    pub fn reach(&self, who: UserInfo<'_>, verb: &str, group: &str, resource: &str) -> AllowedNamespaces {
-        let may = |namespace: &str| {
-            let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
-            self.decide(who, Action { verb, on }).is_ok()
-        };
-        if may("") {
-            return AllowedNamespaces::Everywhere;
+    pub fn reach(&self, who: UserInfo<'_>, verb: &str, group: &str, resource: &str, subresource: &str) -> Reach {
+        let mut entries = Vec::new();
+        for (namespace, bindings) in &self.bindings {
+            let own = bindings.iter().filter(|binding| binding.subjects.iter().any(|subject| who.is(subject)));
+            for rule in own.filter_map(|binding| self.role(namespace, &binding.role)).flatten() {
+                for name in rule.resource_names.iter().map(String::as_str).chain([""]) {
+                    let on = ActionTarget::Resource { group, resource, subresource, namespace, name };
+                    // A rule for the empty name allows requests for the collection, and for no object.
+                    let is_meant = !name.is_empty() || rule.resource_names.is_empty() || verb == "list";
+                    if is_meant && rule.allows(Action { verb, on }) {
+                        entries.push((namespace.as_str(), name));
+                    }
+                }
+            }
         }
-        let places = self.bindings.keys().filter(|scope| !scope.is_empty() && may(scope));
-        AllowedNamespaces::Namespaces(places.cloned().collect())
+        entries.into_iter().collect()
     }
 
     /// Authorizes an action and returns why it is allowed.

@@ -79,7 +79,6 @@ pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP, VERSION};
 
 use serde_json::Value;
 
-use crate::catalog::{Projection, Row, TABLES};
 use crate::field::FieldErrors;
 use crate::resource::{DecodeError, Kind, KindInfo, Resource as _, validate};
 
@@ -149,17 +148,4 @@ pub fn kind_of_key(key: &str) -> Option<&'static Kind> {
 #[must_use]
 pub fn find(group: &str, plural: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|k| k.info.group == group && k.info.plural == plural)
-}
-
-/// The catalog of a hub.
-pub const PROJECTION: Projection = Projection { tables: TABLES, rows: project };
-
-/// The rows that the object stored at `key` shows in the catalog. Unknown keys and values that are not objects project
-/// to nothing.
-#[must_use]
-pub fn project(key: &str, value: &[u8]) -> Vec<Row> {
-    match kind_of_key(key) {
-        Some(kind) if !kind.info.secret => (kind.project)(value),
-        _ => Vec::new(),
-    }
 }

@@ -1,6 +1,6 @@
 //! ① The `Resource` trait for API kinds, and each kind's row in the table of kinds.
 //!
-//! The table drives routes, discovery, OpenAPI, `Table` output, validation, the catalog's rows and access rules: a new
+//! The table drives routes, discovery, OpenAPI, `Table` output, validation and access rules: a new
 //! kind is one file and one line in `kinds.rs`.
 
 use std::marker::PhantomData;
@@ -11,7 +11,6 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::catalog::Row;
 use crate::field::FieldErrors;
 use crate::meta::{ObjectMeta, OwnerReference};
 use crate::names::NameRule;
@@ -135,11 +134,6 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
     /// Reports every rule of the kind that the object breaks; `old` is what an update would replace.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors);
 
-    /// The object's rows in the SQL catalog.
-    fn project(&self) -> Vec<Row> {
-        Vec::new()
-    }
-
     /// The key of the object in the store.
     fn key(&self) -> String {
         Self::INFO.key(&self.meta().namespace, &self.meta().name)
@@ -211,7 +205,6 @@ pub struct Kind {
     pub scale: Option<Scale>,
     pub decode: fn(&Value) -> Result<Decoded, DecodeError>,
     pub validate: fn(&Value, Option<&Value>) -> Result<FieldErrors, DecodeError>,
-    pub project: fn(&[u8]) -> Vec<Row>,
     pub schema: fn() -> schemars::Schema,
 }
 
@@ -219,14 +212,7 @@ impl Kind {
     /// The row of a type.
     #[must_use]
     pub const fn of<R: Resource>() -> Self {
-        Self {
-            info: R::INFO,
-            scale: R::SCALE,
-            decode: decode::<R>,
-            validate: validate::<R>,
-            project: project::<R>,
-            schema: schema::<R>,
-        }
+        Self { info: R::INFO, scale: R::SCALE, decode: decode::<R>, validate: validate::<R>, schema: schema::<R> }
     }
 }
 
@@ -243,10 +229,6 @@ pub(crate) fn validate<R: Resource>(new: &Value, old: Option<&Value>) -> Result<
     new.meta().validate(R::INFO.name_rule, &mut errors);
     new.validate(old.as_ref(), &mut errors);
     Ok(errors)
-}
-
-fn project<R: Resource>(bytes: &[u8]) -> Vec<Row> {
-    R::from_bytes(bytes).map(|object| object.project()).unwrap_or_default()
 }
 
 fn schema<R: Resource>() -> schemars::Schema {

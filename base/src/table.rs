@@ -1,17 +1,19 @@
 //! ② How the catalog's SQL tables and their rows are described. The tables themselves are in `fluvial-api`.
 
-use jiff::Timestamp;
-use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// The name of the audit log's table, which is appended to and not projected from objects.
 pub const AUDIT_TABLE: &str = "audit";
+
+/// A key's value, if it has one.
+type Stored<'a> = Option<&'a [u8]>;
 
 /// The SQL tables that a store keeps beside its keys, and the function that fills them.
 #[derive(Debug, Clone, Copy)]
 pub struct Projection {
     pub tables: &'static [Table],
-    /// The rows for a key and its value.
-    pub rows: fn(&str, &[u8]) -> Vec<Row>,
+    /// How the rows change when a key goes from the first value to the second.
+    pub changes: fn(&str, Stored<'_>, Stored<'_>) -> RowChanges,
 }
 
 /// The type of a column.
@@ -20,6 +22,37 @@ pub enum ColumnType {
     Text,
     Integer,
     Real,
+    /// RFC 3339 text in UTC.
+    Time,
+}
+
+impl ColumnType {
+    /// The name that users see.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Text => "text",
+            Self::Integer => "integer",
+            Self::Real => "real",
+            Self::Time => "time",
+        }
+    }
+
+    /// The declared type in SQLite. A name that contains `TEXT` has text affinity.
+    #[must_use]
+    pub const fn declared(self) -> &'static str {
+        match self {
+            Self::Text => "TEXT",
+            Self::Integer => "INTEGER",
+            Self::Real => "REAL",
+            Self::Time => "TIMESTAMP_TEXT",
+        }
+    }
+
+    #[must_use]
+    pub fn from_declared(declared: &str) -> Option<Self> {
+        [Self::Text, Self::Integer, Self::Real, Self::Time].into_iter().find(|kind| kind.declared() == declared)
+    }
 }
 
 /// A column: its name is a contract with users.
@@ -27,73 +60,126 @@ pub enum ColumnType {
 pub struct Column {
     pub name: &'static str,
     pub kind: ColumnType,
+    pub description: &'static str,
+    /// A subquery on the row `t` that stands in for a null, for a value that depends on another object. It runs with the
+    /// caller's rights. Empty if there is none.
+    pub lookup: &'static str,
 }
 
-/// The resources that a table's rows are projected from.
+/// The resource that rows describe. A caller sees the rows of objects that they may list, or get by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rows {
-    /// A cluster-scoped resource: group and plural name.
-    Fleet(&'static str, &'static str),
-    /// A namespaced resource; the table has a `namespace` column.
-    Namespaced(&'static str, &'static str),
-    /// All operation kinds, distinguished by the `kind` column.
-    Operations,
+pub struct Rows {
+    pub group: &'static str,
+    /// The plural name.
+    pub resource: &'static str,
+    /// If so, the table has a `namespace` column.
+    pub is_namespaced: bool,
+    /// The column with the object's name. Without one, rights on single names show nothing.
+    pub name_column: Option<&'static str>,
+    /// An SQL condition that selects these rows, if the table has others.
+    pub condition: Option<&'static str>,
+}
+
+impl Rows {
+    /// Rows about the dataset in the columns `namespace` and `dataset`.
+    pub const DATASET: Self = Self::namespaced("data.fluid.io", "datasets").named("dataset");
+
+    /// Rows of a cluster-scoped resource.
+    #[must_use]
+    pub const fn fleet(group: &'static str, resource: &'static str) -> Self {
+        Self { group, resource, is_namespaced: false, name_column: None, condition: None }
+    }
+
+    #[must_use]
+    pub const fn namespaced(group: &'static str, resource: &'static str) -> Self {
+        Self { is_namespaced: true, ..Self::fleet(group, resource) }
+    }
+
+    #[must_use]
+    pub const fn named(self, column: &'static str) -> Self {
+        Self { name_column: Some(column), ..self }
+    }
+
+    #[must_use]
+    pub const fn when(self, condition: &'static str) -> Self {
+        Self { condition: Some(condition), ..self }
+    }
 }
 
 /// A table that users query by `name`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Table {
     pub name: &'static str,
-    /// The source of the rows. A caller who may list the objects sees their rows.
-    pub rows: Rows,
+    pub description: &'static str,
+    pub rows: &'static [Rows],
     pub columns: &'static [Column],
-    /// The column list of each index. Aggregated columns follow the grouping column, so that the index covers such
-    /// queries.
+    /// The column list of each index. The first finds a row that is to be replaced, so it must be selective. Aggregated
+    /// columns follow the grouping column, so that the index covers such queries.
     pub indexes: &'static [&'static [&'static str]],
+    /// Whether the store keeps the rows. The other tables are computed from manifests.
+    pub stored: bool,
+}
+
+impl Table {
+    /// The query that shows the rows stored in `source`.
+    #[must_use]
+    pub fn view_of(&self, source: &str) -> String {
+        let shown = |Column { name, lookup, .. }: &Column| match *lookup {
+            "" => format!("\"{name}\""),
+            lookup => format!("coalesce(\"{name}\", ({lookup})) AS \"{name}\""),
+        };
+        format!("SELECT {} FROM {source} t", self.columns.iter().map(shown).collect::<Vec<_>>().join(", "))
+    }
 }
 
 /// A value in a row.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cell {
     Null,
     Text(String),
     Integer(i64),
-    Real(f64),
-}
-
-impl Cell {
-    #[must_use]
-    pub fn text(text: &str) -> Self {
-        Self::Text(text.to_owned())
-    }
-
-    #[must_use]
-    pub fn optional(text: Option<&str>) -> Self {
-        text.map_or(Self::Null, Self::text)
-    }
-
-    /// Saturates at `i64::MAX`, because SQL integers are signed.
-    #[must_use]
-    pub fn integer(n: u64) -> Self {
-        Self::Integer(i64::try_from(n).unwrap_or(i64::MAX))
-    }
-
-    /// RFC 3339 text, which sorts by time.
-    #[must_use]
-    pub fn time(time: Option<Timestamp>) -> Self {
-        time.map_or(Self::Null, |t| Self::Text(t.to_string()))
-    }
-
-    /// JSON text.
-    #[must_use]
-    pub fn json<T: Serialize>(value: &T) -> Self {
-        serde_json::to_string(value).map_or(Self::Null, Self::Text)
-    }
+    /// The bits of an `f64`, so that equal rows can be recognised.
+    Real(u64),
 }
 
 /// A row of `table`, its cells in the order of the table's columns.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
     pub table: &'static str,
     pub cells: Vec<Cell>,
+}
+
+/// The rows to delete and to insert.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RowChanges {
+    pub removed: Vec<Row>,
+    pub added: Vec<Row>,
+}
+
+impl RowChanges {
+    /// What turns `old` into `new`. A row may occur several times.
+    #[must_use]
+    pub fn between(old: Vec<Row>, mut new: Vec<Row>) -> Self {
+        let mut unmatched: BTreeMap<&Row, usize> = BTreeMap::new();
+        for row in &old {
+            *unmatched.entry(row).or_default() += 1;
+        }
+        let mut take = |row: &Row| unmatched.get_mut(row).filter(|left| **left > 0).map(|left| *left -= 1).is_some();
+        new.retain(|row| !take(row));
+        Self { removed: old.iter().filter(|row| take(row)).cloned().collect(), added: new }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rows_that_differ_change() {
+        let rows = |numbers: &[i64]| -> Vec<Row> {
+            numbers.iter().map(|number| Row { table: "t", cells: vec![Cell::Integer(*number)] }).collect()
+        };
+        let changes = RowChanges::between(rows(&[1, 2, 2, 3]), rows(&[3, 3, 2, 4]));
+        assert_eq!(changes, RowChanges { removed: rows(&[1, 2]), added: rows(&[3, 4]) });
+    }
 }

@@ -18,7 +18,7 @@ pub fn create(db: &Connection) -> rusqlite::Result<()> {
     db.execute_batch(&format!(
         r#"CREATE TABLE IF NOT EXISTS {TABLE} (
              sequence INTEGER PRIMARY KEY,
-             time TEXT NOT NULL,
+             time TIMESTAMP_TEXT NOT NULL,
              "user" TEXT NOT NULL,
              "groups" TEXT NOT NULL,
              address TEXT NOT NULL,

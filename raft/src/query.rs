@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn old_revisions_list_the_same_after_few_or_many_changes() {
         let folder = tempfile::tempdir().unwrap();
-        let db = crate::schema::open(&folder.path().join("catalog.db"), fluvial_model::kinds::PROJECTION).unwrap();
+        let db = crate::schema::open(&folder.path().join("catalog.db"), fluvial_model::catalog::PROJECTION).unwrap();
         history(&db);
         let at = |since, revision, limit| {
             let sql = rows_sql(since, ">=", "key < ?2");

@@ -453,7 +453,7 @@ async fn blocking<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::PROJECTION;
+    use fluvial_model::catalog::PROJECTION;
 
     use super::*;
 

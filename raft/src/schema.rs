@@ -10,7 +10,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use fluvial_base::table::{AUDIT_TABLE, Cell, ColumnType, Projection, Table};
+use fluvial_base::table::{AUDIT_TABLE, Cell, Projection, Row, RowChanges, Table};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
 
@@ -26,12 +26,12 @@ const BUSY: std::time::Duration = std::time::Duration::from_secs(10);
 /// Opens the catalog for writing, creates what is missing and rebuilds the projection if it is outdated.
 pub fn open(path: &Path, projection: Projection) -> rusqlite::Result<Connection> {
     let mut db = database::open(path, BUSY)?;
-    // No sync is needed: a catalog that was not closed cleanly is rebuilt from the log (`seal`).
+    // No sync is needed: a catalog that was not closed cleanly is rebuilt from the log (`shutdown_checksum`).
     db.pragma_update(None, "synchronous", "OFF")?;
     db.pragma_update(None, "wal_autocheckpoint", 4000)?;
     // 16 MiB of pages: the upper levels of a catalog of a million objects.
     db.pragma_update(None, "cache_size", -16_384)?;
-    db.set_prepared_statement_cache_capacity(64);
+    db.set_prepared_statement_cache_capacity(128);
     db.execute_batch(
         "CREATE TABLE IF NOT EXISTS fv_state (
            one INTEGER PRIMARY KEY CHECK (one = 1),
@@ -97,13 +97,11 @@ fn row_table(name: &str) -> String {
 }
 
 fn create_projection(db: &Connection, tables: &[Table]) -> rusqlite::Result<()> {
-    for table in tables {
+    for table in tables.iter().filter(|table| table.stored) {
         // The audit log has its own table and is not projected.
         let mut sql = if table.name == AUDIT_TABLE { String::new() } else { table_sql(table) };
-        let columns: Vec<String> = table.columns.iter().map(|column| quoted(column.name)).collect();
-        let (view, columns, rows) = (quoted(table.name), columns.join(", "), row_table(table.name));
         // Writing to a String cannot fail.
-        let _ = write!(sql, "CREATE VIEW {view} AS SELECT {columns} FROM {rows};");
+        let _ = write!(sql, "CREATE VIEW {} AS {};", quoted(table.name), table.view_of(&row_table(table.name)));
         db.execute_batch(&sql)?;
     }
     Ok(())
@@ -114,15 +112,9 @@ fn table_sql(table: &Table) -> String {
     let rows = row_table(table.name);
     let mut sql = format!("CREATE TABLE {rows} (fv_key BLOB NOT NULL");
     for column in table.columns {
-        let kind = match column.kind {
-            ColumnType::Text => "TEXT",
-            ColumnType::Integer => "INTEGER",
-            ColumnType::Real => "REAL",
-        };
-        let _ = write!(sql, ", {} {kind}", quoted(column.name));
+        let _ = write!(sql, ", {} {}", quoted(column.name), column.kind.declared());
     }
     sql.push_str(");");
-    let _ = write!(sql, "CREATE INDEX {} ON {rows} (fv_key);", quoted(&format!("fv_row_{}_key", table.name)));
     for (number, index) in table.indexes.iter().enumerate() {
         let columns: Vec<String> = index.iter().map(|column| quoted(column)).collect();
         let name = quoted(&format!("fv_row_{}_{number}", table.name));
@@ -150,7 +142,7 @@ fn rebuild(db: &mut Connection, projection: Projection) -> rusqlite::Result<()> 
         while let Some(row) = rows.next()? {
             let key: Vec<u8> = row.get(0)?;
             let value: Vec<u8> = row.get(1)?;
-            insert_rows(&txn, projection, &String::from_utf8_lossy(&key), &value)?;
+            replace_rows(&txn, projection, &String::from_utf8_lossy(&key), None, Some(&value))?;
         }
     }
     txn.execute("UPDATE fv_state SET projection = ?1", [fingerprint(projection.tables)])?;
@@ -166,23 +158,32 @@ impl ToSql for Sql<'_> {
             Cell::Null => Ok(ToSqlOutput::Owned(Value::Null)),
             Cell::Text(text) => text.to_sql(),
             Cell::Integer(number) => number.to_sql(),
-            Cell::Real(number) => number.to_sql(),
+            Cell::Real(bits) => Ok(f64::from_bits(*bits).into()),
         }
     }
 }
 
-fn insert_rows(db: &Connection, projection: Projection, key: &str, value: &[u8]) -> rusqlite::Result<()> {
-    for row in (projection.rows)(key, value) {
-        let marks = ", ?".repeat(row.cells.len());
-        let sql = format!("INSERT INTO {} VALUES (?{marks})", row_table(row.table));
-        let mut insert = db.prepare_cached(&sql)?;
-        insert.raw_bind_parameter(1, key.as_bytes())?;
-        for (position, cell) in row.cells.iter().enumerate() {
-            insert.raw_bind_parameter(position + 2, Sql(cell))?;
-        }
-        insert.raw_execute()?;
+/// Runs a statement whose parameters are a key and the cells of a row. Returns the number of changed rows.
+fn execute(db: &Connection, sql: &str, key: &str, row: &Row) -> rusqlite::Result<usize> {
+    let mut statement = db.prepare_cached(sql)?;
+    statement.raw_bind_parameter(1, key.as_bytes())?;
+    for (position, cell) in row.cells.iter().enumerate() {
+        statement.raw_bind_parameter(position + 2, Sql(cell))?;
     }
-    Ok(())
+    statement.raw_execute()
+}
+
+/// Deletes a row by its values, which saves every table an index of keys. Returns whether it was there.
+fn delete_row(db: &Connection, tables: &[Table], key: &str, row: &Row) -> rusqlite::Result<bool> {
+    let (name, rows) = (row.table, row_table(row.table));
+    let mut sql = format!(
+        "DELETE FROM {rows} WHERE rowid = (SELECT rowid FROM {rows} INDEXED BY fv_row_{name}_0 WHERE fv_key = ?"
+    );
+    for column in tables.iter().filter(|table| table.name == name).flat_map(|table| table.columns) {
+        sql.extend([" AND \"", column.name, "\" IS ?"]);
+    }
+    sql.push(')');
+    Ok(execute(db, &sql, key, row)? > 0)
 }
 
 /// Replaces the rows projected from the `old` value of `key` with those of `new`.
@@ -193,17 +194,19 @@ pub fn replace_rows(
     old: Option<&[u8]>,
     new: Option<&[u8]>,
 ) -> rusqlite::Result<()> {
-    if let Some(old) = old {
-        let mut tables: Vec<&str> = (projection.rows)(key, old).iter().map(|row| row.table).collect();
-        tables.sort_unstable();
-        tables.dedup();
-        for table in tables {
-            db.prepare_cached(&format!("DELETE FROM {} WHERE fv_key = ?1", row_table(table)))?
-                .execute([key.as_bytes()])?;
+    let RowChanges { removed, added } = (projection.changes)(key, old, new);
+    for row in &removed {
+        if !delete_row(db, projection.tables, key, row)? {
+            // Another build with the same fingerprint computed other values.
+            for table in projection.tables.iter().filter(|table| table.stored && table.name != AUDIT_TABLE) {
+                db.execute(&format!("DELETE FROM {} WHERE fv_key = ?1", row_table(table.name)), [key.as_bytes()])?;
+            }
+            return replace_rows(db, projection, key, None, new);
         }
     }
-    if let Some(new) = new {
-        insert_rows(db, projection, key, new)?;
+    for row in &added {
+        let marks = ", ?".repeat(row.cells.len());
+        execute(db, &format!("INSERT INTO {} VALUES (?{marks})", row_table(row.table)), key, row)?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use fluvial_base::store::Revision;
-use fluvial_model::kinds::PROJECTION;
+use fluvial_model::catalog::PROJECTION;
 use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Role, Seed, SeedError, Seeding, Store, StoreError};
 
 use crate::common::{Node, commit, leader_of, put, within};

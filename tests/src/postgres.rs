@@ -105,7 +105,7 @@ impl Postgres {
         let table = TABLES.iter().find(|known| known.name == table).context("not a catalog table")?;
         let columns = table.columns.iter().map(|column| {
             let kind = match column.kind {
-                ColumnType::Text => "text",
+                ColumnType::Text | ColumnType::Time => "text",
                 ColumnType::Integer => "bigint",
                 ColumnType::Real => "double precision",
             };

@@ -172,12 +172,13 @@ fn bodies() {
             for kind in KINDS {
                 if let Ok(incoming) = body::decode(kind, "d", value.clone(), FieldValidation::Warn) {
                     let _ = (kind.validate)(&incoming.object, None);
-                    let _ = (kind.project)(incoming.object.to_string().as_bytes());
+                    let _ =
+                        fluvial_model::catalog::rows(&kind.info.key("n", "d"), incoming.object.to_string().as_bytes());
                 }
             }
         }
         for kind in KINDS {
-            let _ = (kind.project)(bytes);
+            let _ = fluvial_model::catalog::rows(&kind.info.key("n", "d"), bytes);
             if protobuf::is_read(&kind.info) {
                 let _ = protobuf::parse(&kind.info, bytes);
             }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::source::{EncryptOption, SecretKeySelector, validate_options, validate_uri};
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::Row;
 use crate::field::{FieldErrors, Path};
 use crate::meta::Condition;
 use crate::names::NameRule;
@@ -225,9 +224,5 @@ impl Resource for BackupRepository {
         {
             errors.immutable(&spec.key("uri"));
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        Vec::new()
     }
 }

@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::{Cell, Row};
 use crate::field::FieldErrors;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -90,43 +89,4 @@ impl Resource for CacheLocation {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
-
-    fn project(&self) -> Vec<Row> {
-        let Some(status) = &self.status else { return Vec::new() };
-        let namespace = Cell::text(&self.metadata.namespace);
-        let dataset = Cell::text(&self.spec.dataset);
-        let cluster = Cell::text(&self.spec.cluster);
-        let mut rows = vec![Row {
-            table: "cache_locations",
-            cells: vec![
-                namespace.clone(),
-                dataset.clone(),
-                cluster.clone(),
-                Cell::text(&status.engine),
-                Cell::text(&status.phase),
-                Cell::integer(status.cached_bytes),
-                Cell::integer(status.total_bytes),
-                Cell::Real(status.cached_fraction),
-                Cell::optional(status.root.as_deref()),
-                Cell::time(status.reported_time),
-            ],
-        }];
-        for node in &status.nodes {
-            rows.extend(node.media.iter().map(|medium| Row {
-                table: "cache_nodes",
-                cells: vec![
-                    namespace.clone(),
-                    dataset.clone(),
-                    cluster.clone(),
-                    Cell::text(&node.node),
-                    Cell::text(&medium.medium),
-                    Cell::text(&node.zone),
-                    Cell::text(&node.region),
-                    Cell::integer(medium.cached_bytes),
-                    Cell::integer(medium.capacity_bytes),
-                ],
-            }));
-        }
-        rows
-    }
 }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::cachelocation::NodeUsage;
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::Condition;
 use crate::names::NameRule;
@@ -170,27 +169,6 @@ impl Resource for Cluster {
                 errors.invalid(&field, node, &problem);
             }
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default();
-        let label = |key: &str| Cell::optional(self.metadata.labels.get(key).map(String::as_str));
-        vec![Row {
-            table: "clusters",
-            cells: vec![
-                Cell::text(&self.metadata.name),
-                label(CLOUD_LABEL),
-                label(REGION_LABEL),
-                label(ZONE_LABEL),
-                Cell::text(&status.platform),
-                Cell::text(status.state.as_str()),
-                Cell::time(status.last_seen),
-                Cell::json(&self.metadata.labels),
-                Cell::integer(status.capacity_bytes),
-                Cell::integer(status.used_bytes),
-                Cell::text(&status.agent_version),
-            ],
-        }]
     }
 }
 

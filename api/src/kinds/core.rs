@@ -7,7 +7,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::ObjectMeta;
 use crate::names::NameRule;
@@ -212,20 +211,4 @@ impl Resource for Event {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
-
-    fn project(&self) -> Vec<Row> {
-        vec![Row {
-            table: "events",
-            cells: vec![
-                Cell::text(&self.metadata.namespace),
-                Cell::text(&self.involved_object.kind),
-                Cell::text(&self.involved_object.name),
-                Cell::text(&self.event_type),
-                Cell::text(&self.reason),
-                Cell::text(&self.message),
-                Cell::Integer(i64::from(self.count)),
-                Cell::time(self.last_timestamp),
-            ],
-        }]
-    }
 }

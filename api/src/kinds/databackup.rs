@@ -8,7 +8,6 @@ use super::operation::{self, Operation, OperationKind, OperationStatus, Policy, 
 use super::runtime::RunAs;
 use super::trigger::{self, Trigger};
 use super::{DATA_GROUP, VERSION};
-use crate::catalog::Row;
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -154,10 +153,5 @@ impl Resource for DataBackup {
             ];
             operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default().operation;
-        vec![status.row(Self::INFO.kind, &self.metadata, &self.spec.dataset, &status.executor, "")]
     }
 }

@@ -10,7 +10,6 @@ use serde_json::{Map, Value};
 use super::operation::{self, Operation as _, OperationStatus, Policy};
 use super::trigger::{self, EventKind, Trigger};
 use super::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, FLUVIAL_GROUP, VERSION};
-use crate::catalog::Row;
 use crate::field::{FieldError, FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -390,11 +389,6 @@ impl Resource for DataFlow {
                 errors.push(&Path::root("spec").key("attempt"), "can only be increased");
             }
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default().operation;
-        vec![status.row(Self::INFO.kind, &self.metadata, "", "", "")]
     }
 }
 

@@ -12,7 +12,6 @@ use super::operation::{self, Operation, OperationKind, OperationPhase, Operation
 use super::runtime::PodMetadata;
 use super::trigger::{self, Trigger};
 use super::{DATA_GROUP, VERSION};
-use crate::catalog::Row;
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -236,12 +235,5 @@ impl Resource for DataLoad {
             ];
             operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default();
-        let clusters: Vec<&str> = status.clusters.iter().map(|load| load.cluster.as_str()).collect();
-        let to = clusters.join(",");
-        vec![status.operation.row(Self::INFO.kind, &self.metadata, &self.spec.dataset.name, "", &to)]
     }
 }

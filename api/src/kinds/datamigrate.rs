@@ -18,7 +18,6 @@ use super::runtime::PodMetadata;
 use super::source::{EncryptOption, validate_options, validate_uri};
 use super::trigger::{self, Trigger};
 use super::{DATA_GROUP, VERSION, operation};
-use crate::catalog::{Cell, Row};
 use crate::dialect;
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
@@ -488,30 +487,5 @@ impl Resource for DataMigrate {
             ];
             operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default();
-        let plan = status.plan.clone().unwrap_or_default();
-        let dataset = self.dataset().map_or("", |(_, name)| name);
-        let operation = &status.operation;
-        let mut rows =
-            vec![operation.row(Self::INFO.kind, &self.metadata, dataset, &plan.from_cluster, &plan.to_cluster)];
-        rows.extend(status.follow.as_ref().filter(|_| !operation.phase.is_final()).map(|follow| Row {
-            table: "syncs",
-            cells: vec![
-                Cell::text(&self.metadata.namespace),
-                Cell::text(&self.metadata.name),
-                Cell::text(dataset),
-                Cell::optional(self.target()),
-                Cell::text(&plan.to_uri),
-                Cell::integer(follow.passes),
-                Cell::integer(u64::from(follow.failures)),
-                Cell::time(follow.synced_time),
-                Cell::integer(follow.lag_seconds),
-                Cell::text(&operation.message),
-            ],
-        }));
-        rows
     }
 }

@@ -13,7 +13,6 @@ use super::operation::{self, Operation as _, OperationKind, OperationStatus, Pol
 use super::runtime::PodMetadata;
 use super::trigger::{self, Trigger};
 use super::{DATA_GROUP, VERSION};
-use crate::catalog::Row;
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -328,11 +327,6 @@ impl Resource for DataProcess {
             ];
             operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default().operation;
-        vec![status.row(Self::INFO.kind, &self.metadata, &self.spec.dataset.name, &status.executor, "")]
     }
 }
 

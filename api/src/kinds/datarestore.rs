@@ -9,7 +9,6 @@ use super::datamigrate::MAX_STREAMS;
 use super::operation::{self, Operation, OperationStatus, Policy};
 use super::trigger::{self, EventKind, Trigger};
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::Row;
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -234,10 +233,5 @@ impl Resource for DataRestore {
                 errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
             }
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default().operation;
-        vec![status.row(Self::INFO.kind, &self.metadata, &self.spec.dataset, "", &status.executor)]
     }
 }

@@ -19,7 +19,6 @@ use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::source::{EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri};
 use super::{DATA_GROUP, VERSION};
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus};
 use crate::names::NameRule;
@@ -444,56 +443,6 @@ impl Resource for Dataset {
                 );
             }
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default();
-        let adopted = self.spec.runtimes.iter().find(|runtime| runtime.adopted == Some(true));
-        let adopted =
-            adopted.and_then(|runtime| Some(runtime.kind.as_ref()?.trim_end_matches("Runtime").to_lowercase()));
-        let engine = status.engines.first().map(|engine| engine.name.clone()).or(adopted);
-        let mut rows = vec![Row {
-            table: "datasets",
-            cells: vec![
-                Cell::text(&self.metadata.namespace),
-                Cell::text(&self.metadata.name),
-                Cell::text(status.phase.as_str()),
-                Cell::integer(status.total_bytes),
-                Cell::integer(status.files),
-                Cell::optional(status.root.as_deref()),
-                Cell::text(engine.as_deref().unwrap_or("nodecache")),
-                Cell::json(&self.metadata.labels),
-                Cell::time(self.metadata.creation_timestamp),
-            ],
-        }];
-        rows.extend(status.homes.iter().map(|home| Row {
-            table: "homes",
-            cells: vec![
-                Cell::text(&self.metadata.namespace),
-                Cell::text(&self.metadata.name),
-                Cell::text(&home.storage),
-                Cell::text(&home.cluster),
-                Cell::text(&home.uri),
-                Cell::text(&home.root),
-                Cell::integer(home.bytes),
-                Cell::text(home.state.as_str()),
-                Cell::time(Some(home.verified_time)),
-                Cell::text(if home.mirror { "mirror" } else { "copy" }),
-            ],
-        }));
-        rows.extend(status.engines.iter().map(|engine| Row {
-            table: "engines",
-            cells: vec![
-                Cell::text(&self.metadata.namespace),
-                Cell::text(&self.metadata.name),
-                Cell::text(&engine.cluster),
-                Cell::text(&engine.name),
-                Cell::text(&engine.version),
-                Cell::text(if engine.ready { "Ready" } else { "NotReady" }),
-                Cell::text(&engine.message),
-            ],
-        }));
-        rows
     }
 }
 

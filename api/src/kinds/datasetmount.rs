@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::dataset::history::validate_reference;
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -157,23 +156,5 @@ impl Resource for DatasetMount {
         {
             errors.push(&spec, "cannot be changed: delete the mount and create another");
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default();
-        vec![Row {
-            table: "mounts",
-            cells: vec![
-                Cell::text(&self.metadata.namespace),
-                Cell::text(&self.metadata.name),
-                Cell::text(&self.spec.dataset),
-                Cell::text(&self.spec.cluster),
-                Cell::text(&self.spec.directory),
-                Cell::text(status.phase.as_str()),
-                Cell::text(&status.mode),
-                Cell::optional(status.root.as_deref()),
-                Cell::text(&status.message),
-            ],
-        }]
     }
 }

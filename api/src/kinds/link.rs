@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::cluster::{CLOUD_LABEL, Cluster};
 use super::window::Window;
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::names::{NameRule, label_value_problem};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -197,19 +196,6 @@ impl Resource for Link {
         if let Some(price) = self.spec.egress_price_per_gb.filter(|price| !price.is_finite() || *price < 0.0) {
             errors.invalid(&spec.key("egressPricePerGB"), &price.to_string(), "must be a number of at least 0");
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        vec![Row {
-            table: "links",
-            cells: vec![
-                Cell::text(&self.metadata.name),
-                Cell::text(&self.spec.from),
-                Cell::text(&self.spec.to),
-                self.spec.bandwidth_bytes_per_second.map_or(Cell::Null, Cell::integer),
-                self.spec.egress_price_per_gb.map_or(Cell::Null, Cell::Real),
-            ],
-        }]
     }
 }
 

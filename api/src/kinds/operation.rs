@@ -10,7 +10,6 @@ use serde_with::skip_serializing_none;
 use super::embedded::NodeAffinity;
 pub use super::operation_ref::{OperationKind, OperationPhase, OperationRef};
 use super::trigger::Repetition;
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::resource::Resource;
@@ -420,31 +419,6 @@ impl OperationStatus {
         let started = *self.started_time.get_or_insert(now);
         self.finished_time = Some(now);
         self.duration = duration_text(now.duration_since(started));
-    }
-
-    /// The row that SQL shows.
-    pub(crate) fn row(&self, kind: &str, metadata: &ObjectMeta, dataset: &str, from: &str, to: &str) -> Row {
-        let progress = &self.progress;
-        Row {
-            table: "operations",
-            cells: vec![
-                Cell::text(&metadata.namespace),
-                Cell::text(&metadata.name),
-                Cell::text(kind),
-                Cell::text(dataset),
-                Cell::text(self.phase.as_str()),
-                Cell::text(from),
-                Cell::text(to),
-                Cell::integer(progress.bytes_done),
-                Cell::integer(progress.bytes_total),
-                Cell::integer(progress.files_done),
-                Cell::integer(progress.files_total),
-                Cell::Real(progress.bytes_per_second),
-                Cell::time(self.started_time),
-                Cell::time(self.finished_time),
-                Cell::text(&self.message),
-            ],
-        }
     }
 }
 

@@ -7,7 +7,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::Condition;
 use crate::meta::ObjectMeta;
@@ -150,23 +149,6 @@ impl Resource for Placement {
                 errors.invalid(&spec.key("paths").index(i), path, "must be a path without '..' or empty parts");
             }
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default();
-        vec![Row {
-            table: "placements",
-            cells: vec![
-                Cell::text(&self.metadata.namespace),
-                Cell::text(&self.metadata.name),
-                Cell::integer(status.datasets),
-                Cell::json(&status.clusters),
-                self.spec.clusters.count.map_or(Cell::Null, |n| Cell::Integer(i64::from(n))),
-                Cell::text(&self.spec.clusters.spread_by),
-                Cell::Integer(i64::from(self.spec.pinned)),
-                Cell::json(&status.reasons),
-            ],
-        }]
     }
 }
 

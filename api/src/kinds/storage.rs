@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::source::{EncryptOption, validate_options, validate_uri};
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::Condition;
 use crate::names::NameRule;
@@ -106,22 +105,5 @@ impl Resource for Storage {
                 }
             }
         }
-    }
-
-    fn project(&self) -> Vec<Row> {
-        let status = self.status.clone().unwrap_or_default();
-        vec![Row {
-            table: "storages",
-            cells: vec![
-                Cell::text(&self.metadata.name),
-                Cell::text(&self.spec.cluster),
-                Cell::text(&self.spec.uri),
-                Cell::integer(status.homes),
-                Cell::integer(status.used_bytes),
-                self.spec.price_per_gb_month.map_or(Cell::Null, Cell::Real),
-                Cell::json(&self.metadata.labels),
-                Cell::time(self.metadata.creation_timestamp),
-            ],
-        }]
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
 use fluvial_etcd::{Config, EtcdStore, Settings};
-use fluvial_model::kinds::PROJECTION;
+use fluvial_model::catalog::PROJECTION;
 use fluvial_raft::{Consistency, Store as _};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;

@@ -9,23 +9,29 @@
 //!
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
+mod functions;
 mod guard;
+mod hints;
 mod output;
 mod query;
 pub mod row_filter;
 mod times;
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use fluvial_api::catalog::{ColumnType, TABLES};
+use fluvial_api::catalog::{Column, TABLES, Table};
+use rusqlite::Statement;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use self::guard::GuardedConnection;
+use self::query::Deadline;
 pub use self::query::{Format, Limits, QueryError};
 pub use self::row_filter::RowFilter;
+pub use self::times::column_name;
 
 /// Which file the catalog is in. An installed snapshot replaces the file, and then the generation changes.
 pub trait CatalogSource: Send + Sync + 'static {
@@ -62,26 +68,21 @@ impl QueryEngine {
         Self { source, limits, permits, idle: Arc::new(Mutex::new(Vec::new())) }
     }
 
-    /// The tables, and the names and types of their columns.
+    /// An engine over the same data, with limits and connections of its own.
+    #[must_use]
+    pub fn with_limits(&self, limits: Limits) -> Self {
+        Self::open(Arc::clone(&self.source), limits)
+    }
+
+    /// The tables and their columns.
     #[must_use]
     pub fn schema(&self) -> Value {
-        let kind = |kind: ColumnType| match kind {
-            ColumnType::Text => "text",
-            ColumnType::Integer => "integer",
-            ColumnType::Real => "real",
+        let column = |it: &Column| json!({ "name": it.name, "type": it.kind.as_str(), "description": it.description });
+        let table = |it: &Table| {
+            let columns: Value = it.columns.iter().map(column).collect();
+            json!({ "name": it.name, "description": it.description, "columns": columns })
         };
-        let tables: Vec<Value> = TABLES
-            .iter()
-            .map(|table| {
-                let columns: Vec<Value> = table
-                    .columns
-                    .iter()
-                    .map(|column| json!({ "name": column.name, "type": kind(column.kind) }))
-                    .collect();
-                json!({ "name": table.name, "columns": columns })
-            })
-            .collect();
-        json!({ "tables": tables })
+        json!({ "tables": TABLES.iter().map(table).collect::<Value>() })
     }
 
     /// Runs one statement on this replica's applied state, with rows filtered by `row_filter`.
@@ -89,6 +90,22 @@ impl QueryEngine {
     /// # Errors
     /// See [`QueryError`].
     pub async fn query(&self, sql: &str, format: Format, row_filter: &RowFilter) -> Result<Answer, QueryError> {
+        let limits = self.limits;
+        self.read(sql, row_filter, Arc::default(), move |statement| collect(statement, format, &limits)).await
+    }
+
+    /// Compiles one statement and lets `read` bind and run it, until the time limit or until `cancelled` is set. `read`
+    /// must limit the rows and bytes that it keeps.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn read<T: Send + 'static>(
+        &self,
+        sql: &str,
+        row_filter: &RowFilter,
+        cancelled: Arc<AtomicBool>,
+        read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, QueryError> {
         let permit = tokio::time::timeout(self.limits.wait, Arc::clone(&self.permits).acquire_owned()).await;
         let busy = QueryError::Busy { running: self.limits.connections, waited: self.limits.wait };
         let Ok(Ok(permit)) = permit else { return Err(busy) };
@@ -97,24 +114,27 @@ impl QueryEngine {
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
         let task = fluvial_seams::spawn_blocking(move || {
             let _permit = permit;
-            if let RowFilter::Some(tables) = &row_filter {
-                // Filtered connections are specific to the caller and never pooled.
-                let mut connection = GuardedConnection::open_for(&source.path(), &limits, tables)?;
-                return run(&mut connection, &sql, format, &limits);
-            }
+            // A filtered connection serves one statement, because EXPLAIN shows the secret names of its views.
+            let is_shared = row_filter == RowFilter::All;
             let generation = source.generation();
-            let kept = lock(&idle).pop().filter(|pooled| pooled.generation == generation);
-            let mut pooled = match kept {
-                Some(pooled) => pooled,
-                None => Pooled { connection: GuardedConnection::open(&source.path(), &limits)?, generation },
+            let kept = if is_shared { lock(&idle).pop() } else { None };
+            let connection = match kept.filter(|pooled| pooled.generation == generation) {
+                Some(pooled) => pooled.connection,
+                None => GuardedConnection::open(&source.path(), &limits, &row_filter)?,
             };
-            let result = run(&mut pooled.connection, &sql, format, &limits);
+            connection.begin(Deadline { time: Instant::now() + limits.time, cancelled });
+            let result = select(&connection, &sql).and_then(|mut statement| read(&mut statement));
+            let result = result.map_err(|error| match error {
+                Failure::Sql(error) => connection.explain(&sql, error, &limits),
+                Failure::Query(error) => error,
+            });
             // A connection whose file may be gone or broken is not used again.
-            if matches!(
+            let is_sound = matches!(
                 result,
                 Ok(_) | Err(QueryError::Refused { .. } | QueryError::Limit { .. } | QueryError::Sql { .. })
-            ) {
-                lock(&idle).push(pooled);
+            );
+            if is_shared && is_sound {
+                lock(&idle).push(Pooled { connection, generation });
             }
             result
         });
@@ -126,16 +146,9 @@ fn lock(idle: &Mutex<Vec<Pooled>>) -> std::sync::MutexGuard<'_, Vec<Pooled>> {
     idle.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn run(connection: &mut GuardedConnection, sql: &str, format: Format, limits: &Limits) -> Result<Answer, QueryError> {
-    connection.begin(Instant::now() + limits.time);
-    let result = collect(connection, sql, format, limits);
-    result.map_err(|error| match error {
-        Failure::Sql(error) => connection.explain(error, limits),
-        Failure::Query(error) => error,
-    })
-}
-
-enum Failure {
+/// Why reading a statement's rows failed.
+#[derive(Debug)]
+pub enum Failure {
     Sql(rusqlite::Error),
     Query(QueryError),
 }
@@ -146,16 +159,20 @@ impl From<rusqlite::Error> for Failure {
     }
 }
 
-fn collect(connection: &GuardedConnection, sql: &str, format: Format, limits: &Limits) -> Result<Answer, Failure> {
-    let over = |limit: String| Failure::Query(QueryError::Limit { limit });
-    let mut statement = connection.prepare(&times::comparable(sql))?;
+fn select<'a>(connection: &'a GuardedConnection, sql: &str) -> Result<Statement<'a>, Failure> {
+    let statement = connection.prepare(sql)?;
     if statement.column_count() == 0 {
         return Err(Failure::Query(QueryError::Refused { what: "it is not a SELECT".into() }));
     }
     if !statement.readonly() {
         return Err(Failure::Query(QueryError::Refused { what: "it writes".into() }));
     }
-    let columns = output::columns(&statement);
+    Ok(statement)
+}
+
+fn collect(statement: &mut Statement<'_>, format: Format, limits: &Limits) -> Result<Answer, Failure> {
+    let over = |limit: String| Failure::Query(QueryError::Limit { limit });
+    let columns = output::columns(statement);
     let width = columns.len();
     let mut sink = output::sink(format, columns).map_err(Failure::Query)?;
     let mut count = 0;

@@ -2,7 +2,6 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use fluvial_api::names::printable;
 use fluvial_base::causes::chain;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use http::header::CONTENT_TYPE;
@@ -74,8 +73,7 @@ impl From<QueryError> for ApiError {
                 let subject = Subject { group: "fluvial.io", kind: "Query", plural: "query", name: String::new() };
                 Self::invalid(subject, "sql", error.to_string())
             }
-            QueryError::Refused { .. } => Self::BadRequest(error.to_string()),
-            QueryError::Sql { message } => Self::BadRequest(format!("invalid statement: {}", printable(&message))),
+            QueryError::Refused { .. } | QueryError::Sql { .. } => Self::BadRequest(error.to_string()),
             QueryError::Open { .. } => Self::Unavailable { message: chain(&error), retry_after_seconds: 1 },
             QueryError::Encode { .. } | QueryError::Ended => Self::Internal { message: chain(&error) },
         }

@@ -10,4 +10,5 @@ mod references;
 mod rights;
 mod roles;
 mod runtimes;
+mod tables;
 mod watching;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 #[cfg(feature = "etcd")]
 use fluvial_etcd::EtcdStore;
-use fluvial_model::kinds::PROJECTION;
+use fluvial_model::catalog::PROJECTION;
 use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_raft::health::Failure;
 use fluvial_raft::{

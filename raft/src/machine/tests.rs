@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::store::Compare;
-use fluvial_model::kinds::PROJECTION;
+use fluvial_model::catalog::PROJECTION;
 use openraft::StorageError;
 use openraft::testing::common::log_id;
 use openraft::testing::log::{StoreBuilder, Suite};

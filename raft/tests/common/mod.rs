@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
-use fluvial_model::kinds::PROJECTION;
+use fluvial_model::catalog::PROJECTION;
 use fluvial_proto::services::GrpcServices;
 use fluvial_raft::{Config, ConnectError, PeerConnector, RaftStore, Store, StoreError, add_peer_service};
 use tokio::net::TcpListener;

@@ -4,17 +4,18 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
 
 use fluvial_api::catalog::TABLES;
+use fluvial_api::names::printable;
 use fluvial_raft::database::DATABASE_VFS;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 
-use super::query::{Limits, QueryError};
-use super::row_filter::{FilterViews, RESERVED, TABLE_FUNCTIONS, VisibleRows};
+use super::query::{Deadline, Limits, QueryError};
+use super::row_filter::{FilterViews, RESERVED, RowFilter, TABLE_FUNCTIONS};
+use super::{functions, hints, times};
 
 /// SQLite VM steps between deadline checks: tens of microseconds.
 const STEPS: i32 = 1_000;
@@ -33,7 +34,7 @@ const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_FUNCTION_ARG, 64),
     (Limit::SQLITE_LIMIT_ATTACHED, 0),
     (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 256),
-    (Limit::SQLITE_LIMIT_VARIABLE_NUMBER, 1),
+    (Limit::SQLITE_LIMIT_VARIABLE_NUMBER, 1000),
     (Limit::SQLITE_LIMIT_TRIGGER_DEPTH, 1),
     (Limit::SQLITE_LIMIT_WORKER_THREADS, 0),
 ];
@@ -122,6 +123,7 @@ const FUNCTIONS: &[&str] = &[
     "radians",
     "random",
     "rank",
+    "regexp",
     "replace",
     "round",
     "row_number",
@@ -160,7 +162,7 @@ pub struct GuardedConnection {
     connection: Connection,
     /// What the authorizer denied first.
     denied: Arc<Mutex<Option<String>>>,
-    deadline: Arc<Mutex<Instant>>,
+    deadline: Arc<Mutex<Deadline>>,
 }
 
 fn set<T>(cell: &Mutex<T>, value: T) {
@@ -168,31 +170,27 @@ fn set<T>(cell: &Mutex<T>, value: T) {
 }
 
 impl GuardedConnection {
-    /// Opens a catalog for reading.
+    /// Opens a catalog for reading the rows that `row_filter` shows.
     ///
     /// # Errors
     /// If the file cannot be opened, or SQLite does not take a setting.
-    pub fn open(path: &Path, limits: &Limits) -> Result<Self, QueryError> {
-        Self::prepare_connection(path, limits, None)
+    pub fn open(path: &Path, limits: &Limits, row_filter: &RowFilter) -> Result<Self, QueryError> {
+        Self::prepare_connection(path, limits, row_filter)
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
     }
 
-    /// Opens a catalog restricted to the rows that `tables` allow. Other tables cannot be read.
-    ///
-    /// # Errors
-    /// See [`Self::open`].
-    pub fn open_for(path: &Path, limits: &Limits, tables: &[VisibleRows]) -> Result<Self, QueryError> {
-        Self::prepare_connection(path, limits, Some(tables))
-            .map_err(|source| QueryError::Open { path: path.to_owned(), source })
-    }
-
-    fn prepare_connection(path: &Path, limits: &Limits, tables: Option<&[VisibleRows]>) -> rusqlite::Result<Self> {
+    fn prepare_connection(path: &Path, limits: &Limits, row_filter: &RowFilter) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
         connection.busy_timeout(BUSY)?;
         // Sorting and intermediate tables go to files: memory stays bounded, and the deadline bounds the files.
         connection.pragma_update(None, "temp_store", "FILE")?;
-        let window = tables.map(|tables| FilterViews::put(&connection, tables)).transpose()?;
+        functions::register(&connection)?;
+        times::register(&connection)?;
+        let window = match row_filter {
+            RowFilter::All => None,
+            RowFilter::Some(visible) => Some(FilterViews::put(&connection, visible)?),
+        };
         connection.pragma_update(None, "query_only", true)?;
         connection.pragma_update(None, "trusted_schema", false)?;
         connection.pragma_update(None, "cell_size_check", true)?;
@@ -215,17 +213,15 @@ impl GuardedConnection {
                 Authorization::Deny
             }
         }))?;
-        let deadline = Arc::new(Mutex::new(Instant::now()));
+        let deadline = Arc::new(Mutex::new(Deadline::passed()));
         let until = Arc::clone(&deadline);
-        connection.progress_handler(
-            STEPS,
-            Some(move || Instant::now() >= *until.lock().unwrap_or_else(PoisonError::into_inner)),
-        )?;
+        connection
+            .progress_handler(STEPS, Some(move || until.lock().unwrap_or_else(PoisonError::into_inner).has_passed()))?;
         Ok(Self { connection, denied, deadline })
     }
 
     /// Resets the connection for a query that must finish by `deadline`.
-    pub fn begin(&self, deadline: Instant) {
+    pub fn begin(&self, deadline: Deadline) {
         set(&self.denied, None);
         set(&self.deadline, deadline);
     }
@@ -235,12 +231,15 @@ impl GuardedConnection {
     /// # Errors
     /// SQLite's error; see [`Self::explain`].
     pub fn prepare(&self, sql: &str) -> rusqlite::Result<Statement<'_>> {
-        self.connection.prepare(sql)
+        // The statement as it was written gives the better error message.
+        self.connection
+            .prepare(&times::comparable(sql))
+            .map_err(|error| self.connection.prepare(sql).err().unwrap_or(error))
     }
 
     /// Translates an SQLite error into the denial or limit that caused it.
     #[must_use]
-    pub fn explain(&self, error: rusqlite::Error, limits: &Limits) -> QueryError {
+    pub fn explain(&self, sql: &str, error: rusqlite::Error, limits: &Limits) -> QueryError {
         let limit = |limit: String| QueryError::Limit { limit };
         if let Some(what) = self.denied.lock().unwrap_or_else(PoisonError::into_inner).take() {
             return QueryError::Refused { what };
@@ -263,7 +262,10 @@ impl GuardedConnection {
             }
             Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => QueryError::Busy { running: 1, waited: BUSY },
             _ if is_limit(&message) => limit(message),
-            _ => QueryError::Sql { message },
+            _ => {
+                let hint = hints::hint(sql, &message).map(|hint| format!("; {hint}")).unwrap_or_default();
+                QueryError::Sql { message: printable(&message) + &hint }
+            }
         }
     }
 }

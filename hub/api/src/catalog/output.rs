@@ -6,11 +6,13 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{DataType, Field, Schema};
+use fluvial_api::catalog::ColumnType;
 use rusqlite::Statement;
 use rusqlite::types::ValueRef;
 use serde_json::{Value, json};
 
 use super::query::{Format, QueryError};
+use super::times::column_name;
 
 /// A result column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,16 +29,16 @@ pub fn columns(statement: &Statement<'_>) -> Vec<Column> {
     let mut taken = BTreeSet::new();
     let mut columns = Vec::new();
     for column in statement.columns() {
+        let written = column_name(column.name());
         let name = (1..)
-            .map(|n| if n == 1 { column.name().to_owned() } else { format!("{}_{n}", column.name()) })
+            .map(|n| if n == 1 { written.clone() } else { format!("{written}_{n}") })
             .find(|name| !taken.contains(name))
             .unwrap_or_default();
         taken.insert(name.clone());
-        let declared = column.decl_type().and_then(|kind| match kind {
-            "TEXT" => Some(DataType::Utf8),
-            "INTEGER" => Some(DataType::Int64),
-            "REAL" => Some(DataType::Float64),
-            _ => None,
+        let declared = column.decl_type().and_then(ColumnType::from_declared).map(|kind| match kind {
+            ColumnType::Text | ColumnType::Time => DataType::Utf8,
+            ColumnType::Integer => DataType::Int64,
+            ColumnType::Real => DataType::Float64,
         });
         columns.push(Column { name, declared });
     }

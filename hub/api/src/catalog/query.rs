@@ -1,7 +1,9 @@
 //! ② The limits, output formats and errors of a query.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use thiserror::Error;
@@ -33,6 +35,23 @@ impl Default for Limits {
             connections: 3,
             wait: Duration::from_secs(2),
         }
+    }
+}
+
+/// When a statement must stop.
+#[derive(Debug, Clone)]
+pub struct Deadline {
+    pub time: Instant,
+    pub cancelled: Arc<AtomicBool>,
+}
+
+impl Deadline {
+    pub fn passed() -> Self {
+        Self { time: Instant::now(), cancelled: Arc::default() }
+    }
+
+    pub fn has_passed(&self) -> bool {
+        self.cancelled.load(Ordering::Relaxed) || Instant::now() >= self.time
     }
 }
 

@@ -1,16 +1,16 @@
-//! ② Row-level filtering: a caller sees only the rows of objects that they may list.
+//! ② Row-level filtering: a caller sees only the rows of objects that they may list, or get by name.
 //!
 //! The caller's connection shadows each table with a temporary view of the same name, which reads through a second view
 //! with an unguessable name. The name must be secret because SQLite tells the authorizer only the accessing view's
 //! name, and a CTE could take any name.
 //!
-//! Invariant: catalog tables are read only through these views.
+//! Invariants: stored tables are read only through these views; no expression of the caller's is evaluated on a hidden
+//! row, where its error message could quote a value.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_api::access::AllowedNamespaces;
+use fluvial_api::access::Reach;
 use fluvial_api::catalog::{Rows, TABLES, Table};
-use fluvial_api::kinds::OPERATIONS;
 use fluvial_hub_core::access::{Caller, Verb};
 use fluvial_hub_core::rights::AuthorizationCache;
 use rusqlite::Connection;
@@ -26,42 +26,54 @@ pub enum RowFilter {
     /// Everything.
     All,
     /// A subset of each table's rows.
-    Some(Vec<VisibleRows>),
+    Some(Visible),
 }
 
-/// The visible rows of one table.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VisibleRows {
-    pub table: &'static Table,
-    /// The visible namespaces for each value of the `kind` column; `None` matches any kind.
-    pub of: Vec<(Option<&'static str>, AllowedNamespaces)>,
+/// What a caller may see.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Visible {
+    /// The objects of each resource, by group and plural name.
+    objects: BTreeMap<(&'static str, &'static str), Reach>,
+    /// The datasets whose files may be listed.
+    trees: Reach,
+}
+
+impl Visible {
+    fn objects(&self, rows: &Rows) -> Option<&Reach> {
+        self.objects.get(&(rows.group, rows.resource))
+    }
 }
 
 impl RowFilter {
     /// Computes the filter for a caller.
     #[must_use]
     pub fn of(rights: &AuthorizationCache, caller: &Caller) -> Self {
-        let Some(who) = caller.user_info() else { return Self::Some(Vec::new()) };
+        let Some(who) = caller.user_info() else { return Self::Some(Visible::default()) };
         if who.is_master() {
             return Self::All;
         }
         let policy = rights.policy();
-        let reach = |group: &str, plural: &str| policy.reach(who, Verb::List.as_str(), group, plural);
-        let shown = |table: &'static Table| {
-            let of = match table.rows {
-                Rows::Namespaced(group, plural) => vec![(None, reach(group, plural))],
-                // Cluster-scoped rows require cluster-wide permission.
-                Rows::Fleet(group, plural) => match reach(group, plural) {
-                    AllowedNamespaces::Everywhere => vec![(None, AllowedNamespaces::Everywhere)],
-                    AllowedNamespaces::Namespaces(_) => Vec::new(),
-                },
-                Rows::Operations => {
-                    OPERATIONS.iter().map(|info| (Some(info.kind), reach(info.group, info.plural))).collect()
-                }
-            };
-            VisibleRows { table, of }
-        };
-        Self::Some(TABLES.iter().map(shown).collect())
+        let reach = |verb: Verb, rows: &Rows, part| policy.reach(who, verb.as_str(), rows.group, rows.resource, part);
+        let mut objects = BTreeMap::new();
+        for rows in TABLES.iter().flat_map(|table| table.rows) {
+            objects.entry((rows.group, rows.resource)).or_insert_with(|| {
+                let (listed, got) = (reach(Verb::List, rows, ""), reach(Verb::Get, rows, ""));
+                // The right to get any object is no right to learn their names.
+                let named = got.entries().filter(|(_, name)| !name.is_empty());
+                let entries = listed.entries().filter(|(_, name)| name.is_empty()).chain(named);
+                // Cluster-scoped rows require a cluster-wide binding.
+                entries.filter(|(namespace, _)| rows.is_namespaced || namespace.is_empty()).collect::<Reach>()
+            });
+        }
+        Self::Some(Visible { objects, trees: reach(Verb::Get, &Rows::DATASET, "tree") })
+    }
+
+    /// Whether the caller sees a dataset and may list its files.
+    #[must_use]
+    pub fn shows_files(&self, namespace: &str, dataset: &str) -> bool {
+        let Self::Some(visible) = self else { return true };
+        let is_in = |reach: &Reach| reach.contains(namespace, dataset);
+        visible.objects(&Rows::DATASET).is_some_and(is_in) && is_in(&visible.trees)
     }
 }
 
@@ -74,59 +86,60 @@ pub(super) struct FilterViews {
 
 impl FilterViews {
     /// Creates the views.
-    pub(super) fn put(connection: &Connection, tables: &[VisibleRows]) -> rusqlite::Result<Self> {
-        let window = Self { secret: format!("fv_{}_", hex(rand::random())) };
-        let seen = window.seen();
+    pub(super) fn put(connection: &Connection, visible: &Visible) -> rusqlite::Result<Self> {
+        let views = Self { secret: format!("fv_{}_", hex(rand::random())) };
+        let seen = views.seen();
         connection.execute_batch(&format!(
-            "CREATE TEMP TABLE {seen} (tab TEXT, part INTEGER, namespace TEXT, PRIMARY KEY (tab, part, namespace)) \
-             WITHOUT ROWID"
+            "BEGIN; CREATE TEMP TABLE {seen} (resource TEXT, namespace TEXT, name TEXT, \
+             PRIMARY KEY (resource, namespace, name)) WITHOUT ROWID"
         ))?;
-        for VisibleRows { table, of } in tables {
-            let name = table.name;
-            let columns = table.columns.iter().map(|column| column.name).collect::<Vec<_>>().join(", ");
-            let first = table.columns.first().map_or("fv_key", |column| column.name);
-            let mut conditions = Vec::new();
-            for (part, (kind, reach)) in of.iter().enumerate() {
-                let place = match reach {
-                    AllowedNamespaces::Everywhere => format!("({first} IS NULL OR {first} IS NOT NULL)"),
-                    AllowedNamespaces::Namespaces(namespaces) => {
-                        window.fill(connection, name, part, namespaces)?;
-                        format!("namespace IN (SELECT namespace FROM {seen} WHERE tab = '{name}' AND part = {part})")
-                    }
-                };
-                conditions.push(match kind {
-                    Some(kind) => format!("(kind = '{kind}' AND {place})"),
-                    None => format!("({place})"),
-                });
+        let mut insert = connection.prepare(&format!("INSERT INTO {seen} VALUES (?1 || '/' || ?2, ?3, ?4)"))?;
+        for ((group, resource), reach) in &visible.objects {
+            for (namespace, name) in reach.entries() {
+                insert.execute([*group, *resource, namespace, name])?;
             }
-            if conditions.is_empty() {
-                conditions.push(format!("({first} IS NULL AND {first} IS NOT NULL)"));
-            }
-            let condition = conditions.join(" OR ");
-            // Every condition reads a column and cannot be constant-folded. Otherwise a count would read no column, and
-            // the authorizer would see only the table, not the accessing view.
-            connection.execute_batch(&format!(
-                "CREATE TEMP VIEW {hidden} AS SELECT {columns} FROM main.fv_row_{name} \
-                 WHERE {condition}; \
-                 CREATE TEMP VIEW {name} AS SELECT {columns} FROM {hidden}",
-                hidden = window.hidden(name),
-            ))?;
         }
-        Ok(window)
+        for table in TABLES.iter().filter(|table| table.stored) {
+            let (name, hidden) = (table.name, views.hidden(table.name));
+            let (rows, shown) = (views.visible_rows(table, visible), table.view_of(&hidden));
+            connection
+                .execute_batch(&format!("CREATE TEMP VIEW {hidden} AS {rows}; CREATE TEMP VIEW {name} AS {shown}"))?;
+        }
+        connection.execute_batch("COMMIT")?;
+        Ok(views)
     }
 
-    fn fill(
-        &self,
-        connection: &Connection,
-        table: &str,
-        part: usize,
-        namespaces: &BTreeSet<String>,
-    ) -> rusqlite::Result<()> {
-        let mut insert = connection.prepare(&format!("INSERT INTO {} VALUES (?1, ?2, ?3)", self.seen()))?;
-        for namespace in namespaces {
-            insert.execute((table, i64::try_from(part).unwrap_or(i64::MAX), namespace))?;
+    /// The query of a hidden view.
+    fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
+        let columns: Vec<String> = table.columns.iter().map(|column| format!("\"{}\"", column.name)).collect();
+        let select = format!("SELECT {} FROM main.fv_row_{}", columns.join(", "), table.name);
+        if table.rows.iter().all(|rows| visible.objects(rows).is_some_and(|reach| reach.contains("", ""))) {
+            // This condition reads a column and cannot be constant-folded. Otherwise a count would read no column, and
+            // the authorizer would see only the table, not the accessing view.
+            return format!("{select} WHERE {0} IS NULL OR {0} IS NOT NULL", columns[0]);
         }
-        Ok(())
+        let reaches = table.rows.iter().filter_map(|rows| Some((rows, visible.objects(rows)?)));
+        let conditions: Vec<String> = reaches.flat_map(|(rows, reach)| self.conditions(rows, reach)).collect();
+        let condition = if conditions.is_empty() { "0".to_owned() } else { conditions.join(" OR ") };
+        // SQLite moves no condition of the outer query into a materialized table.
+        format!("WITH {0} AS MATERIALIZED ({select} WHERE {condition}) SELECT * FROM {0}", self.hidden(table.name))
+    }
+
+    /// A condition for each form of right in `reach`: on everything, on a namespace, on a name, or on both.
+    fn conditions(&self, rows: &Rows, reach: &Reach) -> Vec<String> {
+        let rights = format!("FROM {} WHERE resource = '{}/{}'", self.seen(), rows.group, rows.resource);
+        let forms: BTreeSet<_> =
+            reach.entries().map(|(namespace, name)| (!namespace.is_empty(), !name.is_empty())).collect();
+        let condition = |form| {
+            let objects = match form {
+                (false, false) => "1".to_owned(),
+                (true, false) => format!("namespace IN (SELECT namespace {rights} AND name = '')"),
+                (false, true) => format!("{} IN (SELECT name {rights} AND namespace = '')", rows.name_column?),
+                (true, true) => format!("(namespace, {}) IN (SELECT namespace, name {rights})", rows.name_column?),
+            };
+            Some(format!("({} AND {objects})", rows.condition.unwrap_or("1")))
+        };
+        forms.into_iter().filter_map(condition).collect()
     }
 
     fn seen(&self) -> String {
@@ -146,7 +159,8 @@ impl FilterViews {
             return table == self.seen() || table.strip_prefix("fv_row_") == Some(hidden.name);
         }
         if table.starts_with(&self.secret) {
-            return accessor.is_some_and(|accessor| table == self.hidden(accessor));
+            // A count over the materialized rows reads no column, and names no view.
+            return column.is_empty() || accessor.is_some_and(|accessor| table == self.hidden(accessor));
         }
         if TABLE_FUNCTIONS.contains(&table) {
             return true;
@@ -155,6 +169,8 @@ impl FilterViews {
             return false;
         }
         match contract(table) {
+            // The tables of files filter their own rows.
+            Some(known) if !known.stored => true,
             Some(known) if !in_main => column.is_empty() || known.columns.iter().any(|one| one.name == column),
             // A count over a subquery or CTE reads no column.
             None => column.is_empty(),

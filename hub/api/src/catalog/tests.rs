@@ -31,20 +31,12 @@ fn write_catalog(path: &Path, clusters: i64) {
     db.pragma_update(None, "journal_mode", "WAL").unwrap();
     db.execute_batch("CREATE TABLE fv_objects (key BLOB PRIMARY KEY, value BLOB NOT NULL)").unwrap();
     db.execute_batch("INSERT INTO fv_objects VALUES (x'61', x'62')").unwrap();
-    for table in TABLES {
-        let typed = table.columns.iter().map(|column| {
-            let kind = match column.kind {
-                ColumnType::Text => "TEXT",
-                ColumnType::Integer => "INTEGER",
-                ColumnType::Real => "REAL",
-            };
-            format!("\"{}\" {kind}", column.name)
-        });
+    for table in TABLES.iter().filter(|table| table.stored) {
+        let typed = table.columns.iter().map(|column| format!("\"{}\" {}", column.name, column.kind.declared()));
         let typed = typed.collect::<Vec<_>>().join(", ");
-        let names = table.columns.iter().map(|column| format!("\"{}\"", column.name)).collect::<Vec<_>>().join(", ");
-        let name = table.name;
+        let (name, view) = (table.name, table.view_of(&format!("fv_row_{}", table.name)));
         db.execute_batch(&format!(
-            "CREATE TABLE fv_row_{name} (fv_key BLOB NOT NULL, {typed}); CREATE VIEW {name} AS SELECT {names} FROM fv_row_{name};"
+            "CREATE TABLE fv_row_{name} (fv_key BLOB NOT NULL, {typed}); CREATE VIEW {name} AS {view};"
         ))
         .unwrap();
     }
@@ -115,6 +107,9 @@ async fn ordinary_sql_works() {
     let (engine, _) = engine_with(dir.path(), small());
     for (sql, expected) in [
         ("SELECT count(*) AS n FROM clusters", "n\n3\n"),
+        ("SELECT pow(2, 10) a, log10(1000) b, ln(0) c, floor(7) d", "a,b,c,d\n1024.0,3.0,,7\n"),
+        ("SELECT name FROM clusters WHERE name REGEXP '^c[^01]$' OR platform REGEXP ''", "name\nc2\n"),
+        ("SELECT date() < date()", "date() < date()\n0\n"),
         ("SELECT MAX(NAME) AS n FROM CLUSTERS", "n\nc2\n"),
         ("SELECT count(*) AS n FROM clusters WHERE labels ->> '$.\"fluvial.io/cloud\"' = 'aws'", "n\n3\n"),
         ("SELECT e.key AS k FROM clusters c, json_each(c.labels) e GROUP BY 1", "k\nfluvial.io/cloud\n"),
@@ -185,8 +180,10 @@ async fn invalid_sql_error_names_the_problem() {
     let (engine, _) = engine_with(dir.path(), small());
     for (sql, named) in [
         ("SELEC 1", "syntax error"),
-        ("SELECT nope FROM clusters", "no such column"),
-        ("SELECT 1 FROM nowhere", "no such table"),
+        ("SELECT nope FROM clusters", "no such column: nope; clusters has name, cloud"),
+        ("SELECT 1 FROM nowhere", "no such table: nowhere; the tables are clusters, datasets"),
+        ("SHOW TABLES", "fluvial query --schema"),
+        ("SELECT 'a' REGEXP '('", "regex parse error"),
         ("", "empty"),
         ("-- a remark", "comment only"),
         ("SELECT '\0'", "unrecognized token"),

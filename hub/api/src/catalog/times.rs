@@ -1,12 +1,57 @@
-//! ② Makes `created_at > datetime('now', '-1 hour')` compare times.
+//! ② Makes times compare as times, however they are written.
 //!
-//! Time columns hold RFC 3339 text, whose `T` sorts after the space in SQLite's own format. A time column that is
-//! compared directly with a value in that format is therefore converted to it. The authorizer checks the rewritten
-//! statement like any other.
+//! SQLite has no type for times. Columns hold RFC 3339 text, whose `T` sorts after the space that `datetime()` and
+//! people write. A collation orders all such texts by their instant, and other texts as usual. It is attached to the
+//! comparisons, because a column's collation is lost in `max()`, `coalesce()` and subqueries. Comparisons that cannot be
+//! of two times are left alone, so that they still use indexes. The authorizer checks the rewritten statement like any
+//! other.
 
 use std::borrow::Cow;
 
-use fluvial_api::catalog::TABLES;
+use fluvial_api::catalog::{ColumnType, TABLES};
+use jiff::Timestamp;
+use jiff::civil::{DateTime, Time};
+use jiff::tz::Offset;
+use rusqlite::Connection;
+
+const COLLATION: &str = "fv_time";
+/// After any part of an operand, this applies to the whole comparison.
+const COLLATE: &str = " COLLATE fv_time";
+const COMPARISONS: &[&str] = &["<", "<=", ">", ">=", "=", "==", "!=", "<>", "between", "in", "is"];
+/// The functions that compare their arguments.
+const COMPARING_FUNCTIONS: &[&str] = &["max", "min", "nullif"];
+const TIME_FUNCTIONS: &[&str] = &["date", "datetime", "strftime", "current_date", "current_timestamp"];
+/// The keywords that an expression can follow. A parenthesis after any other word begins a function's arguments.
+const BEFORE_EXPRESSION: &[&str] =
+    &["select", "distinct", "all", "where", "on", "having", "by", "and", "or", "not", "case", "when", "then", "else"];
+/// The keywords that end a comparison.
+const AFTER_COMPARISON: &[&str] = &[",", "and", "or", "then", "from", "where", "join", "group", "order", "union"];
+
+pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    connection.create_collation(COLLATION, |left, right| sort_key(left).cmp(&sort_key(right)))
+}
+
+/// The name of a result column, without what the rewriting added to its expression.
+#[must_use]
+pub fn column_name(name: &str) -> String {
+    name.replace(COLLATE, "")
+}
+
+fn begins_with_date(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, ..])
+}
+
+/// A time in UTC and in its shortest form, which sorts before the later times that begin with it; any other text as it is.
+fn sort_key(text: &str) -> Cow<'_, str> {
+    if !begins_with_date(text) {
+        return text.into();
+    }
+    match text.parse::<Timestamp>().map(|time| Offset::UTC.to_datetime(time)).or_else(|_| text.parse::<DateTime>()) {
+        Ok(time) if time.time() == Time::midnight() => time.date().to_string().into(),
+        Ok(time) => time.to_string().into(),
+        Err(_) => text.into(),
+    }
+}
 
 /// A word, a quoted text or a symbol, with its offset.
 type Token<'a> = (usize, &'a str);
@@ -21,6 +66,8 @@ fn tokens(sql: &str) -> Vec<Token<'_>> {
         let pairs = [("'", "'"), ("\"", "\""), ("`", "`"), ("[", "]"), ("--", "\n"), ("/*", "*/")];
         let length = match pairs.iter().find(|(open, _)| rest.starts_with(open)) {
             Some((open, close)) => rest[open.len()..].find(close).map(|inner| open.len() + inner + close.len()),
+            None if rest.starts_with("->>") => Some(3),
+            None if rest.starts_with("->") => Some(2),
             None if is_word(first) => rest.find(|c| !is_word(c)),
             None if is_operator(first) => rest.find(|c| !is_operator(c)),
             None => Some(first.len_utf8()),
@@ -34,40 +81,104 @@ fn tokens(sql: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-fn is_time_column(word: &str) -> bool {
-    let name = word.rsplit('.').next().unwrap_or(word);
-    let is_time = name.ends_with("_at") || name == "last_seen" || name == "time";
-    is_time && !word.starts_with('.') && TABLES.iter().flat_map(|table| table.columns).any(|column| column.name == name)
+/// The type of the catalog's columns of this name, which may be qualified or quoted.
+fn column_type(word: &str) -> Option<ColumnType> {
+    let name = word.rsplit('.').next()?.trim_matches(['"', '`', '[', ']']);
+    TABLES.iter().flat_map(|table| table.columns).find(|column| column.name == name).map(|column| column.kind)
 }
 
-/// The statement, with `datetime()` around each time column that is compared with `datetime(…)` or `current_timestamp`.
+fn is_time(word: &str) -> bool {
+    TIME_FUNCTIONS.contains(&word)
+        || word.strip_prefix('\'').is_some_and(begins_with_date)
+        || column_type(word) == Some(ColumnType::Time)
+}
+
+/// The tokens of a statement, in lower case.
+struct Statement<'a>(Vec<Token<'a>>);
+
+impl Statement<'_> {
+    /// Empty outside the statement.
+    fn text(&self, index: usize) -> &str {
+        self.0.get(index).map_or("", |(_, text)| text)
+    }
+
+    fn before(&self, index: usize) -> &str {
+        self.text(index.wrapping_sub(1))
+    }
+
+    /// Whether a token is a whole operand, and a number, a text or a column that is not a time.
+    fn is_other_value(&self, index: usize) -> bool {
+        let word = self.text(index);
+        let is_value = word == "null" || word.starts_with(|c: char| c == '\'' || c.is_ascii_digit());
+        let is_part = [self.before(index), self.text(index + 1)].iter().any(|it| ["|", "->", "->>"].contains(it));
+        // A day is text, and stands for its midnight.
+        let is_column = column_type(word).is_some() && !word.ends_with("day") && self.text(index + 1) != "(";
+        (is_value || is_column) && !is_part && !is_time(word)
+    }
+
+    /// Whether the comparison at `operator` names a collation itself.
+    fn has_collation(&self, left: usize, operator: usize) -> bool {
+        let mut right =
+            (operator..self.0.len()).map(|at| self.text(at)).take_while(|it| !AFTER_COMPARISON.contains(it));
+        self.before(left) == "collate" || right.any(|word| word == "collate")
+    }
+
+    /// The tokens after which the collation belongs, in order.
+    fn operands(&self) -> Vec<usize> {
+        /// An open parenthesis.
+        struct Group {
+            start: usize,
+            is_list: bool,
+            is_past_columns: bool,
+        }
+        let (mut found, mut groups, mut row_end) = (Vec::new(), Vec::<Group>::new(), None);
+        for index in 0..self.0.len() {
+            match (self.text(index), groups.last_mut()) {
+                ("(", _) => groups.push(Group { start: index, is_list: false, is_past_columns: false }),
+                ("from", Some(group)) => group.is_past_columns = true,
+                ("select", Some(group)) => group.is_list &= group.is_past_columns,
+                (",", Some(group)) if !group.is_past_columns => {
+                    if COMPARING_FUNCTIONS.contains(&self.before(group.start)) {
+                        found.push(index - 1);
+                    }
+                    group.is_list = true;
+                }
+                (")", Some(group)) => {
+                    let name = self.before(group.start);
+                    let is_call = name.starts_with(char::is_alphabetic) && !BEFORE_EXPRESSION.contains(&name);
+                    // A row value such as `(a, b)` cannot have a collation.
+                    row_end = (group.is_list && !is_call).then_some(index);
+                    groups.pop();
+                }
+                (word, _) if index > 1 && COMPARISONS.contains(&word) => {
+                    let left = index - 1 - usize::from(self.before(index) == "not");
+                    let right = index + 1 + usize::from(self.text(index + 1) == "not");
+                    let is_other = self.is_other_value(left) || (word != "between" && self.is_other_value(right));
+                    if !is_other && row_end != Some(left) && !self.has_collation(left, index) {
+                        found.push(left);
+                    }
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+}
+
+/// The statement, with the collation on each comparison that may be of two times.
 pub(super) fn comparable(sql: &str) -> Cow<'_, str> {
     let lower = sql.to_ascii_lowercase();
-    if !lower.contains("datetime") && !lower.contains("current_timestamp") {
+    let statement = Statement(tokens(&lower));
+    if !statement.0.iter().any(|(_, word)| is_time(word)) {
         return sql.into();
     }
-    let tokens = tokens(&lower);
-    let text = |index: usize| tokens.get(index).map_or("", |(_, text)| *text);
-    let compares = |index| matches!(text(index), "<" | "<=" | ">" | ">=" | "=" | "==" | "!=" | "<>" | "between");
-    let is_sqlite_time =
-        |index| text(index) == "current_timestamp" || (text(index), text(index + 1)) == ("datetime", "(");
-    // For each open parenthesis, whether it belongs to `datetime`; and where the latest value in SQLite's format ended.
-    let (mut open, mut value_end) = (Vec::new(), None);
     let (mut rewritten, mut copied) = (String::new(), 0);
-    for (index, &(at, word)) in tokens.iter().enumerate() {
-        if word == "(" {
-            open.push(index > 0 && text(index - 1) == "datetime");
-        } else if word == "current_timestamp" || (word == ")" && open.pop() == Some(true)) {
-            value_end = Some(index);
-        } else if is_time_column(word) && text(index + 1) != "(" {
-            let operator = index + 1 + usize::from(text(index + 1) == "not");
-            let follows_value = value_end.is_some_and(|end| {
-                compares(end + 1) && (index == end + 2 || (index == end + 4 && text(end + 1) == "between"))
-            });
-            if follows_value || (compares(operator) && is_sqlite_time(operator + 1)) {
-                rewritten.extend([&sql[copied..at], " datetime(", word, ")"]);
-                copied = at + word.len();
-            }
+    for (at, word) in statement.operands().into_iter().map(|index| statement.0[index]) {
+        rewritten.extend([&sql[copied..at + word.len()], COLLATE]);
+        copied = at + word.len();
+        // As in `max(a)between`.
+        if sql[copied..].starts_with(char::is_alphabetic) {
+            rewritten.push(' ');
         }
     }
     (rewritten + &sql[copied..]).into()
@@ -79,7 +190,8 @@ mod tests {
 
     #[test]
     fn time_columns_compare_as_times_with_sqlite_values() {
-        let database = rusqlite::Connection::open_in_memory().unwrap();
+        let database = Connection::open_in_memory().unwrap();
+        register(&database).unwrap();
         for condition in [
             "created_at < datetime('2020-01-01 13:00')",
             "D.CREATED_AT /* ü */ <= DateTime ('2020-01-01 11:00', '+1 hour')",
@@ -87,10 +199,29 @@ mod tests {
             "created_at BETWEEN datetime('2020-01-01 11:00') AND datetime('2020-01-01 13:00')",
             "datetime('2020-01-01 12:00') BETWEEN created_at AND d.created_at",
             "created_at < current_timestamp AND created_at > '2020-01-01T11:00:00Z'",
+            "created_at < '2020-01-01 23:00:00' AND d.\"created_at\" = '2020-01-01 12:00'",
+            "created_at = '2020-01-01T14:00:00+02:00' AND created_at < '2020-01-01T12:00:00.5Z'",
+            "created_at > '2020-01-01' AND created_at < '2020-01-02' AND created_at > '2020'",
+            "max(created_at) < datetime('2020-01-01 13:00')",
+            "max(created_at) OVER (ORDER BY 1, 2) < datetime('2020-01-01 13:00')",
+            "coalesce(NULL, created_at)NOT BETWEEN '2020-01-01 13:00' AND '2020-01-02'",
+            "(SELECT a < b FROM (SELECT created_at AS a, datetime('2020-01-01 13:00') AS b))",
+            "(SELECT created_at FROM (SELECT 1), (SELECT 2)) < (SELECT '2020-01-01 13:00')",
+            "CASE WHEN 1 THEN created_at END < date(created_at) || ' 13:00'",
+            "created_at IN ('2020-01-01 12:00', 'x') AND created_at IS datetime(created_at)",
+            "max(created_at, '2020-01-01 13:00') LIKE '%13:00'",
+            "json_object('t', created_at) ->> 't' < '2020-01-01 13:00'",
+            "(1, created_at) = (1, created_at) AND lower('A') = upper('a') COLLATE NOCASE",
             "length('it''s created_at < datetime(') = 27",
         ] {
             let sql = format!("SELECT {condition} FROM (SELECT '2020-01-01T12:00:00Z' AS created_at) d");
             assert_eq!(database.query_row(&comparable(&sql), [], |row| row.get(0)).ok(), Some(true), "{condition}");
         }
+    }
+
+    #[test]
+    fn other_comparisons_keep_their_indexes() {
+        let sql = "SELECT created_at FROM datasets d JOIN homes h ON h.dataset = d.name WHERE x IS NOT NULL AND y > 5";
+        assert_eq!(comparable(sql), sql);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use fluvial_api::kinds::PROJECTION;
+use fluvial_api::catalog::PROJECTION;
 use fluvial_certs::Identity;
 use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::defaults::{ensure_defaults, ensure_roles};

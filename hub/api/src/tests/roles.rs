@@ -13,10 +13,10 @@ use tower::ServiceExt as _;
 
 use super::harness::*;
 
-const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
-const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
+pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+pub(super) const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
 
-fn by(user: &str, method: &str, path: &str, body: &Value) -> Request<Body> {
+pub(super) fn by(user: &str, method: &str, path: &str, body: &Value) -> Request<Body> {
     let caller = Caller(Some(Identity::User { name: user.into(), groups: vec!["team".into()] }));
     let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
     let builder = Request::builder().method(method).uri(path).extension(caller).header(CONTENT_TYPE, content_type);
@@ -28,7 +28,7 @@ fn may(rights: &AuthorizationCache, user: &str, verb: &str, resource: &str, name
     rights.policy().decide(UserInfo { user, groups: &[] }, Action { verb, on }).is_ok()
 }
 
-fn binding(name: &str, role: &str, user: &str) -> Value {
+pub(super) fn binding(name: &str, role: &str, user: &str) -> Value {
     json!({
         "metadata": { "name": name }, "roleRef": { "kind": "ClusterRole", "name": role },
         "subjects": [{ "kind": "User", "name": user }],
@@ -36,7 +36,7 @@ fn binding(name: &str, role: &str, user: &str) -> Value {
 }
 
 /// Binds a ClusterRole to `user` in a namespace and waits for it to take effect.
-async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
+pub(super) async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
     let path = format!("{RBAC}/namespaces/{namespace}/rolebindings");
     hub.post(&path, &binding(&format!("{user}-{role}"), role, user)).await.ok(201);
     hub.settled(|rights| may(rights, user, "list", "datasets", namespace)).await;

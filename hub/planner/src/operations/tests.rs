@@ -8,12 +8,13 @@ use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::defaults::ensure_defaults;
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_hub_core::vault::{KEY_BYTES, Vault};
+use fluvial_model::catalog::PROJECTION;
 use fluvial_model::desired::{DatasetKey, LoadWork, Work, assignment_key};
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{
-    Cluster, ClusterSpec, DataLoad, DataLoadSpec, Event, Operation, OperationPhase, OperationStatus, PROJECTION,
-    Recurring, RunAfter,
+    Cluster, ClusterSpec, DataLoad, DataLoadSpec, Event, Operation, OperationPhase, OperationStatus, Recurring,
+    RunAfter,
 };
 use fluvial_model::meta::ObjectMeta;
 use fluvial_model::resource::{DecodeError, KindInfo, Resource};

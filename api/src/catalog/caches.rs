@@ -1,0 +1,98 @@
+//! ② The tables of Placements, mounts and caches.
+
+use fluvial_base::table::{Row, Rows};
+
+use super::declare::{json, non_empty, table};
+use crate::kinds::{
+    CacheLocation, CacheLocationStatus, DatasetMount, DatasetMountStatus, FLUVIAL_GROUP, MediumUsage, NodeUsage,
+    Placement, PlacementStatus,
+};
+
+table! {
+    PLACEMENTS = "placements", "Requests to cache datasets in clusters.",
+    rows: [Rows::namespaced(FLUVIAL_GROUP, "placements").named("name")],
+    indexes: [[namespace, name]],
+    fn placement_row(placement: &Placement, status: &PlacementStatus) {
+        namespace: Text "The Placement's namespace." = &placement.metadata.namespace;
+        name: Text "Its name." = &placement.metadata.name;
+        datasets: Integer "How many datasets it selects." = status.datasets;
+        clusters: Text "The chosen clusters, as JSON." = json(&status.clusters);
+        count: Integer "How many clusters it asks for." = placement.spec.clusters.count;
+        spread_by: Text "The label that they are spread over." = &placement.spec.clusters.spread_by;
+        pinned: Integer "1 if its files are never evicted." = placement.spec.pinned;
+        reasons: Text "Why each cluster was chosen or not, as JSON." = json(&status.reasons);
+        reference: Text "The number, tag or root of the version that it asks for." = non_empty(&placement.spec.version);
+        creator: Text "The user who created it." = placement.metadata.creator();
+    }
+}
+
+table! {
+    MOUNTS = "mounts", "Datasets that are mounted on hosts.",
+    rows: [Rows::namespaced(FLUVIAL_GROUP, "datasetmounts").named("name")],
+    indexes: [[namespace, name]],
+    fn mount_row(mount: &DatasetMount, status: &DatasetMountStatus) {
+        namespace: Text "The DatasetMount's namespace." = &mount.metadata.namespace;
+        name: Text "Its name." = &mount.metadata.name;
+        dataset: Text "The mounted dataset." = &mount.spec.dataset;
+        cluster: Text "The cluster that mounts it." = &mount.spec.cluster;
+        directory: Text "The mount point." = &mount.spec.directory;
+        phase: Text "The mount's phase." = status.phase.as_str();
+        mode: Text "`passthrough`, `daemon` or `read-write`." = &status.mode;
+        root: Text "The root of the version that it shows." = status.root.as_ref();
+        message: Text "Why it is in this phase." = &status.message;
+        version: Integer "The version that it is pinned to; null if it follows the dataset." = status.version;
+        creator: Text "The user who created it." = mount.metadata.creator();
+    }
+}
+
+table! {
+    CACHE_LOCATIONS = "cache_locations", "How much of a dataset each cluster has cached.",
+    rows: [Rows::namespaced(FLUVIAL_GROUP, "cachelocations")],
+    indexes: [[namespace, dataset, cluster], [cluster, phase, cached_bytes]],
+    fn location_row(location: &CacheLocation, status: &CacheLocationStatus) {
+        namespace: Text "The dataset's namespace." = &location.metadata.namespace;
+        dataset: Text "The dataset's name." = &location.spec.dataset;
+        cluster: Text "The cluster that caches it." = &location.spec.cluster;
+        engine: Text "The cache engine." = &status.engine;
+        phase: Text "The cache's phase." = &status.phase;
+        cached_bytes: Integer "How much is cached." = status.cached_bytes;
+        total_bytes: Integer "How much there is to cache." = status.total_bytes;
+        cached_fraction: Real "Their ratio, from 0 to 1." = status.cached_fraction;
+        root: Text "The root of the cached version." = status.root.as_ref();
+        reported_at: Time "When the agent reported this." = status.reported_time;
+    }
+}
+
+table! {
+    CACHE_NODES = "cache_nodes", "How much of a dataset each node has cached, by medium.",
+    rows: [Rows::namespaced(FLUVIAL_GROUP, "cachelocations")],
+    indexes: [[namespace, dataset, cluster, node], [cluster, node]],
+    fn node_row(location: &CacheLocation, node: &NodeUsage, medium: &MediumUsage) {
+        namespace: Text "The dataset's namespace." = &location.metadata.namespace;
+        dataset: Text "The dataset's name." = &location.spec.dataset;
+        cluster: Text "The node's cluster." = &location.spec.cluster;
+        node: Text "The node's name." = &node.node;
+        medium: Text "The medium of the cache tier." = &medium.medium;
+        zone: Text "The node's zone." = &node.zone;
+        region: Text "The node's region." = &node.region;
+        cached_bytes: Integer "How much is cached there." = medium.cached_bytes;
+        capacity_bytes: Integer "The tier's capacity." = medium.capacity_bytes;
+    }
+}
+
+pub(super) fn of_placement(placement: &Placement) -> Vec<Row> {
+    vec![placement_row(placement, placement.status.as_ref().unwrap_or(&PlacementStatus::default()))]
+}
+
+pub(super) fn of_mount(mount: &DatasetMount) -> Vec<Row> {
+    vec![mount_row(mount, mount.status.as_ref().unwrap_or(&DatasetMountStatus::default()))]
+}
+
+pub(super) fn of_location(location: &CacheLocation) -> Vec<Row> {
+    let Some(status) = &location.status else { return Vec::new() };
+    let mut rows = vec![location_row(location, status)];
+    for node in &status.nodes {
+        rows.extend(node.media.iter().map(|medium| node_row(location, node, medium)));
+    }
+    rows
+}

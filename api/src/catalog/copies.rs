@@ -1,0 +1,162 @@
+//! ② The tables of the places that hold a whole version.
+
+use fluvial_base::table::{Row, Rows};
+use jiff::Timestamp;
+
+use super::declare::{non_empty, table};
+use crate::kinds::{BackupRepository, Dataset, DatasetStatus, Home, HomeState, SnapshotInfo};
+use crate::meta::ObjectMeta;
+use crate::uri::redacted;
+
+#[derive(Clone, Copy, Default)]
+struct StoredCopy<'a> {
+    namespace: &'a str,
+    dataset: &'a str,
+    kind: &'a str,
+    version: Option<u64>,
+    is_current: Option<bool>,
+    state: &'a str,
+    storage: &'a str,
+    repository: &'a str,
+    snapshot: &'a str,
+    cluster: &'a str,
+    uri: &'a str,
+    root: &'a str,
+    files: Option<u64>,
+    bytes: Option<u64>,
+    stored_bytes: Option<u64>,
+    time: Option<Timestamp>,
+}
+
+table! {
+    COPIES = "copies",
+    "Every place that holds a version: a dataset's sources (together one copy), its homes and mirrors, the earlier \
+     versions that these keep, and the newest 200 snapshots of each repository. Caches do not count.",
+    rows: [Rows::DATASET],
+    indexes: [[namespace, dataset]],
+    fn copy_row(copy: &StoredCopy<'_>) {
+        namespace: Text "The dataset's namespace." = copy.namespace;
+        dataset: Text "The dataset's name." = copy.dataset;
+        kind: Text "`source`, `home`, `mirror`, `kept` or `snapshot`." = copy.kind;
+        version: Integer "The version that it holds; null if that is not in the history." = copy.version,
+            or "SELECT v.version FROM versions v WHERE v.namespace = t.namespace AND v.dataset = t.dataset \
+                AND (v.root = t.root OR instr(v.aliases, t.root))";
+        current: Integer "1 if that is the current version." = copy.is_current,
+            or "SELECT count(*) FROM versions v WHERE v.namespace = t.namespace AND v.dataset = t.dataset \
+                AND v.current AND (v.root = t.root OR instr(v.aliases, t.root))";
+        state: Text "`Ready`, `Incomplete`, `Damaged`, `Removing` or, after a failed scan, `Unreadable`." = copy.state;
+        storage: Text "The Storage that it is in." = non_empty(copy.storage);
+        repository: Text "A snapshot's BackupRepository." = non_empty(copy.repository);
+        snapshot: Text "A snapshot's id." = non_empty(copy.snapshot);
+        cluster: Text "The cluster that reaches it; null for a snapshot." = non_empty(copy.cluster);
+        uri: Text "Its location, or that of the first source; null for a snapshot." = non_empty(copy.uri).map(redacted);
+        root: Text "The root of its manifest." = non_empty(copy.root);
+        files: Integer "The number of files in the version." = copy.files;
+        bytes: Integer "Their size." = copy.bytes;
+        stored_bytes: Integer "The space that it takes. That of kept versions counts towards their home or mirror; \
+            a snapshot has what it added." = copy.stored_bytes;
+        cost_per_month: Real "`stored_bytes` at the Storage's price; null without a price or the right to see it."
+            = None::<f64>,
+            or "SELECT t.stored_bytes / 1e9 * s.price_per_gb_month FROM storages s WHERE s.name = t.storage";
+        verified_at: Time "When it was last scanned or verified, or when the snapshot was made." = copy.time;
+    }
+}
+
+table! {
+    HOMES = "homes", "The copies that migrations, syncs and restores made in Storages.",
+    rows: [Rows::DATASET],
+    indexes: [[namespace, dataset], [storage], [cluster]],
+    fn home_row(meta: &ObjectMeta, home: &Home) {
+        namespace: Text "The dataset's namespace." = &meta.namespace;
+        dataset: Text "The dataset's name." = &meta.name;
+        storage: Text "The Storage that it is in." = &home.storage;
+        cluster: Text "The cluster that reaches it." = &home.cluster;
+        uri: Text "Its location." = redacted(&home.uri);
+        root: Text "The root that was verified there." = &home.root;
+        bytes: Integer "Its size." = home.bytes;
+        state: Text "`Ready`, `Incomplete`, `Damaged` or `Removing`." = home.state.as_str();
+        verified_at: Time "When it was last verified." = home.verified_time;
+        kind: Text "`mirror` if it is updated in place, otherwise `copy`." = if home.mirror { "mirror" } else { "copy" };
+    }
+}
+
+/// What the history says about any copy with this root.
+fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> StoredCopy<'a> {
+    let version = status.version_of(root);
+    StoredCopy {
+        namespace: &meta.namespace,
+        dataset: &meta.name,
+        version: version.map(|it| it.number),
+        is_current: Some(version.map_or(status.root.as_deref() == Some(root), |it| it.number == status.version)),
+        root,
+        files: version.map(|it| it.files),
+        bytes: version.map(|it| it.bytes),
+        ..StoredCopy::default()
+    }
+}
+
+fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
+    let (first, root) = (dataset.sources().first()?, status.scanned_root.as_ref()?);
+    let copy = holding(&dataset.metadata, status, root);
+    // After a cutover the source is a mirror, and must not count twice.
+    let is_same = |home: &Home| {
+        home.uri == first.mount_point && status.version_of(&home.root).map(|it| it.number) == copy.version
+    };
+    if dataset.cutover().is_some() && status.homes.iter().any(is_same) {
+        return None;
+    }
+    Some(copy_row(&StoredCopy {
+        kind: "source",
+        state: if status.is_scanned() { HomeState::Ready.as_str() } else { "Unreadable" },
+        cluster: status.source_cluster.as_deref().unwrap_or_default(),
+        uri: &first.mount_point,
+        stored_bytes: copy.bytes,
+        time: status.scanned_time,
+        ..copy
+    }))
+}
+
+pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> {
+    let mut rows = Vec::from_iter(of_sources(dataset, status));
+    for home in &status.homes {
+        let in_home = |kind, root, stored_bytes| StoredCopy {
+            kind,
+            state: home.state.as_str(),
+            storage: &home.storage,
+            cluster: &home.cluster,
+            uri: &home.uri,
+            stored_bytes: Some(stored_bytes),
+            ..holding(&dataset.metadata, status, root)
+        };
+        let kind = if home.mirror { "mirror" } else { "home" };
+        let own = in_home(kind, home.root.as_str(), home.bytes.saturating_add(home.kept_bytes));
+        let (files, bytes, time) = (Some(home.files), Some(home.bytes), Some(home.verified_time));
+        rows.extend([home_row(&dataset.metadata, home), copy_row(&StoredCopy { files, bytes, time, ..own })]);
+        for root in home.kept.iter().filter(|root| **root != home.root) {
+            rows.push(copy_row(&in_home("kept", root.as_str(), 0)));
+        }
+    }
+    rows
+}
+
+/// Whoever sees a dataset sees these rows, so they tell nothing about the repository but its name.
+pub(super) fn of_repository(repository: &BackupRepository) -> Vec<Row> {
+    let row = |snapshot: &SnapshotInfo| {
+        let (namespace, dataset) = snapshot.dataset.split_once('/')?;
+        Some(copy_row(&StoredCopy {
+            namespace,
+            dataset,
+            kind: "snapshot",
+            state: HomeState::Ready.as_str(),
+            repository: &repository.metadata.name,
+            snapshot: &snapshot.id,
+            root: &snapshot.root,
+            files: Some(snapshot.files),
+            bytes: Some(snapshot.bytes),
+            stored_bytes: Some(snapshot.added_bytes),
+            time: Some(snapshot.time),
+            ..StoredCopy::default()
+        }))
+    };
+    repository.status.iter().flat_map(|status| &status.snapshots).filter_map(row).collect()
+}

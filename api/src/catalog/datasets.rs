@@ -1,0 +1,80 @@
+//! ② The tables of datasets, their sources and their engines.
+
+use fluvial_base::table::{Row, Rows};
+
+use super::declare::{annotations, json, non_empty, table};
+use super::{copies, history};
+use crate::kinds::dataset::EngineStatus;
+use crate::kinds::{Dataset, DatasetStatus, Mount};
+use crate::meta::{DESCRIPTION, ObjectMeta};
+use crate::uri::redacted;
+
+table! {
+    DATASETS = "datasets", "The datasets, with the totals of their current versions.",
+    rows: [Rows::DATASET.named("name")],
+    indexes: [[namespace, name], [name], [phase, total_bytes]],
+    fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus) {
+        namespace: Text "The dataset's namespace." = &meta.namespace;
+        name: Text "Its name." = &meta.name;
+        phase: Text "Such as `NotBound`, `Bound` or `Failed`." = status.phase.as_str();
+        total_bytes: Integer "The size of its files." = status.total_bytes;
+        files: Integer "The number of its files and symbolic links." = status.files;
+        root: Text "The root of the current version; null before the first scan." = status.root.as_ref();
+        engine: Text "The cache engine that serves it." = engine(dataset, status);
+        labels: Text "Its labels, as a JSON object." = json(&meta.labels);
+        created_at: Time "When it was created." = meta.creation_timestamp;
+        version: Integer "The number of the current version." = Some(status.version).filter(|number| *number > 0);
+        description: Text "The annotation `fluvial.io/description`." = meta.annotations.get(DESCRIPTION);
+        annotations: Text "Its annotations, as a JSON object, without copies of its manifest." = annotations(meta);
+        creator: Text "The user who created it." = meta.creator();
+    }
+}
+
+table! {
+    SOURCES = "sources", "Where each dataset is read from: its sources or, after a cutover, its mirror.",
+    rows: [Rows::DATASET],
+    indexes: [[namespace, dataset]],
+    fn source_row(meta: &ObjectMeta, status: &DatasetStatus, source: &Mount) {
+        namespace: Text "The dataset's namespace." = &meta.namespace;
+        dataset: Text "The dataset's name." = &meta.name;
+        name: Text "The source's name." = non_empty(&source.name);
+        uri: Text "Its location, without a login or query." = redacted(&source.mount_point);
+        scheme: Text "Such as `s3` or `file`." = source.mount_point.split_once("://").map(|(scheme, _)| scheme);
+        path: Text "Where it appears in the dataset; empty at the top." = source.tree_path();
+        cluster: Text "The cluster that scans it." = status.source_cluster.as_ref();
+        read_only: Integer "1 if it is marked read-only." = source.read_only;
+    }
+}
+
+table! {
+    ENGINES = "engines", "The external cache engines, by dataset and cluster.",
+    rows: [Rows::DATASET],
+    indexes: [[namespace, dataset]],
+    fn engine_row(meta: &ObjectMeta, engine: &EngineStatus) {
+        namespace: Text "The dataset's namespace." = &meta.namespace;
+        dataset: Text "The dataset's name." = &meta.name;
+        cluster: Text "Where the engine runs." = &engine.cluster;
+        engine: Text "Such as `alluxio`." = &engine.name;
+        version: Text "The engine's release." = &engine.version;
+        state: Text "`Ready` or `NotReady`." = if engine.ready { "Ready" } else { "NotReady" };
+        message: Text "Why it is not ready." = &engine.message;
+    }
+}
+
+fn engine(dataset: &Dataset, status: &DatasetStatus) -> String {
+    let adopted = dataset.spec.runtimes.iter().find(|runtime| runtime.adopted == Some(true));
+    let adopted = adopted.and_then(|runtime| Some(runtime.kind.as_ref()?.trim_end_matches("Runtime").to_lowercase()));
+    status.engines.first().map(|engine| engine.name.clone()).or(adopted).unwrap_or_else(|| "nodecache".to_owned())
+}
+
+/// A dataset's rows in all tables, except those of the history that it shares with `other`, another state of itself.
+pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row> {
+    let none = DatasetStatus::default();
+    let (meta, status) = (&dataset.metadata, dataset.status.as_ref().unwrap_or(&none));
+    let mut rows = vec![dataset_row(dataset, meta, status)];
+    rows.extend(dataset.sources().iter().map(|source| source_row(meta, status, source)));
+    rows.extend(status.engines.iter().map(|engine| engine_row(meta, engine)));
+    rows.extend(copies::of_dataset(dataset, status));
+    rows.extend(history::of_dataset(meta, status, other.and_then(|other| other.status.as_ref()).unwrap_or(&none)));
+    rows
+}

@@ -1,0 +1,69 @@
+//! ② The tables of clusters, Storages and Links.
+
+use fluvial_base::table::{Row, Rows};
+
+use super::declare::{json, table};
+use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL, ZONE_LABEL};
+use crate::kinds::{Cluster, ClusterStatus, FLUVIAL_GROUP, Link, Storage, StorageStatus};
+use crate::meta::ObjectMeta;
+use crate::uri::redacted;
+
+table! {
+    CLUSTERS = "clusters", "The member clusters.",
+    rows: [Rows::fleet(FLUVIAL_GROUP, "clusters").named("name")],
+    indexes: [[name]],
+    fn cluster_row(meta: &ObjectMeta, status: &ClusterStatus) {
+        name: Text "The cluster's name." = &meta.name;
+        cloud: Text "Its cloud label." = meta.labels.get(CLOUD_LABEL);
+        region: Text "Its region label." = meta.labels.get(REGION_LABEL);
+        zone: Text "Its zone label." = meta.labels.get(ZONE_LABEL);
+        platform: Text "`host` or `kubernetes`." = &status.platform;
+        state: Text "`Ready` while its agent responds." = status.state.as_str();
+        last_seen: Time "The last recorded contact with its agent." = status.last_seen;
+        labels: Text "Its labels, as a JSON object." = json(&meta.labels);
+        capacity_bytes: Integer "The capacity of its caches." = status.capacity_bytes;
+        used_bytes: Integer "How much of that is used." = status.used_bytes;
+        agent_version: Text "The release that its agent runs." = &status.agent_version;
+    }
+}
+
+table! {
+    STORAGES = "storages", "The places that hold homes and mirrors.",
+    rows: [Rows::fleet(FLUVIAL_GROUP, "storages").named("name")],
+    indexes: [[name]],
+    fn storage_row(storage: &Storage, status: &StorageStatus) {
+        name: Text "The Storage's name." = &storage.metadata.name;
+        cluster: Text "The cluster that reaches it." = &storage.spec.cluster;
+        uri: Text "Its location." = redacted(&storage.spec.uri);
+        homes: Integer "The number of homes and mirrors in it." = status.homes;
+        used_bytes: Integer "Their size." = status.used_bytes;
+        price_per_gb_month: Real "The price of keeping 10^9 bytes for a month." = storage.spec.price_per_gb_month;
+        labels: Text "Its labels, as a JSON object." = json(&storage.metadata.labels);
+        created_at: Time "When it was created." = storage.metadata.creation_timestamp;
+    }
+}
+
+table! {
+    LINKS = "links", "Bandwidth limits and prices between places.",
+    rows: [Rows::fleet(FLUVIAL_GROUP, "links").named("name")],
+    indexes: [[name]],
+    fn link_row(link: &Link) {
+        name: Text "The Link's name." = &link.metadata.name;
+        from_place: Text "Where the bytes come from." = &link.spec.from;
+        to_place: Text "Where they go." = &link.spec.to;
+        bandwidth_bytes_per_second: Integer "The limit for all transfers." = link.spec.bandwidth_bytes_per_second;
+        egress_price_per_gb: Real "The price of sending 10^9 bytes." = link.spec.egress_price_per_gb;
+    }
+}
+
+pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Row> {
+    vec![cluster_row(&cluster.metadata, cluster.status.as_ref().unwrap_or(&ClusterStatus::default()))]
+}
+
+pub(super) fn of_storage(storage: &Storage) -> Vec<Row> {
+    vec![storage_row(storage, storage.status.as_ref().unwrap_or(&StorageStatus::default()))]
+}
+
+pub(super) fn of_link(link: &Link) -> Vec<Row> {
+    vec![link_row(link)]
+}

@@ -1,0 +1,150 @@
+//! ② The tables of operations and of syncs that follow their sources.
+
+use fluvial_base::table::{Row, Rows};
+
+use super::declare::{annotations, json, non_empty, table};
+use super::history;
+use crate::kinds::datamigrate::{FollowStatus, MigratePlan};
+use crate::kinds::dataset::history::VersionId;
+use crate::kinds::{DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Operation, OperationStatus};
+use crate::meta::ObjectMeta;
+use crate::resource::Resource;
+use crate::uri::redacted;
+
+/// What the kinds of operation keep in different fields.
+#[derive(Default)]
+struct Details<'a> {
+    dataset: &'a str,
+    from: &'a str,
+    to: &'a str,
+    cost: Option<f64>,
+    version: Option<u64>,
+    root: Option<&'a str>,
+    inputs: &'a [VersionId],
+    outputs: &'a [VersionId],
+}
+
+const fn rows_of<R: Resource>() -> Rows {
+    Rows::namespaced(R::INFO.group, R::INFO.plural).named("name")
+}
+
+table! {
+    OPERATIONS = "operations", "Flows, migrations, loads, backups, restores and jobs.",
+    rows: [
+        rows_of::<DataFlow>().when("kind = 'DataFlow'"),
+        rows_of::<DataMigrate>().when("kind = 'DataMigrate'"),
+        rows_of::<DataLoad>().when("kind = 'DataLoad'"),
+        rows_of::<DataBackup>().when("kind = 'DataBackup'"),
+        rows_of::<DataRestore>().when("kind = 'DataRestore'"),
+        rows_of::<DataProcess>().when("kind = 'DataProcess'"),
+    ],
+    indexes: [[namespace, name], [namespace, dataset], [phase]],
+    fn operation_row(kind: &str, meta: &ObjectMeta, status: &OperationStatus, details: &Details<'_>) {
+        namespace: Text "The operation's namespace." = &meta.namespace;
+        name: Text "Its name." = &meta.name;
+        kind: Text "Such as `DataMigrate`." = kind;
+        dataset: Text "Its dataset; empty for a flow." = details.dataset;
+        phase: Text "Such as `Executing`, `Complete` or `Failed`." = status.phase.as_str();
+        from_cluster: Text "The cluster that it reads in." = details.from;
+        to_cluster: Text "The clusters that it writes to, separated by commas." = details.to;
+        bytes_done: Integer "Its progress in bytes." = status.progress.bytes_done;
+        bytes_total: Integer "The bytes to process." = status.progress.bytes_total;
+        files_done: Integer "Its progress in files." = status.progress.files_done;
+        files_total: Integer "The files to process." = status.progress.files_total;
+        bytes_per_second: Real "Its speed." = status.progress.bytes_per_second;
+        started_at: Time "When it started." = status.started_time;
+        finished_at: Time "When it ended." = status.finished_time;
+        message: Text "What it is doing, or how it ended." = &status.message;
+        created_at: Time "When it was created." = meta.creation_timestamp;
+        creator: Text "The user who created it, or its schedule or flow." = meta.creator();
+        cost: Real "The estimate of a migration's plan at the Links' prices; null for a dry run." = details.cost;
+        version: Integer "The version of `dataset` that it read, copied or restored." = details.version,
+            or "SELECT v.version FROM versions v WHERE t.root IS NOT NULL AND v.namespace = t.namespace \
+                AND v.dataset = t.dataset AND (v.root = t.root OR instr(v.aliases, t.root))";
+        root: Text "That version's root." = details.root.and_then(non_empty);
+        inputs: Text "The versions that a job read, as a JSON array of `NAME@NUMBER`." = names(details.inputs);
+        outputs: Text "The versions that a job wrote, in the same form." = names(details.outputs);
+        labels: Text "Its labels, as a JSON object." = json(&meta.labels);
+        annotations: Text "Its annotations, as a JSON object, without copies of its manifest." = annotations(meta);
+    }
+}
+
+table! {
+    SYNCS = "syncs", "The syncs that are following their sources.",
+    rows: [rows_of::<DataMigrate>()],
+    indexes: [[namespace, name]],
+    fn sync_row(sync: &DataMigrate, status: &OperationStatus, plan: &MigratePlan, follow: &FollowStatus) {
+        namespace: Text "The sync's namespace." = &sync.metadata.namespace;
+        name: Text "Its name." = &sync.metadata.name;
+        dataset: Text "Its dataset." = sync.dataset().map_or("", |(_, name)| name);
+        storage: Text "The mirror's Storage." = sync.target();
+        uri: Text "The mirror's location." = redacted(&plan.to_uri);
+        passes: Integer "The number of passes." = follow.passes;
+        failures: Integer "How many failed in a row." = follow.failures;
+        synced_at: Time "When the mirror last matched the source." = follow.synced_time;
+        lag_seconds: Integer "How far the mirror is behind." = follow.lag_seconds;
+        message: Text "What it is doing." = &status.message;
+    }
+}
+
+fn names(versions: &[VersionId]) -> Option<String> {
+    json(&versions.iter().map(ToString::to_string).collect::<Vec<_>>())
+}
+
+fn of_operation<O: Operation>(operation: &O, details: &Details<'_>) -> Vec<Row> {
+    let none = OperationStatus::default();
+    vec![operation_row(O::INFO.kind, operation.meta(), operation.operation_status().unwrap_or(&none), details)]
+}
+
+fn executor(operation: &impl Operation) -> &str {
+    operation.operation_status().map_or("", |status| &status.executor)
+}
+
+pub(super) fn of_flow(flow: &DataFlow) -> Vec<Row> {
+    of_operation(flow, &Details::default())
+}
+
+pub(super) fn of_load(load: &DataLoad) -> Vec<Row> {
+    let clusters: Vec<&str> = load.status.iter().flat_map(|it| &it.clusters).map(|it| it.cluster.as_str()).collect();
+    of_operation(load, &Details { dataset: &load.spec.dataset.name, to: &clusters.join(","), ..Details::default() })
+}
+
+pub(super) fn of_backup(backup: &DataBackup) -> Vec<Row> {
+    let root = backup.status.as_ref().and_then(|status| Some(status.snapshot.as_ref()?.root.as_str()));
+    of_operation(backup, &Details { dataset: &backup.spec.dataset, from: executor(backup), root, ..Details::default() })
+}
+
+pub(super) fn of_restore(restore: &DataRestore) -> Vec<Row> {
+    let root = restore.status.as_ref().and_then(|status| status.root.as_deref());
+    let details = Details { dataset: &restore.spec.dataset, to: executor(restore), root, ..Details::default() };
+    of_operation(restore, &details)
+}
+
+pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
+    let (status, unplanned) = (migration.status.as_ref(), MigratePlan::default());
+    let plan = status.and_then(|status| status.plan.as_ref()).unwrap_or(&unplanned);
+    let details = Details {
+        dataset: migration.dataset().map_or("", |(_, name)| name),
+        from: &plan.from_cluster,
+        to: &plan.to_cluster,
+        cost: plan.cost.filter(|_| !migration.spec.dry_run),
+        root: status.and_then(|status| status.root.as_deref()),
+        ..Details::default()
+    };
+    let mut rows = of_operation(migration, &details);
+    if let Some(status) = status.filter(|status| !status.operation.phase.is_final()) {
+        rows.extend(status.follow.as_ref().map(|follow| sync_row(migration, &status.operation, plan, follow)));
+    }
+    rows
+}
+
+pub(super) fn of_process(process: &DataProcess) -> Vec<Row> {
+    let details = Details { dataset: &process.spec.dataset.name, from: executor(process), ..Details::default() };
+    let Some(status) = &process.status else { return of_operation(process, &details) };
+    let read = status.inputs.iter().find(|input| input.dataset == details.dataset);
+    let (version, root) = read.map(|input| (input.version, input.root.as_str())).unzip();
+    let details = Details { version, root, inputs: &status.inputs, outputs: &status.outputs, ..details };
+    let mut rows = of_operation(process, &details);
+    rows.extend(history::of_process(&process.metadata, status));
+    rows
+}

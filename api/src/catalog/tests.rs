@@ -1,0 +1,66 @@
+//! The declarations agree with the kinds, and a write changes few rows.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::kinds::{KINDS, OPERATIONS, find};
+use crate::meta::LAST_APPLIED;
+use crate::resource::Scope;
+
+#[test]
+fn every_table_refers_to_existing_kinds_and_columns() {
+    // The audit log has no kind.
+    for table in TABLES.iter().filter(|table| table.name != "audit") {
+        let has = |name: &str| table.columns.iter().any(|column| column.name == name);
+        for rows in table.rows {
+            let scope = find(rows.group, rows.resource).unwrap().info.scope;
+            assert_eq!([rows.is_namespaced, has("namespace")], [scope == Scope::Namespaced; 2], "{}", table.name);
+            assert!(rows.name_column.is_none_or(has), "{}", table.name);
+        }
+        assert_eq!(table.stored, !table.indexes.is_empty(), "{}", table.name);
+        assert!(table.indexes.concat().into_iter().all(has), "{}", table.name);
+    }
+}
+
+#[test]
+fn every_operation_has_a_row_and_a_right_to_see_it() {
+    let is_operation = |kind: &str| kind.starts_with("Data") && !kind.starts_with("Dataset");
+    for info in KINDS.iter().map(|kind| kind.info).filter(|info| is_operation(info.kind)) {
+        assert!(OPERATIONS.iter().any(|listed| listed.kind == info.kind), "{}", info.kind);
+        assert_eq!(rows(&info.key("n", "x"), b"{}").len(), 1, "{}", info.kind);
+        let right = operations::OPERATIONS.rows.iter().find(|rows| rows.resource == info.plural).unwrap();
+        assert_eq!(right.condition.unwrap(), format!("kind = '{}'", info.kind));
+    }
+}
+
+fn with_history(first: u64, last: u64) -> Value {
+    let versions: Vec<Value> = (first..=last).map(|n| json!({ "number": n, "root": n.to_string() })).collect();
+    json!({ "status": { "version": last, "root": last.to_string(), "versions": versions } })
+}
+
+#[test]
+fn a_write_changes_only_the_rows_that_differ() {
+    let key = Dataset::INFO.key("n", "d");
+    let mut reported = with_history(1, 100);
+    reported["status"]["cacheStates"] = json!({ "cached": "1B" });
+    let old = with_history(1, 100).to_string().into_bytes();
+    for (new, count) in [(reported, 0), (with_history(2, 101), 3)] {
+        let new = new.to_string().into_bytes();
+        let changed = changes(&key, Some(&old), Some(&new));
+        assert_eq!((changed.removed.len(), changed.added.len()), (count, count));
+        assert_eq!(changed, RowChanges::between(rows(&key, &old), rows(&key, &new)));
+    }
+}
+
+#[test]
+fn rows_hold_no_credentials() {
+    let spec = json!({ "mounts": [
+        { "mountPoint": "ftp://ann:hunter2@host/data", "options": { "metaurl": "redis://:hunter2@r" } },
+        { "mountPoint": "dav://host/data?token=hunter2" },
+    ] });
+    let manifest = json!({ "spec": spec }).to_string();
+    let annotations = json!({ LAST_APPLIED: manifest, "kapp.k14s.io/original": manifest, "team": "vision" });
+    let dataset = json!({ "metadata": { "annotations": annotations }, "spec": spec, "status": { "scannedRoot": "r" } });
+    let shown = format!("{:?}", rows(&Dataset::INFO.key("n", "d"), dataset.to_string().as_bytes()));
+    assert!(shown.contains("host/data") && shown.contains("vision") && !shown.contains("hunter2"), "{shown}");
+}

@@ -1,0 +1,22 @@
+//! ② Adds what would be right to SQLite's error messages.
+
+use fluvial_api::catalog::{TABLES, Table};
+
+/// How other databases and their shells are asked for their tables.
+const LISTING_COMMANDS: &[&str] = &["show", "desc", ".", "\\"];
+
+/// The tables or columns that the author of `sql` may have been looking for.
+pub(super) fn hint(sql: &str, message: &str) -> Option<String> {
+    let sql = sql.trim_start().to_ascii_lowercase();
+    if message.starts_with("no such table") || LISTING_COMMANDS.iter().any(|command| sql.starts_with(command)) {
+        let names: Vec<&str> = TABLES.iter().map(|table| table.name).collect();
+        return Some(format!("the tables are {}; `fluvial query --schema` describes them", names.join(", ")));
+    }
+    let words = || sql.split(|c: char| !c.is_alphanumeric() && c != '_');
+    let columns = |table: &Table| {
+        let names: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
+        format!("{} has {}", table.name, names.join(", "))
+    };
+    let named: Vec<String> = TABLES.iter().filter(|it| words().any(|word| word == it.name)).map(columns).collect();
+    (message.starts_with("no such column") && !named.is_empty()).then(|| named.join("; "))
+}
