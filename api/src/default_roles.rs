@@ -80,6 +80,7 @@ fn edit() -> Vec<PolicyRule> {
     for Kind { info, .. } in KINDS.iter().filter(|kind| kind.scale.is_some()) {
         rules.push(rule(&["get", "update", "patch"], info.group, &[&format!("{}/scale", info.plural)]));
     }
+    rules.push(rule(&["get", "update"], DATA_GROUP, &["datasets/source"]));
     rules.push(rule(WRITE, "", &["secrets", "events"]));
     rules
 }

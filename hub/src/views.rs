@@ -19,6 +19,7 @@
 //! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | its copies in Storages are removed ([`copies`]) |
 //! | `POST …/namespaces/NS/datasets/NAME/copies?to=` | its copies pass to another dataset ([`copies`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`machine`]) |
+//! | `…/namespaces/NS/datasets/NAME/source/{file,tree,rename,upload,scan}` | writing without a mount ([`source`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
 //! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores}/NAME/report` | the files that it names ([`report`]) |
@@ -43,10 +44,12 @@ mod metrics;
 mod report;
 mod rights;
 mod snapshot;
+mod source;
 mod state;
 mod storage;
 mod tokens;
 mod tree;
+mod upload;
 
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, post};
@@ -81,6 +84,23 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(boxed(file::read))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/access", post(boxed(direct::create))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/clusters", get(boxed(machine::clusters))),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/file",
+            get(boxed(source::read)).put(boxed(source::put)).delete(boxed(source::remove)),
+        ),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/tree",
+            get(boxed(source::list)).put(boxed(source::make_directory)),
+        ),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/rename",
+            post(boxed(source::rename)),
+        ),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/upload",
+            delete(boxed(source::abort)),
+        ),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/scan", post(boxed(source::scan))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(boxed(storage::check))),
         (
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies",

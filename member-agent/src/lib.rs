@@ -67,6 +67,7 @@ pub mod stores;
 pub mod uplink;
 pub mod volumes;
 pub mod workers;
+mod writes;
 
 pub use join::{JoinConfig, Joined, join};
 

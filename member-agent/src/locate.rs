@@ -82,18 +82,11 @@ pub fn write_targets(
             secrets: opened.collect(),
             options: location.options.clone(),
             read_only: read_only_paths.contains(&endpoint.path),
-            hidden: endpoint.filter.exclude.iter().filter_map(|pattern| literal_path(pattern)).collect(),
+            hidden: endpoint.hidden_paths().collect(),
             hold: None,
         })
     };
     endpoints.iter().map(home).collect()
-}
-
-/// The one path that a cutover's pattern matches. A mount cannot name a path that is invalid.
-fn literal_path(pattern: &str) -> Option<RelativePath> {
-    let mut rest = pattern.chars();
-    let unescaped = std::iter::from_fn(|| rest.next().and_then(|c| if c == '\\' { rest.next() } else { Some(c) }));
-    path(&unescaped.collect::<String>()).ok()
 }
 
 /// Parses a dataset path, ignoring leading and trailing slashes.

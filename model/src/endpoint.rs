@@ -8,7 +8,7 @@ use crate::dialect;
 use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::source::EncryptOption;
 use crate::kinds::{Dataset, Mount, SecretKeySelector};
-use crate::manifest::short_hash;
+use crate::manifest::{RelativePath, short_hash};
 use crate::source_filter::SourceFilter;
 use crate::uri::Uri;
 
@@ -49,6 +49,16 @@ impl Endpoint {
     #[must_use]
     pub fn server(&self) -> &str {
         self.options.get("endpoint").map_or("", String::as_str)
+    }
+
+    /// The other people's files in a mirror that is written: each of a cutover's patterns matches one path.
+    pub fn hidden_paths(&self) -> impl Iterator<Item = RelativePath> {
+        self.filter.exclude.iter().filter_map(|pattern| {
+            let mut rest = pattern.chars();
+            let unescaped =
+                std::iter::from_fn(|| rest.next().and_then(|c| if c == '\\' { rest.next() } else { Some(c) }));
+            RelativePath::parse(unescaped.collect::<String>().trim_matches('/')).ok()
+        })
     }
 
     /// The mount of the dataset's external engine.

@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use crate::desired::{Endpoint, Work};
 use crate::kinds::Cluster;
 
+/// Writes that the hub passes on, without a mount.
+pub const DIRECT_WRITES: &str = "direct-writes";
 /// Copies that are updated in place, and their verification.
 pub const SYNC: &str = "sync";
 /// `include`, `exclude` and `followLinks` of a source.
@@ -18,7 +20,7 @@ pub const NESTED_SOURCES: &str = "nested-sources";
 pub const VERSIONS: &str = "versions";
 
 /// The features of this build.
-pub const SUPPORTED: &[&str] = &[NESTED_SOURCES, SOURCE_FILTERS, SYNC];
+pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, NESTED_SOURCES, SOURCE_FILTERS, SYNC];
 
 /// The reason in a status when work waits for the upgrade of an agent.
 pub const AGENT_TOO_OLD: &str = "AgentTooOld";

@@ -38,6 +38,7 @@ pub mod schedule;
 pub mod share;
 pub mod versions;
 pub mod workflow;
+pub mod writes;
 
 use fluvial_api::substitution;
 pub use fluvial_api::{

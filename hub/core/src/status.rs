@@ -106,6 +106,9 @@ pub enum ApiError {
     FutureVersion { asked: u64, newest: u64 },
     #[error("{message}")]
     Internal { message: String },
+    /// With the reason that an agent or a storage gave.
+    #[error("{message}")]
+    Refused { code: StatusCode, reason: String, message: String },
 }
 
 fn listed(errors: &FieldErrors) -> String {
@@ -133,7 +136,7 @@ impl ApiError {
         Self::Invalid { subject, errors }
     }
 
-    fn code_and_reason(&self) -> (StatusCode, &'static str) {
+    fn code_and_reason(&self) -> (StatusCode, &str) {
         match self {
             Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "BadRequest"),
             Self::Unauthorized | Self::BadToken | Self::TokenRefused { .. } => {
@@ -158,6 +161,7 @@ impl ApiError {
             Self::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
             Self::Timeout { .. } | Self::FutureVersion { .. } => (StatusCode::GATEWAY_TIMEOUT, "Timeout"),
             Self::Internal { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
+            Self::Refused { code, reason, .. } => (*code, reason),
         }
     }
 

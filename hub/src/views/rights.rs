@@ -91,6 +91,13 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
             &Method::DELETE | &Method::POST,
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
         ) => Some((Verb::Delete, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
+        (
+            _,
+            ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "source", _],
+        ) => {
+            let verb = if method.is_safe() { Verb::Get } else { Verb::Update };
+            Some((verb, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name }))
+        }
         // A report names files. That of an operation may be of any dataset in its namespace.
         (
             &Method::GET | &Method::HEAD,

@@ -29,6 +29,7 @@ use crate::ledger::Secrets;
 use crate::locate;
 use crate::reconciler::work::{CachedAt, WorkContext};
 use crate::share::Sharing;
+use crate::writes::Writes;
 
 /// Datasets whose sources stay open, with their connections.
 const OPEN_DATASETS: usize = 64;
@@ -39,6 +40,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Files {
     /// Where this agent serves reads directly, if it does.
     pub(crate) endpoint: Option<ReadEndpoint>,
+    pub(crate) writes: Writes,
     works: Arc<WorkContext>,
     trees: Trees,
     locations: LocationTables,
@@ -83,6 +85,7 @@ impl Files {
         let (cache_bytes, peer_bytes, source_bytes) = Default::default();
         Self {
             endpoint,
+            writes: Writes::new(works.clone()),
             works,
             trees,
             locations: LocationTables::new(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_model::report::Problem;
+use fluvial_model::writes::BUSY;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, AskReply, ReadFile, ReadLog, WhichProcess};
 
@@ -31,7 +32,8 @@ fn problem(reason: &str, message: String) -> Problem {
 
 /// The reply to a query rejected because too many are in flight.
 pub(super) fn busy(ask: &Ask) -> AskReply {
-    reply(ask.id, Err(problem("Unreachable", "the agent is handling too many requests at once; try again".to_owned())))
+    let reason = if matches!(ask.question, Some(Question::SourceCall(_))) { BUSY } else { Problem::UNREACHABLE };
+    reply(ask.id, Err(problem(reason, "the agent is handling too many requests at once; try again".to_owned())))
 }
 
 /// Answers a query. `process` identifies this agent process.
@@ -47,6 +49,7 @@ pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs, files: Option<A
         (Some(Question::CheckStorage(question)), Some(files)) => {
             files.check_storage(question).await.map(|()| Bytes::new())
         }
+        (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
         (Some(Question::WhichProcess(WhichProcess {})), _) => Ok(process),
         (Some(Question::ReadLog(question)), _) => read_log(question, logs).await,

@@ -90,7 +90,7 @@ fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
 }
 
 /// Whether a change was reported that no finished scan covers.
-pub(super) fn has_pending_change(status: &DatasetStatus) -> bool {
+pub(crate) fn has_pending_change(status: &DatasetStatus) -> bool {
     status.source_changes > status.listed_changes
 }
 
@@ -208,6 +208,21 @@ pub(super) fn cause(dataset: &Dataset) -> Cause {
     } else {
         Cause::Write
     }
+}
+
+/// Has reported changes scanned without waiting for more. Returns whether the status changed.
+pub fn expedite(status: &mut DatasetStatus) -> bool {
+    let is_waiting = has_pending_change(status) && status.listing_changes.is_none();
+    if is_waiting {
+        begin(status);
+    }
+    is_waiting
+}
+
+/// Why the last scan failed, if it did.
+#[must_use]
+pub fn failure(status: &DatasetStatus) -> Option<&str> {
+    scanned_condition(status).filter(|it| it.reason == scanned::SOURCE_UNREADABLE).map(|it| it.message.as_str())
 }
 
 /// Records the start of a scan, unless one is running.

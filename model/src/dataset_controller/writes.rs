@@ -79,7 +79,7 @@ pub(super) enum Refusal {
 
 /// The endpoints that a mount writes to, and its read-only paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct WriteTargets {
+pub(crate) struct WriteTargets {
     pub endpoints: Vec<Endpoint>,
     pub read_only_paths: Vec<String>,
 }
@@ -105,7 +105,8 @@ pub(super) fn reachable_sources(
     mount: &DatasetMount,
 ) -> Result<WriteTargets, Refusal> {
     let fails = |message: String| Err(Refusal::Fails(message));
-    let WriteTargets { endpoints, read_only_paths } = sources(dataset, status).map_err(Refusal::Fails)?;
+    let WriteTargets { endpoints, read_only_paths } =
+        sources(dataset, status).map_err(|why| Refusal::Fails(format!("{why}; mount the dataset with --read-only")))?;
     if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
         if !mount.spec.node.is_empty() {
             return fails(format!(
@@ -154,8 +155,8 @@ fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), 
     Ok(())
 }
 
-/// The sources of a dataset, if all of them can be written through a mount.
-fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, String> {
+/// The sources of a dataset, if all of them can be written.
+pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, String> {
     let endpoints = route::mount_endpoints(dataset);
     let other = dataset
         .sources()
@@ -163,22 +164,16 @@ fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, St
         .find(|mount| !Uri::parse(&mount.mount_point).is_ok_and(|uri| uri.takes_mount_writes()));
     if let Some(other) = other {
         return Err(format!(
-            "{} cannot be written: a writable mount needs sources of scheme file:// or s3://; mount the dataset with \
-             --read-only",
+            "{} cannot be written: writing needs sources of scheme file:// or s3://",
             redacted(&other.mount_point)
         ));
     }
     if endpoints.is_empty() {
-        return Err("the dataset has no source to write to: homes in Storages are never written; mount it with \
-                    --read-only"
-            .to_owned());
+        return Err("the dataset has no source to write to: homes in Storages are never written".to_owned());
     }
     if let Some(mirror) = dataset.cutover().map(|cutover| &cutover.source) {
         if serde_json::json!(mirror.exclude).to_string().len() > MAX_HIDDEN_BYTES {
-            return Err(format!(
-                "{} has too many other files to hide from a writable mount; mount the dataset with --read-only",
-                mirror.mount_point
-            ));
+            return Err(format!("{} has too many other files to hide from writers", mirror.mount_point));
         }
         return Ok(WriteTargets {
             endpoints,
@@ -187,18 +182,14 @@ fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, St
     }
     // A writable mount shows its sources as they are, which would not be the dataset's files.
     if endpoints.iter().any(|endpoint| !endpoint.filter.is_empty()) || Endpoint::are_nested(endpoints.iter()) {
-        return Err(
-            "a source with include, exclude or followLinks, or at / with others beside it, cannot be written; \
-                    mount the dataset with --read-only"
-                .to_owned(),
-        );
+        return Err("a source with include, exclude or followLinks, or at / with others beside it, cannot be written"
+            .to_owned());
     }
     for endpoint in &endpoints {
         let within = |uri: &str| Uri::parse(uri).is_ok_and(|home| home.contains(&endpoint.uri));
         if let Some(home) = status.homes.iter().find(|home| within(&home.uri)) {
             return Err(format!(
-                "{} is inside a home in Storage \"{}\", and homes are never written; mount the dataset with \
-                 --read-only",
+                "{} is inside a home in Storage \"{}\", and homes are never written",
                 endpoint.uri, home.storage
             ));
         }

@@ -215,7 +215,8 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         if let Err(next) = check_mounts(state, dataset, &status).and_then(|()| hold_writers(state, dataset)) {
             return next;
         }
-        let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers);
+        let had_writers =
+            own_hold(state).is_some_and(|hold| hold.has_writers) || rescan::has_pending_change(&state.known);
         state.known = status;
         // Its files may have changed, and the next sync compares them.
         let root = state.known.root.clone();

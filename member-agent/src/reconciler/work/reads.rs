@@ -54,11 +54,20 @@ impl WorkContext {
         self.open(dataset, &locate::mounts(sources, secrets)?)
     }
 
+    /// Checks that a location may be written from here, and completes its secrets.
+    pub(crate) async fn admit_target(
+        &self,
+        dataset: DatasetKey,
+        target: &Endpoint,
+        secrets: &mut Secrets,
+    ) -> Result<(), WorkError> {
+        let work = Work::Remove(RemoveWork { mirror_root: None, dataset, target: target.clone() });
+        self.admit_request(&work, secrets).await
+    }
+
     /// Writes and deletes a small file at a location.
     pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
-        let work =
-            Work::Remove(RemoveWork { mirror_root: None, dataset: DatasetKey::default(), target: target.clone() });
-        self.admit_request(&work, &mut secrets).await?;
+        self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
         Ok(fluvial_transfer::probe(&locate::location(target, &secrets)?, Access::Write).await?)
     }
 

@@ -24,7 +24,8 @@ use fluvial_base::manifest::{File, RelativePath};
 use nix::libc::{ELOOP, ENOTDIR, PATH_MAX};
 use tokio::sync::mpsc;
 
-use self::files::{Inner, View, is_temporary, mtime_of, read_range, tag_of};
+use self::files::{Inner, View, mtime_of, read_range, tag_of};
+pub use self::files::{is_temporary, temporary_name};
 use super::attributes::Attributes;
 use super::calls::{Calls, joined};
 use super::selector::Selector;

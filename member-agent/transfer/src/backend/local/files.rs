@@ -81,12 +81,13 @@ impl Inner {
     }
 }
 
-pub(super) fn temporary_name() -> String {
+/// A new name for an unfinished file, which listings leave out.
+pub fn temporary_name() -> String {
     format!("{TEMPORARY}{:032x}", rand::random::<u128>())
 }
 
 /// Whether a name is that of an unfinished file or of a probe.
-pub(super) fn is_temporary(name: &str) -> bool {
+pub fn is_temporary(name: &str) -> bool {
     let probe = name.strip_prefix(PROBE).and_then(|id| id.split_once('-'));
     probe.is_some_and(|(process, id)| process.parse::<u32>().is_ok() && is_hex(id, 8))
         || name.strip_prefix(TEMPORARY).is_some_and(|id| is_hex(id, 32))

@@ -1,0 +1,398 @@
+//! The sources of a writable dataset as they are now: changing them, and reading what no version has yet.
+//!
+//! Invariants: a change is acknowledged only after it is counted, so that a scan follows, and only if the dataset is then
+//! seen with the same source and without a write hold. Every later hold begins after the change, so its cutover copies it.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::{Body, Bytes, HttpBody as _};
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use fluvial_model::dataset_controller::rescan;
+use fluvial_model::dataset_controller::writes::{WriteAccess, access};
+use fluvial_model::desired::{DatasetKey, Endpoint};
+use fluvial_model::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::names::printable;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::route;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_model::writes::{self, CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Kind, Listed, Listing, NewFile, Sources};
+use fluvial_raft::Consistency;
+use futures::{StreamExt as _, TryStreamExt as _};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::lookup::{dataset, path, subject};
+use super::state::ViewsState;
+use super::upload::{Remote, Upload, refused};
+use crate::objects::{Stored, visit_all};
+use crate::status::ApiError;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a change that has met a hold waits for the outcome: longer than a cutover's default deadline.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(45);
+/// How long one request waits for a scan.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the body of a refused request is still read.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_ATTEMPTS: usize = 16;
+const MAX_READ_BYTES: u64 = 8 << 20;
+
+type Names = Path<(String, String)>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct TreeQuery {
+    path: String,
+    stat: bool,
+    after: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReadQuery {
+    path: String,
+    tag: String,
+    offset: u64,
+    length: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct PutQuery {
+    path: String,
+    size: Option<u64>,
+    /// In octal.
+    mode: Option<String>,
+    exclusive: bool,
+    /// For a file that comes in several requests: an id of the writer's choice, and whether another piece follows.
+    upload: Option<String>,
+    offset: u64,
+    more: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PathQuery {
+    path: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AbortQuery {
+    path: String,
+    upload: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RenameQuery {
+    path: String,
+    to: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ScanQuery {
+    change: Option<u64>,
+}
+
+/// A dataset that can be written.
+struct Writable {
+    state: ViewsState,
+    dataset: Dataset,
+    sources: Sources,
+}
+
+fn read_only(name: &str, why: &str) -> ApiError {
+    refused(StatusCode::CONFLICT, "ReadOnly", format!("dataset \"{}\" cannot be written: {why}", printable(name)))
+}
+
+fn is_held(dataset: &Dataset) -> bool {
+    dataset.status.as_ref().is_some_and(|status| status.write_hold.is_some())
+}
+
+fn has_source(dataset: &Dataset, source: &Endpoint) -> bool {
+    route::mount_endpoints(dataset).iter().any(|now| now.uri == source.uri && now.server() == source.server())
+}
+
+fn switched() -> ApiError {
+    let message = "the dataset got another source meanwhile, which may lack this change; repeat it".to_owned();
+    refused(StatusCode::CONFLICT, "SourceSwitched", message)
+}
+
+/// Applies `change`, which says whether it has changed anything, and returns the dataset.
+async fn update(
+    state: &ViewsState,
+    (namespace, name): (&str, &str),
+    change: fn(&mut DatasetStatus) -> bool,
+) -> Result<Box<Dataset>, ApiError> {
+    for _ in 0..MAX_ATTEMPTS {
+        let found = state.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+        let Stored { object, revision, .. } = found.ok_or_else(|| ApiError::NotFound(subject(name)))?;
+        let mut object = Box::new(object);
+        if !object.status.as_mut().is_some_and(change) {
+            return Ok(object);
+        }
+        let txn = Txn::replace(object.key(), revision, state.objects.encode(&*object)?);
+        if let TxnOutcome::Committed { .. } = state.objects.txn(txn).await? {
+            return Ok(object);
+        }
+    }
+    Err(ApiError::Unavailable { message: format!("dataset \"{name}\" keeps changing"), retry_after_seconds: 1 })
+}
+
+impl Writable {
+    async fn open(state: &ViewsState, (namespace, name): &(String, String)) -> Result<Box<Self>, ApiError> {
+        if name.contains('@') {
+            return Err(read_only(name, "a version never changes; leave out the @ and what follows"));
+        }
+        let dataset = dataset(&state.objects, namespace, name).await?;
+        let sources = Sources::of(&dataset).map_err(|why| read_only(name, &why))?;
+        Ok(Box::new(Self { state: state.clone(), dataset, sources }))
+    }
+
+    fn read_only(&self, why: &str) -> ApiError {
+        read_only(&self.dataset.metadata.name, why)
+    }
+
+    async fn remote(&self, (endpoint, inside): (&Endpoint, RelativePath)) -> Result<Box<Remote>, ApiError> {
+        let (objects, meta) = (&self.state.objects, &self.dataset.metadata);
+        let cluster = self.dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
+        let mut cluster = cluster.ok_or_else(|| ApiError::Unavailable {
+            message: format!("no cluster has listed the sources of dataset \"{}\" yet", meta.name),
+            retry_after_seconds: 1,
+        })?;
+        let found = objects.get::<Cluster>("", &cluster, Consistency::Stale).await?;
+        if !found.is_some_and(|found| writes::can_write(&found.object)) {
+            let all: Vec<_> = objects.list(Consistency::Stale).await?.into_iter().map(|it| it.object).collect();
+            cluster = writes::stand_in(&self.dataset, &all).map_or(cluster, |other| other.metadata.name.clone());
+        }
+        let key = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
+        Remote::new(&self.state, &cluster, Some(key), endpoint, inside).await
+    }
+
+    async fn readable(&self, path: &RelativePath) -> Result<Box<Remote>, ApiError> {
+        let missing = || refused(StatusCode::NOT_FOUND, "NotFound", format!("no source has \"{path}\""));
+        self.remote(self.sources.locate(path).ok_or_else(missing)?).await
+    }
+
+    async fn replaceable(&self, text: &str) -> Result<Box<Remote>, ApiError> {
+        self.remote(self.sources.replaceable(&path(Some(text))?).map_err(|why| self.read_only(&why))?).await
+    }
+
+    async fn check_single_writer(&self) -> Result<(), ApiError> {
+        if access(&self.dataset.spec.access_modes) != WriteAccess::Once {
+            return Ok(());
+        }
+        let (objects, mut writers) = (&self.state.objects, Vec::new());
+        let prefix = DatasetMount::INFO.namespace_prefix(&self.dataset.metadata.namespace);
+        visit_all(&*objects.store, &prefix, Consistency::Linearizable, |page| {
+            let mounts = page.iter().filter_map(|kv| Some(objects.decode::<DatasetMount>(kv).ok()?.object));
+            writers.extend(mounts.filter(|mount| writes::is_writer(mount, &self.dataset)));
+        })
+        .await?;
+        writers.first().map_or(Ok(()), |mount| {
+            let (name, cluster) = (&mount.metadata.name, &mount.spec.cluster);
+            Err(self
+                .read_only(&format!("it is ReadWriteOnce, and mount \"{name}\" on cluster \"{cluster}\" writes to it")))
+        })
+    }
+
+    /// Makes a change, and answers with its number for [`scan`].
+    async fn change(self: Box<Self>, remote: Box<Remote>, call: Call, data: Bytes) -> Result<Json<Value>, ApiError> {
+        if is_held(&self.dataset) {
+            let message =
+                format!("a cutover holds the writes to dataset \"{}\"; try again", self.dataset.metadata.name);
+            return Err(ApiError::TooManyRequests { message });
+        }
+        self.check_single_writer().await?;
+        // A caller who disconnects must not leave the change uncounted.
+        let task = fluvial_seams::spawn(Box::pin(async move {
+            match remote.call(call, data).await {
+                Ok(_) => self.count(&remote.endpoint).await,
+                Err(unknown @ ApiError::Timeout { .. }) => self.count(&remote.endpoint).await.and(Err(unknown)),
+                Err(error) => Err(error),
+            }
+        }));
+        let stopped = |_| ApiError::Timeout { message: "the hub stopped; the change may have been made".to_owned() };
+        Ok(Json(json!({ "change": task.await.map_err(stopped)?? })))
+    }
+
+    async fn count(&self, source: &Endpoint) -> Result<u64, ApiError> {
+        let (meta, deadline) = (&self.dataset.metadata, Instant::now() + HOLD_TIMEOUT);
+        let unconfirmed =
+            |why: String| ApiError::Timeout { message: format!("the change was made, but is not confirmed: {why}") };
+        while Instant::now() < deadline {
+            let record = |status: &mut DatasetStatus| status.write_hold.is_none() && rescan::record_change(status);
+            let now = update(&self.state, (&meta.namespace, &meta.name), record).await;
+            let now = now.map_err(|error| unconfirmed(error.to_string()))?;
+            if !has_source(&now, source) {
+                return Err(switched());
+            } else if !is_held(&now) {
+                return Ok(now.status.map_or(0, |status| status.source_changes));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err(unconfirmed("a cutover has begun; repeat it afterwards".to_owned()))
+    }
+}
+
+/// `GET source/tree`: a page of a directory, or one entry.
+pub(super) async fn list(
+    State(state): State<ViewsState>,
+    Path(names): Names,
+    Query(query): Query<TreeQuery>,
+) -> Result<Json<Listing>, ApiError> {
+    let (writable, path) = (Writable::open(&state, &names).await?, path(Some(&query.path))?);
+    let below = writable.sources.names_below(&path);
+    if !below.is_empty() {
+        let names = if query.stat { [path.name().unwrap_or_default().to_owned()].into() } else { below };
+        let items = names.into_iter().map(|name| Listed { name, kind: Kind::Directory }).collect();
+        return Ok(Json(Listing { items, next: None }));
+    }
+    let call = if query.stat { Call::Stat } else { Call::List { after: query.after } };
+    let mut listing = writable.readable(&path).await?.call(call, Bytes::new()).await?;
+    listing.items.retain(|item| query.stat || path.join(&item.name).is_ok_and(|it| !writable.sources.hides(&it)));
+    Ok(Json(listing))
+}
+
+/// `GET source/file`: a range of the file that was listed with `tag`; less at its end.
+pub(super) async fn read(
+    State(state): State<ViewsState>,
+    Path(names): Names,
+    Query(ReadQuery { path: text, tag, offset, length }): Query<ReadQuery>,
+) -> Result<Vec<u8>, ApiError> {
+    if length > MAX_READ_BYTES {
+        return Err(ApiError::BadRequest(format!("length is {length}; it must be at most {MAX_READ_BYTES}")));
+    }
+    let remote = Writable::open(&state, &names).await?.readable(&path(Some(&text))?).await?;
+    let end = offset.saturating_add(length);
+    let chunks = (offset..end).step_by(CHUNK_BYTES).map(|offset| {
+        let length = (end - offset).min(CHUNK_BYTES as u64) as u32;
+        remote.ask(Call::Read { tag: tag.clone(), offset, length }, Bytes::new())
+    });
+    let chunks: Vec<Bytes> = futures::stream::iter(chunks).buffered(CHUNKS_IN_FLIGHT).try_collect().await?;
+    Ok(chunks.concat())
+}
+
+/// `PUT source/file`: the body is a file, or a piece of one.
+pub(super) async fn put(
+    State(state): State<ViewsState>,
+    Path(names): Names,
+    Query(PutQuery { path, size, mode, exclusive, upload, offset, more }): Query<PutQuery>,
+    body: Body,
+) -> Result<Json<Value>, ApiError> {
+    let is_whole = offset == 0 && !more;
+    if !is_whole && upload.is_none() {
+        return Err(ApiError::BadRequest("offset and more need upload=ID, with any unique text".to_owned()));
+    }
+    let parse = |text: String| {
+        let invalid =
+            || ApiError::BadRequest(format!("mode is \"{}\"; it must be 0 to 777 in octal", printable(&text)));
+        u32::from_str_radix(&text, 8).ok().filter(|mode| *mode <= 0o777).ok_or_else(invalid)
+    };
+    let (size, mode) = (size.or(body.size_hint().exact().filter(|_| is_whole)), mode.map(parse).transpose()?);
+    let mut upload = Upload::at(upload, offset, NewFile { size, mode, exclusive });
+    let (mut frames, mut used) = (body.into_data_stream(), None);
+    let written = Box::pin(async {
+        let remote = used.insert(Writable::open(&state, &names).await?.replaceable(&path).await?);
+        let last = remote.send_all_but_last(&mut upload, &mut frames).await?;
+        let call = upload.next(&last, !more);
+        if more {
+            return remote.call(call, last).await.map(|_| Json(json!({})));
+        }
+        // The body may have taken hours.
+        let writable = Writable::open(&state, &names).await?;
+        let remote = writable.replaceable(&path).await?;
+        writable.change(remote, call, last).await
+    })
+    .await;
+    if written.is_err() {
+        if let Some(remote) = used.filter(|_| offset == 0) {
+            remote.abort(upload).await;
+        }
+        // A client that is still sending would see a broken connection instead of the error.
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, async { while let Some(Ok(_)) = frames.next().await {} }).await;
+    }
+    written
+}
+
+/// `DELETE source/upload`: discards the pieces that were sent.
+pub(super) async fn abort(
+    State(state): State<ViewsState>,
+    Path(names): Names,
+    Query(AbortQuery { path, upload }): Query<AbortQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let remote = Writable::open(&state, &names).await?.replaceable(&path).await?;
+    remote.call(Call::Abort { upload }, Bytes::new()).await.map(|_| Json(json!({})))
+}
+
+/// `DELETE source/file`: a file, a link or an empty directory.
+pub(super) async fn remove(
+    State(state): State<ViewsState>,
+    Path(names): Names,
+    Query(query): Query<PathQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let writable = Writable::open(&state, &names).await?;
+    let remote = writable.replaceable(&query.path).await?;
+    writable.change(remote, Call::Remove, Bytes::new()).await
+}
+
+/// `PUT source/tree`: a directory and its parents.
+pub(super) async fn make_directory(
+    State(state): State<ViewsState>,
+    Path(names): Names,
+    Query(query): Query<PathQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let (writable, path) = (Writable::open(&state, &names).await?, path(Some(&query.path))?);
+    if !writable.sources.names_below(&path).is_empty() {
+        return Ok(Json(json!({ "change": 0 })));
+    }
+    let remote = writable.remote(writable.sources.writable(&path).map_err(|why| writable.read_only(&why))?).await?;
+    writable.change(remote, Call::MakeDirectory, Bytes::new()).await
+}
+
+/// `POST source/rename`: replaces a file at `to`, and makes its directories.
+pub(super) async fn rename(
+    State(state): State<ViewsState>,
+    Path(names): Names,
+    Query(query): Query<RenameQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let writable = Writable::open(&state, &names).await?;
+    let remote = writable.replaceable(&query.path).await?;
+    let (source, to) = writable.sources.replaceable(&path(Some(&query.to))?).map_err(|why| writable.read_only(&why))?;
+    if *source != remote.endpoint {
+        let message = format!("{:?} and {:?} are in different sources; copy and delete it", query.path, query.to);
+        return Err(refused(StatusCode::CONFLICT, "CrossDevice", message));
+    }
+    writable.change(remote, Call::Rename { to: to.as_str().to_owned() }, Bytes::new()).await
+}
+
+/// `POST source/scan`: has the changes scanned now, and waits a little for a version that has `change`, by default the last.
+pub(super) async fn scan(
+    State(state): State<ViewsState>,
+    Path((namespace, name)): Names,
+    Query(ScanQuery { mut change }): Query<ScanQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let deadline = Instant::now() + SCAN_TIMEOUT;
+    loop {
+        let status = dataset(&state.objects, &namespace, &name).await?.status.map(Box::new).unwrap_or_default();
+        let change = (*change.get_or_insert(status.source_changes)).min(status.source_changes);
+        let done = status.listed_changes >= change;
+        if done || Instant::now() >= deadline {
+            if let Some(why) = rescan::failure(&status).filter(|_| !done) {
+                let message = format!("the files are written, but dataset \"{name}\" cannot be scanned: {why}");
+                return Err(ApiError::NotNow { message });
+            }
+            return Ok(Json(json!({ "done": done, "change": change, "version": status.version })));
+        }
+        if status.listing_changes.is_none() {
+            update(&state, (&namespace, &name), rescan::expedite).await?;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

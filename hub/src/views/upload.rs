@@ -1,0 +1,182 @@
+//! Has an agent change a dataset's source or a Storage. The hub keeps no state, and only a few chunks in memory.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream, Bytes};
+use axum::http::StatusCode;
+use fluvial_model::desired::{DatasetKey, Endpoint};
+use fluvial_model::features;
+use fluvial_model::kinds::Cluster;
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::report::Problem;
+use fluvial_model::writes::{BUSY, CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Listing, NewFile, Request};
+use fluvial_proto::v1::SourceCall;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use futures::stream::FuturesOrdered;
+use futures::{StreamExt as _, TryStreamExt as _};
+use serde_json::json;
+
+use super::agents::{AgentRequestError, ask};
+use super::state::ViewsState;
+use crate::reads::secrets;
+use crate::status::ApiError;
+
+/// How long a writer may pause within a request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A path of an endpoint, and the agent that reaches it.
+#[derive(Clone)]
+pub(super) struct Remote {
+    state: ViewsState,
+    cluster: String,
+    dataset: Option<DatasetKey>,
+    pub endpoint: Endpoint,
+    path: RelativePath,
+    secrets: HashMap<String, String>,
+}
+
+/// Where an upload stands.
+pub(super) struct Upload {
+    id: String,
+    offset: u64,
+    /// Until it has been sent.
+    new: Option<NewFile>,
+}
+
+impl Upload {
+    /// The piece that begins at `offset`. A file that comes in one piece needs no `id`.
+    pub(super) fn at(id: Option<String>, offset: u64, new: NewFile) -> Self {
+        let id = id.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
+        Self { id, offset, new: (offset == 0).then_some(new) }
+    }
+
+    /// The call that carries the next bytes.
+    pub(super) fn next(&mut self, data: &[u8], commit: bool) -> Call {
+        let offset = self.offset;
+        self.offset = offset.saturating_add(data.len() as u64);
+        Call::Write { upload: self.id.clone(), offset, begin: self.new.take(), commit }
+    }
+}
+
+pub(super) fn refused(code: StatusCode, reason: &str, message: String) -> ApiError {
+    ApiError::Refused { code, reason: reason.to_owned(), message }
+}
+
+/// Writes a file to a Storage's endpoint, whole or not at all. With `exclusive` an existing file is an error.
+#[allow(dead_code, reason = "for the export of the catalog")]
+pub(super) async fn put(
+    state: &ViewsState,
+    cluster: &str,
+    endpoint: &Endpoint,
+    path: &RelativePath,
+    data: Bytes,
+    exclusive: bool,
+) -> Result<(), ApiError> {
+    let remote = Remote::new(state, cluster, None, endpoint, path.clone()).await?;
+    let mut upload = Upload::at(None, 0, NewFile { size: Some(data.len() as u64), mode: None, exclusive });
+    let last = remote.send_all_but_last(&mut upload, &mut Body::from(data).into_data_stream()).await?;
+    remote.call(upload.next(&last, true), last).await.map(drop)
+}
+
+impl Remote {
+    pub(super) async fn new(
+        state: &ViewsState,
+        cluster: &str,
+        dataset: Option<DatasetKey>,
+        endpoint: &Endpoint,
+        path: RelativePath,
+    ) -> Result<Box<Self>, ApiError> {
+        let found = state.objects.get::<Cluster>("", cluster, Consistency::Stale).await?;
+        let needed = [features::DIRECT_WRITES.to_owned()];
+        if let Some(why) = found.and_then(|found| features::cluster_too_old(&found.object, &needed)) {
+            return Err(refused(StatusCode::CONFLICT, features::AGENT_TOO_OLD, why));
+        }
+        let secrets = secrets(&state.objects, std::slice::from_ref(endpoint)).await?;
+        let (state, cluster, endpoint) = (state.clone(), cluster.to_owned(), endpoint.clone());
+        Ok(Box::new(Self { state, cluster, dataset, endpoint, path, secrets }))
+    }
+
+    pub(super) async fn ask(&self, call: Call, data: Bytes) -> Result<Bytes, ApiError> {
+        let is_final = matches!(call, Call::Write { commit: true, .. } | Call::Remove | Call::Rename { .. });
+        let (dataset, endpoint, path) = (self.dataset.clone(), self.endpoint.clone(), self.path.as_str().to_owned());
+        let request = json!(Request { dataset, endpoint, path, call }).to_string().into();
+        let question = Question::SourceCall(SourceCall { request, secrets: self.secrets.clone(), data });
+        Box::pin(ask(&self.state, &self.cluster, question)).await.map_err(|error| self.explain(error, is_final))
+    }
+
+    pub(super) async fn call(&self, call: Call, data: Bytes) -> Result<Listing, ApiError> {
+        // An older hub does not pass on a question that it does not know, and answers with nothing.
+        serde_json::from_slice(&self.ask(call, data).await?).map_err(|_| ApiError::NotNow {
+            message: format!("cluster \"{}\" is connected to a hub that is too old to write; upgrade it", self.cluster),
+        })
+    }
+
+    /// Clients repeat what gets 429 or 503, so a call that `is_final` and may have had its effect gets 504.
+    fn explain(&self, error: AgentRequestError, is_final: bool) -> ApiError {
+        let path = format!("{}/{}", self.endpoint.path, self.path.as_str());
+        let about = |why: &str| format!("{:?} in cluster \"{}\": {why}", path.trim_matches('/'), self.cluster);
+        let unavailable = |why: &str| ApiError::Unavailable { message: about(why), retry_after_seconds: 1 };
+        let unanswered = |why: &str| {
+            let message = about(&format!("{why}; it is not known whether the change was made"));
+            if is_final { ApiError::Timeout { message } } else { unavailable(why) }
+        };
+        let Problem { reason, message, .. } = match error {
+            AgentRequestError::NoAgent => return unavailable("its agent is not connected"),
+            AgentRequestError::Ask { status, .. } => return unanswered(status.message()),
+            AgentRequestError::Problem { problem, .. } => problem,
+        };
+        let code = match reason.as_str() {
+            BUSY => return ApiError::TooManyRequests { message: about(&message) },
+            Problem::UNREACHABLE | "Timeout" => return unanswered(&message),
+            "NotFound" => StatusCode::NOT_FOUND,
+            "Invalid" => StatusCode::BAD_REQUEST,
+            "AccessDenied" => StatusCode::FORBIDDEN,
+            "NoSpace" => StatusCode::INSUFFICIENT_STORAGE,
+            _ => StatusCode::CONFLICT,
+        };
+        refused(code, &reason, about(&message))
+    }
+
+    /// Streams a body to the agent, and returns its last chunk: a small file then takes a single call.
+    pub(super) async fn send_all_but_last(
+        &self,
+        upload: &mut Upload,
+        frames: &mut BodyDataStream,
+    ) -> Result<Bytes, ApiError> {
+        let (mut chunk, mut sent) = (Vec::new(), FuturesOrdered::new());
+        loop {
+            let frame = tokio::select! {
+                Some(answer) = sent.next() => match answer {
+                    Ok(_) => continue,
+                    Err(error) => return Err(error),
+                },
+                frame = tokio::time::timeout(IDLE_TIMEOUT, frames.next()) => frame,
+            };
+            let Some(frame) = frame.map_err(|_| ApiError::TooSlow { seconds: IDLE_TIMEOUT.as_secs() })? else { break };
+            let mut frame = frame.map_err(|error| ApiError::BadRequest(format!("the body ended early: {error}")))?;
+            while !frame.is_empty() {
+                if chunk.len() == CHUNK_BYTES {
+                    // Nothing may overtake the call that begins the upload.
+                    let window = if upload.new.is_some() { 1 } else { CHUNKS_IN_FLIGHT };
+                    sent.push_back(self.call(upload.next(&chunk, false), std::mem::take(&mut chunk).into()));
+                    if sent.len() >= window {
+                        sent.try_next().await?;
+                    }
+                }
+                let taken = frame.split_to(frame.len().min(CHUNK_BYTES - chunk.len()));
+                chunk.extend_from_slice(&taken);
+            }
+        }
+        while sent.try_next().await?.is_some() {}
+        Ok(chunk.into())
+    }
+
+    /// Discards an upload now. If this fails, the agent does so when it has been idle.
+    pub(super) async fn abort(&self, upload: Upload) {
+        if let Err(error) = self.call(Call::Abort { upload: upload.id }, Bytes::new()).await {
+            tracing::debug!(%error, "failed to abort an upload");
+        }
+    }
+}
