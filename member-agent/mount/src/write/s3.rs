@@ -119,10 +119,11 @@ impl S3Target {
                 let level = self.context.wait(self.backend().directory(path))?;
                 let marked = level.ok_or(error)?.marked;
                 let mode = if marked { self.context.wait(self.backend().directory_mode(path))? } else { None };
-                Ok(Found {
-                    entry: mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode }),
-                    ..directory_at(path)
-                })
+                let entry = mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode });
+                let found = Found { entry, ..directory_at(path) };
+                // The kernel looks up every directory of a path, for each call.
+                self.context.seen.insert(path.clone(), (Instant::now(), found.clone()));
+                Ok(found)
             }
             Err(error) => Err(error),
         }
@@ -224,6 +225,12 @@ impl S3Target {
         done
     }
 
+    fn put_directory(&self, path: &RelativePath, mode: u32) -> io::Result<()> {
+        let done = self.context.wait(self.backend().put_directory(path, mode));
+        self.context.seen.remove(path);
+        done
+    }
+
     fn rename_directory(&self, from: &RelativePath, to: &RelativePath) -> io::Result<()> {
         // Objects can only be renamed one by one, so only empty directories are supported.
         if !self.list(from)?.is_empty() {
@@ -237,7 +244,7 @@ impl S3Target {
             Some(_) => return Err(errno(libc::ENOTDIR)),
         }
         let mode = self.attr(&self.stat_uncached(from)?).mode;
-        self.context.wait(self.backend().put_directory(to, mode))?;
+        self.put_directory(to, mode)?;
         self.remove(from)
     }
 }
@@ -423,7 +430,7 @@ impl WritableBackend for S3Target {
             // Owners, and times of directories and links, are dropped without an error: `tar` and `cp -a` set them.
             Entry::Directory { mode } if !path.is_root() => {
                 let changed = changes.mode.map(|changed| changed & 0o7777).filter(|changed| changed != mode);
-                return changed.map_or(Ok(()), |mode| self.context.wait(self.backend().put_directory(path, mode)));
+                return changed.map_or(Ok(()), |mode| self.put_directory(path, mode));
             }
             Entry::Directory { .. } | Entry::Symlink { .. } => return Ok(()),
         };
