@@ -57,7 +57,7 @@ pub enum Command {
         #[command(flatten)]
         namespace: Namespace,
     },
-    /// Copy a file or directory of a dataset to this machine.
+    /// Copy a file or directory out of a dataset, or into a writable one.
     Cp(copy::Arguments),
     /// Print the S3 endpoint and temporary keys with which DuckDB, Polars, Spark or boto3 read a dataset.
     S3(s3::Arguments),

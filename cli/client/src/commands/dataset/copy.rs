@@ -1,35 +1,29 @@
-//! `fluvial dataset cp`: copies a file or a directory of a dataset to this machine, through the hub.
+//! `fluvial dataset cp`: copies a file or a directory out of a dataset ([`download`]) or into one ([`upload`]), through the
+//! hub.
 //!
-//! Invariants: everything comes from one version; a file appears only when it is complete; nothing is overwritten without
-//! `--force`; no link below the destination is followed.
+//! Invariants: a file appears only when it is complete; nothing is overwritten without `--force`.
 
-use std::fs::{self, Permissions};
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+mod download;
+mod upload;
+
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
-use futures::{StreamExt as _, TryStreamExt as _};
+use fluvial_api::kinds::dataset::history::split_reference;
 use kube::Client;
-use serde_json::{Value, json};
 
-use super::tree::{PAGE, joined, open, split_dataset_path, text};
+use self::download::Download;
+use self::upload::Upload;
+use super::common;
 use crate::args::Namespace;
-use crate::client::{self, JSON};
-use crate::lines::chunk;
 use crate::output;
-
-/// Files fetched at once. An agent serves only a few reads from the hub at a time.
-const PARALLEL_FILES: usize = 4;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A dataset, and a file or directory in it.
-    #[arg(value_name = "NAME[:PATH]")]
-    place: String,
-    /// The new file or directory. As with cp, the copy goes inside a directory that exists.
+    #[arg(help = "A dataset, and a file or directory in it: NAME[@REF][:PATH]. Or a local file or directory")]
+    source: String,
+    /// A local path, or NAME:PATH in a writable dataset. As with cp, the copy goes inside a directory that exists.
     destination: PathBuf,
     /// Overwrite existing files.
     #[arg(short, long)]
@@ -41,137 +35,45 @@ pub struct Arguments {
     namespace: Namespace,
 }
 
-struct Download<'a> {
-    client: &'a Client,
-    /// The dataset's API path.
-    dataset: String,
-    root: String,
-    force: bool,
+/// The name, version and path, if the text can be `NAME[@REF][:PATH]`.
+fn in_dataset(text: &str) -> Option<(&str, Option<&str>, &str)> {
+    let (dataset, path) = text.split_once(':').unwrap_or((text, ""));
+    let (name, version) = split_reference(dataset);
+    (!name.is_empty() && !name.contains(['/', '.'])).then_some((name, version, path))
 }
 
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
-    let ((name, source), namespace) = (split_dataset_path(&arguments.place), arguments.namespace.of(client));
-    let source = source.trim_matches('/');
-    let root = match arguments.root {
-        Some(root) => root,
-        None => super::common::root(client, namespace, name).await?,
+    let destination = arguments.destination.clone();
+    let (files, bytes, target) = tokio::select! {
+        copied = Box::pin(copy(client, arguments)) => copied?,
+        _ = tokio::signal::ctrl_c() => bail!("interrupted: {} is incomplete", destination.display()),
     };
-    let download = Download { client, dataset: super::common::path(namespace, name)?, root, force: arguments.force };
-    let entry = if source.is_empty() { download.top(name).await? } else { download.find(source).await? };
-    let mut target = arguments.destination;
-    if target.is_dir() {
-        target = inside(&target, &entry)?;
-    }
-    let (files, bytes) = tokio::select! {
-        totals = Box::pin(download.tree(source, &entry, &target)) => totals?,
-        _ = tokio::signal::ctrl_c() => bail!("interrupted: {} is incomplete", target.display()),
-    };
-    output::print(&format!(
-        "copied {}, {} to {}",
-        output::count(files, "file", "files"),
-        output::bytes(bytes),
-        target.display()
-    ))
+    output::print(&format!("copied {}, {} to {target}", output::count(files, "file", "files"), output::bytes(bytes)))
 }
 
-fn inside(directory: &Path, entry: &Value) -> Result<PathBuf> {
-    let name = text(entry, "name");
-    ensure!(!matches!(name, "" | "." | "..") && !name.contains('/'), "the hub listed an invalid name: {name:?}");
-    Ok(directory.join(name))
-}
-
-impl Download<'_> {
-    /// The entries of a directory after a name, and where the next page begins.
-    async fn page(&self, directory: &str, after: &str) -> Result<(Vec<Value>, Option<String>)> {
-        let query = [("path", directory), ("root", self.root.as_str()), ("limit", PAGE), ("after", after)];
-        let mut page =
-            client::get(self.client, &client::with_query(&format!("{}/tree", self.dataset), query), JSON).await?;
-        let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
-            bail!("the hub's response has no items")
-        };
-        Ok((items, page["next"].as_str().map(str::to_owned)))
-    }
-
-    /// The top directory, as an entry called `name`.
-    async fn top(&self, name: &str) -> Result<Value> {
-        let query = [("root", self.root.as_str()), ("stat", "true")];
-        let found =
-            client::get(self.client, &client::with_query(&format!("{}/tree", self.dataset), query), JSON).await?;
-        Ok(json!({ "name": name, "type": "directory", "mode": found["items"][0]["mode"] }))
-    }
-
-    async fn find(&self, path: &str) -> Result<Value> {
-        let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let mut after = String::new();
-        loop {
-            let (entries, next) = self.page(directory, &after).await?;
-            if let Some(entry) = entries.into_iter().find(|entry| entry["name"] == name) {
-                return Ok(entry);
+/// Returns the number of files and bytes, and where they are.
+async fn copy(client: &Client, arguments: Arguments) -> Result<(u64, u64, String)> {
+    let Arguments { source, destination, force, root, namespace } = arguments;
+    let (namespace, local) = (namespace.of(client), Path::new(&source));
+    let into = destination.to_str().filter(|text| text.contains(':')).and_then(in_dataset);
+    match (in_dataset(&source), into) {
+        (from, Some((name, version, path))) if from.is_none() || local.exists() => {
+            ensure!(version.is_none() && root.is_none(), "a version never changes: copy to {name}:{path}");
+            let upload = Upload { client, source: format!("{}/source", common::path(namespace, name)?), force };
+            let (files, bytes, target) = upload.copy(local, path).await?;
+            Ok((files, bytes, format!("{name}:{target} (version {})", upload.scanned().await?)))
+        }
+        (Some((name, version, path)), _) => {
+            ensure!(version.is_none() || root.is_none(), "give the version once: as {name}@REF, or with --root");
+            ensure!(version != Some(""), "{source:?} has no version after the @: give a number, a tag or a root");
+            if into.is_some() {
+                eprintln!("warning: there is no local {source:?}, so it is a dataset and {destination:?} a local path");
             }
-            after = next.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
+            let version = version.or(root.as_deref()).unwrap_or_default();
+            let download = Download::open(client, common::path(namespace, name)?, version, force).await?;
+            let (files, bytes, target) = download.copy(name, path.trim_matches('/'), destination).await?;
+            Ok((files, bytes, target.display().to_string()))
         }
-    }
-
-    /// Copies an entry and everything below it. Returns the number of files and bytes.
-    async fn tree(&self, source: &str, entry: &Value, target: &Path) -> Result<(u64, u64)> {
-        let (mut files, mut bytes) = (0, 0);
-        let mut batch = vec![(source.to_owned(), entry.clone(), target.to_owned())];
-        // Directories that are left to list, each with the name after which its next page begins.
-        let mut pending = Vec::new();
-        loop {
-            let copies = futures::stream::iter(&batch).map(|(source, entry, target)| async move {
-                self.entry(source, entry, target).await.with_context(|| format!("writing {}", target.display()))
-            });
-            copies.buffer_unordered(PARALLEL_FILES).try_collect::<()>().await?;
-            for (source, entry, target) in batch.drain(..) {
-                if entry["type"] == "directory" {
-                    pending.push((source, target, String::new()));
-                } else if let Some(size) = entry["size"].as_u64() {
-                    (files, bytes) = (files + 1, bytes + size);
-                }
-            }
-            let Some((source, target, after)) = pending.pop() else { return Ok((files, bytes)) };
-            let (entries, next) = self.page(&source, &after).await?;
-            for entry in entries {
-                let target = inside(&target, &entry)?;
-                batch.push((joined(&source, text(&entry, "name")), entry, target));
-            }
-            pending.extend(next.map(|after| (source, target, after)));
-        }
-    }
-
-    async fn entry(&self, source: &str, entry: &Value, target: &Path) -> Result<()> {
-        let existing = target.symlink_metadata().ok();
-        let mode = u32::from_str_radix(text(entry, "mode"), 8).ok().map(|mode| mode & 0o777);
-        if entry["type"] == "directory" {
-            if !existing.is_some_and(|existing| existing.is_dir()) {
-                fs::DirBuilder::new().mode(mode.unwrap_or(0o755) | 0o700).create(target)?;
-            }
-            return Ok(());
-        }
-        ensure!(existing.is_none() || self.force, "it exists: overwrite it with --force");
-        if entry["type"] == "symlink" {
-            if existing.is_some() {
-                fs::remove_file(target)?;
-            }
-            return Ok(std::os::unix::fs::symlink(text(entry, "target"), target)?);
-        }
-        let mut file =
-            tempfile::Builder::new().prefix(".fluvial-cp-").tempfile_in(target.parent().unwrap_or(target))?;
-        let url =
-            client::with_query(&format!("{}/file", self.dataset), [("path", source), ("root", self.root.as_str())]);
-        let mut body = open(self.client, &url).await?;
-        while let Some(data) = chunk(&mut body, &url).await? {
-            file.write_all(&data)?;
-        }
-        ensure!(entry["size"] == file.as_file().metadata()?.len(), "the hub's response ended early");
-        file.as_file().set_permissions(Permissions::from_mode(mode.unwrap_or(0o644)))?;
-        if let Ok(time) = text(entry, "mtime").parse::<jiff::Timestamp>()
-            && let Ok(nanos) = u64::try_from(time.as_nanosecond())
-        {
-            file.as_file().set_modified(UNIX_EPOCH + Duration::from_nanos(nanos))?;
-        }
-        file.persist(target)?;
-        Ok(())
+        (None, _) => bail!("neither {source:?} nor {destination:?} is in a dataset: write one as NAME:PATH"),
     }
 }

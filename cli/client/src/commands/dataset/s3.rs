@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
+use fluvial_api::kinds::dataset::history::split_reference;
 use fluvial_mount::machine;
 use http::Method;
 use kube::Client;
@@ -15,7 +16,9 @@ use crate::{client, output};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    name: String,
+    /// The datasets, each as NAME or NAME@REF. DuckDB gets a secret for each.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
     #[command(flatten)]
     namespace: Namespace,
     /// The member to read from. Default: one on this machine, else the one that has most of the dataset cached.
@@ -37,7 +40,7 @@ enum Format {
     Duckdb,
     /// Lines of spark-defaults.conf.
     Spark,
-    /// One object, for scripts.
+    /// One object for each dataset, for scripts.
     Json,
 }
 
@@ -61,28 +64,57 @@ struct Endpoint {
 }
 
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
-    let Arguments { name, namespace, cluster, ttl, format } = arguments;
-    let namespace = namespace.of(client);
+    let (namespace, names, format) = (arguments.namespace.of(client), &arguments.names, arguments.format);
+    let mut all = Vec::new();
+    for name in names {
+        all.push(access(client, &arguments, name).await?);
+    }
+    if matches!(format, Format::Duckdb | Format::Json) {
+        for (name, access) in names.iter().zip(&all) {
+            print(format, namespace, std::slice::from_ref(name), access, &access.items[0])?;
+        }
+        return Ok(());
+    }
+    // These forms have one endpoint for a whole bucket.
+    let serves_all = |one: &&Endpoint| all.iter().all(|it| it.items.iter().any(|other| other.cluster == one.cluster));
+    let endpoint = all[0].items.iter().find(serves_all).with_context(|| {
+        format!("no one member serves all of {}: name them one at a time, or use --format duckdb", names.join(", "))
+    })?;
+    print(format, namespace, names, &all[0], endpoint)
+}
+
+/// The members that serve `NAME` or `NAME@REF`; at least one.
+async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arguments, text: &str) -> Result<Access> {
+    let (name, version) = split_reference(text);
+    let dataset = super::common::path(namespace.of(client), name)?;
+    ensure!(version != Some(""), "{text:?} has no version after the @: give a number, a tag or a root");
     let (machine, ttl) = (machine::id(), ttl.as_secs().to_string());
     let query =
         [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
-    let path = client::with_query(&format!("{}/access", super::common::path(namespace, &name)?), query);
+    let path =
+        client::with_query(&format!("{dataset}/access"), query.into_iter().chain(version.map(|it| ("version", it))));
     let answer = client::write(client, Method::POST, &path, None).await?;
-    let Access { region, expires_at, items } = serde_json::from_value(answer).context("reading the hub's response")?;
-    let Some(endpoint) = items.first() else {
-        let named = cluster.map(|cluster| format!(" \"{cluster}\"")).unwrap_or_default();
+    let access: Access = serde_json::from_value(answer).context("reading the hub's response")?;
+    if access.items.is_empty() {
+        let named = cluster.as_ref().map(|cluster| format!(" \"{cluster}\"")).unwrap_or_default();
         bail!(
-            "no connected member{named} can read dataset \"{name}\" and has an S3 endpoint for this machine: start one with \
+            "no connected member{named} can read dataset \"{text}\" and has an S3 endpoint for this machine: start one with \
              `fluvial member run --s3-listen IP:PORT`, or set s3Url in its chart"
         );
-    };
+    }
+    Ok(access)
+}
+
+fn print(format: Format, namespace: &str, names: &[String], access: &Access, endpoint: &Endpoint) -> Result<()> {
+    let (Access { region, expires_at, .. }, name) = (access, &names[0]);
     let Endpoint { cluster, url, access_key_id: id, secret_access_key: secret, .. } = endpoint;
     // The URL is the member's own claim, and shells and databases evaluate this output.
     let is_plain = url.chars().all(|letter| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter));
     let Some((scheme, host)) = url.split_once("://").filter(|_| is_plain) else {
         bail!("member \"{cluster}\" has the invalid S3 URL {url:?}: correct its --s3-url");
     };
-    let (tls, uri) = (scheme == "https", format!("s3://{namespace}/{name}/"));
+    let uris: Vec<_> = names.iter().map(|name| format!("s3://{namespace}/{name}/")).collect();
+    let (tls, uri) = (scheme == "https", uris.join(", "));
     let note = format!("{uri} from cluster {cluster}, until {expires_at:.0}");
     output::print(&match format {
         Format::Env => format!(
@@ -98,13 +130,13 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
         Format::Spark => {
             let settings = [
                 ("endpoint", url.as_str()),
-                ("endpoint.region", &region),
+                ("endpoint.region", region),
                 ("path.style.access", "true"),
                 ("access.key", id),
                 ("secret.key", secret),
             ];
             let lines = settings.map(|(key, value)| format!("spark.hadoop.fs.s3a.bucket.{namespace}.{key} {value}"));
-            format!("# {}\n{}", note.replacen("s3:", "s3a:", 1), lines.join("\n"))
+            format!("# {}\n{}", note.replace("s3:", "s3a:"), lines.join("\n"))
         }
         Format::Json => {
             let mut settings = json!(endpoint);

@@ -1,0 +1,164 @@
+//! Copies local files into a writable dataset. Symbolic links are followed.
+
+use std::fs::{self, File, Metadata};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
+use http::Method;
+use kube::Client;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use crate::client::{self, Call, Failure, JSON};
+use crate::commands::dataset::tree::joined;
+use crate::wait::WaitReason;
+
+const PARALLEL_FILES: usize = 4;
+/// The most that one request carries, and so that has to be sent again.
+const PIECE_BYTES: u64 = 8 << 20;
+/// How often a file is sent, if its agent restarts or the dataset's source is switched meanwhile.
+const ATTEMPTS: usize = 3;
+/// How long a write waits for a cutover, as in a mount.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(300);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) struct Upload<'a> {
+    pub client: &'a Client,
+    /// The API path of the dataset's sources.
+    pub source: String,
+    pub force: bool,
+}
+
+/// A directory that is being read.
+struct Level {
+    identity: (u64, u64),
+    entries: fs::ReadDir,
+    target: String,
+}
+
+fn reason(error: &anyhow::Error) -> &str {
+    if let Some(Failure::Refused(status)) = error.downcast_ref() { &status.reason } else { "" }
+}
+
+/// Where `local` goes in a directory of the dataset. `DIR/.` stands for its contents.
+fn inside(directory: &str, local: &Path) -> Result<String> {
+    let name = local.file_name().filter(|_| !local.as_os_str().as_encoded_bytes().ends_with(b"/.")).unwrap_or_default();
+    Ok(joined(directory, name.to_str().with_context(|| format!("the name of {local:?} is not UTF-8"))?))
+}
+
+impl Upload<'_> {
+    async fn call(&self, method: Method, part: &str, query: &[(&str, &str)], data: Vec<u8>) -> Result<Value> {
+        let path = client::with_query(&format!("{}/{part}", self.source), query.iter().copied());
+        let call = Call { method, path: &path, content: Some(("application/octet-stream", data)), accept: JSON };
+        let (deadline, mut waiting) = (Instant::now() + HOLD_TIMEOUT, WaitReason::new());
+        loop {
+            match client::bytes(self.client, call.clone()).await {
+                Err(busy) if busy.code() == Some(429) && Instant::now() < deadline => waiting.update(&busy.to_string()),
+                answer => return serde_json::from_slice(&answer?).context("reading the hub's response"),
+            };
+        }
+    }
+
+    /// Returns the number of files and bytes, and the path of the copy.
+    pub(super) async fn copy(&self, local: &Path, destination: &str) -> Result<(u64, u64, String)> {
+        let path = destination.split('/').filter(|name| !matches!(*name, "" | ".")).collect::<Vec<_>>().join("/");
+        let is_directory = match self.call(Method::GET, "tree", &[("path", &path), ("stat", "true")], Vec::new()).await
+        {
+            Err(error) if reason(&error) == "NotFound" => destination.ends_with('/') && !local.is_dir(),
+            found => found?["items"][0]["type"] == "directory",
+        };
+        let top = if is_directory { inside(&path, local)? } else { path };
+        let (mut files, mut bytes, mut running) = (0, 0, FuturesUnordered::new());
+        let (mut next, mut levels) = (Some((local.to_owned(), top.clone())), Vec::<Level>::new());
+        while let Some((local, target)) = next.take() {
+            let unreadable = || format!("reading {}", local.display());
+            let found = fs::metadata(&local).with_context(unreadable)?;
+            if found.is_dir() {
+                let identity = (found.dev(), found.ino());
+                ensure!(levels.iter().all(|it| it.identity != identity), "{local:?} is a link to a directory above it");
+                let entries = fs::read_dir(&local).with_context(unreadable)?;
+                levels.push(Level { identity, entries, target: target.clone() });
+            } else {
+                ensure!(found.is_file(), "{local:?} is neither a file nor a directory");
+                (files, bytes) = (files + 1, bytes + found.len());
+            }
+            running.push(self.entry(local, found, target));
+            if running.len() == PARALLEL_FILES {
+                running.try_next().await?;
+            }
+            while let Some(level) = levels.last_mut().filter(|_| next.is_none()) {
+                match level.entries.next().transpose().with_context(|| format!("listing for {:?}", level.target))? {
+                    Some(entry) => next = Some((entry.path(), inside(&level.target, &entry.path())?)),
+                    None => drop(levels.pop()),
+                }
+            }
+        }
+        running.try_collect::<()>().await?;
+        Ok((files, bytes, top))
+    }
+
+    async fn entry(&self, local: PathBuf, found: Metadata, target: String) -> Result<()> {
+        let (mut attempt, mut exclusive) = (1, !self.force);
+        loop {
+            let done = if found.is_dir() {
+                self.call(Method::PUT, "tree", &[("path", &target)], Vec::new()).await.map(drop)
+            } else {
+                self.file(&local, &target, exclusive).await
+            };
+            let Err(error) = done else { return Ok(()) };
+            match reason(&error) {
+                "UploadLost" if attempt < ATTEMPTS => {}
+                // The cutover may have copied this very file.
+                "SourceSwitched" if attempt < ATTEMPTS => exclusive = false,
+                "AlreadyExists" if found.is_file() => bail!("{target:?} exists: overwrite it with --force"),
+                _ => return Err(error.context(format!("copying {}", local.display()))),
+            }
+            attempt += 1;
+        }
+    }
+
+    async fn file(&self, local: &Path, target: &str, exclusive: bool) -> Result<()> {
+        let (file, id) = (File::open(local)?, format!("{:032x}", rand::random::<u128>()));
+        let (before, upload) = (file.metadata()?, [("path", target), ("upload", id.as_str())]);
+        let (size, mode) = (before.len(), format!("{:o}", before.mode() & 0o777));
+        for offset in (0..size.max(1)).step_by(PIECE_BYTES as usize) {
+            let mut data = vec![0; (size - offset).min(PIECE_BYTES) as usize];
+            let (read, now) = (file.read_exact_at(&mut data, offset), file.metadata()?);
+            let sent = if (now.len(), now.modified()?) == (size, before.modified()?) {
+                read?;
+                let [size, at] = [size, offset].map(|number| number.to_string());
+                let [more, exclusive] = [offset + PIECE_BYTES < now.len(), exclusive].map(|flag| flag.to_string());
+                let piece =
+                    [("size", &*size), ("mode", &mode), ("exclusive", &exclusive), ("offset", &at), ("more", &more)];
+                self.call(Method::PUT, "file", &[&upload[..], &piece].concat(), data).await
+            } else {
+                Err(anyhow!("it changed while it was read"))
+            };
+            if sent.is_err() && offset > 0 {
+                // If this fails too, the agent discards the upload when it has been idle.
+                let _ = self.call(Method::DELETE, "upload", &upload, Vec::new()).await;
+            }
+            sent?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the version that has everything written so far, and returns its number.
+    pub(super) async fn scanned(&self) -> Result<Value> {
+        let (deadline, mut change, mut waiting) =
+            (Instant::now() + SCAN_TIMEOUT, u64::MAX.to_string(), WaitReason::new());
+        while Instant::now() < deadline {
+            let mut answer = self.call(Method::POST, "scan", &[("change", &change)], Vec::new()).await?;
+            if answer["done"] == true {
+                return Ok(answer["version"].take());
+            }
+            change = answer["change"].to_string();
+            waiting.update("the files are written, and the dataset is being scanned");
+        }
+        bail!("the files are written, but the dataset was not scanned within {SCAN_TIMEOUT:?}; the scan continues")
+    }
+}
