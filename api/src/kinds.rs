@@ -41,11 +41,12 @@ pub use self::backuprepository::{
 pub use self::cachelocation::{CacheLocation, CacheLocationStatus, MediumUsage, NodeUsage};
 pub use self::cacheruntime::CacheRuntime;
 pub use self::cacheruntimeclass::CacheRuntimeClass;
+pub use self::cachetiers::LoadTier;
 pub use self::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
 pub use self::core::{Event, Namespace, Secret};
 pub use self::databackup::{DataBackup, DataBackupSpec, DataBackupStatus};
 pub use self::dataflow::{DataFlow, DataFlowSpec, DataFlowStatus, StepKind, StepPhase};
-pub use self::dataload::{ClusterLoad, DataLoad, DataLoadSpec, DataLoadStatus, LoadTarget, LoadTier};
+pub use self::dataload::{ClusterLoad, DataLoad, DataLoadSpec, DataLoadStatus, LoadTarget};
 pub use self::datamigrate::{
     DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, StorageRef,
 };

@@ -113,6 +113,9 @@ pub struct CacheReport {
     pub cached_files: u64,
     pub total_files: u64,
     pub nodes: Vec<NodeUsage>,
+    /// The pinned versions that are held beside `root`. Their space counts in `nodes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<CacheReport>,
     /// A token that changes on every write through a volume.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
@@ -135,6 +138,12 @@ pub struct VolumeWriters {
 }
 
 impl CacheReport {
+    /// The part of the report that describes a version.
+    #[must_use]
+    pub fn of_root(&self, root: &str) -> Option<&Self> {
+        std::iter::once(self).chain(&self.versions).find(|held| held.root == root)
+    }
+
     /// Whether the report is known to describe other paths than those with this digest.
     #[must_use]
     pub fn describes_other_paths(&self, digest: &str) -> bool {

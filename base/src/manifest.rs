@@ -18,6 +18,7 @@ pub mod build;
 pub mod diff;
 mod entry;
 pub mod hash;
+pub mod links;
 pub mod path;
 pub mod preorder;
 pub mod read;

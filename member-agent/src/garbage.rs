@@ -64,6 +64,8 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         Some(Report::Cache(report)) => Some(&report.root),
         _ => None,
     };
+    let pinned = if let Work::Cache(work) = work { &work.versions[..] } else { &[] };
+    let cached = cached.into_iter().chain(pinned.iter().map(|version| &version.root));
     let copied = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
     Ok(assigned.into_iter().chain(cached).filter_map(|root| root.parse().ok()).chain(copied).collect())
 }

@@ -344,6 +344,12 @@ impl Ledger {
         unsent.take(limit).collect()
     }
 
+    /// Whether the hub has yet to store an assignment's last report.
+    #[must_use]
+    pub fn is_unsent(&self, id: &str) -> bool {
+        self.state().unsent().any(|entry| entry.assignment.id == id)
+    }
+
     /// Records that the hub stored a report. A newer report stays pending.
     ///
     /// # Errors

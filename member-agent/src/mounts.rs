@@ -273,6 +273,11 @@ impl Mounts {
         self.entries().values().any(|entry| entry.slot.uid == uid)
     }
 
+    /// What the read-only mount with this id shows now.
+    pub(crate) fn shown(&self, id: &str) -> Option<MountContent> {
+        self.entries().get(id)?.slot.shown()
+    }
+
     /// The versions that mounts may still read.
     pub(crate) fn roots(&self) -> Vec<Root> {
         self.entries().values().flat_map(|entry| entry.slot.recent_roots()).collect()

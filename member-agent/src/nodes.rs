@@ -415,9 +415,15 @@ impl Table {
         });
         own.written = self.written.get(id).cloned().unwrap_or_default();
         let mut others = others.peekable();
-        if !caches && own.problem.is_none() && own.phase == CachePhase::Filling && others.peek().is_some() {
+        if !caches && others.peek().is_some() {
             // This machine does not cache, so it must not delay readiness.
-            own.phase = CachePhase::Ready;
+            let skip = |held: &mut CacheReport| {
+                if held.problem.is_none() && held.phase == CachePhase::Filling {
+                    held.phase = CachePhase::Ready;
+                }
+            };
+            skip(&mut own);
+            own.versions.iter_mut().for_each(skip);
         }
         merge(own, others)
     }

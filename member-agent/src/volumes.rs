@@ -1,7 +1,8 @@
 //! ⑥ Volumes: the datasets that the kubelet requests for this node's pods ([`crate::csi`]).
 //!
-//! A volume is an ordinary mount that tracks the version assigned to the cluster's cache. It is persisted before
-//! mounting, so a restarted agent resumes it. Pods that write share a second mount, of the dataset's sources.
+//! A volume is an ordinary mount that tracks the version assigned to the cluster's cache, or stays at one if it is
+//! named `NAME@REF`. It is persisted before mounting,
+//! so a restarted agent resumes it. Pods that write share a second mount, of the dataset's sources.
 //!
 //! Invariants: a directory holds one dataset; a cache is not evicted while a volume uses it
 //! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
@@ -9,6 +10,7 @@
 
 mod backing;
 mod loads;
+mod pin;
 mod preload;
 
 use std::collections::BTreeMap;
@@ -21,6 +23,8 @@ use fluvial_certs::files;
 use fluvial_engine::Engine;
 use fluvial_model::causes::chain;
 use fluvial_model::desired::{CacheWork, DatasetKey, Work};
+use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::manifest::Root;
 use fluvial_mount::device::MountLine;
 use fluvial_mount::serve::MountContent;
 use fluvial_transfer::BlockStore;
@@ -31,6 +35,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use self::backing::Backing;
+use self::pin::Pin;
 use crate::blocks::{self, HubLink};
 use crate::engines::{Attachment, Engines};
 use crate::ledger::{Assignment, Ledger, Secrets};
@@ -99,11 +104,18 @@ struct Volume {
     writable: bool,
     #[serde(default)]
     backing: Backing,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pin: Option<Pin>,
 }
 
 impl Volume {
     fn dataset(&self) -> String {
-        format!("{}/{}", self.dataset.namespace, self.dataset.name)
+        format!("{}/{}", self.dataset.namespace, self.dataset.name) + &self.suffix()
+    }
+
+    /// `@REF`, or nothing.
+    fn suffix(&self) -> String {
+        self.pin.as_ref().map(|pin| format!("@{}", pin.reference)).unwrap_or_default()
     }
 
     /// Whether the driver made it beside a staged volume, so that the kubelet will not unstage it.
@@ -113,7 +125,10 @@ impl Volume {
 
     /// The source name in mount tables, which also identifies the volume's bind mounts.
     fn source(&self) -> String {
-        mounts::source(&self.dataset, &self.mount)
+        mounts::source(
+            &DatasetKey { name: self.dataset.name.clone() + &self.suffix(), ..self.dataset.clone() },
+            &self.mount,
+        )
     }
 }
 
@@ -211,17 +226,18 @@ impl Volumes {
     /// If the dataset is not assigned to the cluster, or on timeout, after which mounting continues in the background.
     pub async fn stage(&self, dataset: (&str, &str), directory: &Path) -> Result<(), Error> {
         let until = Instant::now() + WAIT_TIMEOUT;
-        let dataset = self.mount(dataset, directory, false, until).await?;
-        self.until_loaded(&dataset, until).await
+        let volume = self.mount(dataset, directory, false, until).await?;
+        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await
     }
 
-    /// The dataset that has taken over the name of the deleted one staged at a directory, if any. Blocks on the file
-    /// system.
+    /// The dataset that has taken over the name of the deleted one staged at a directory, if any, and the volume's
+    /// `@REF`. Blocks on the file system.
     #[must_use]
-    pub fn successor(&self, directory: &Path) -> Option<DatasetKey> {
+    pub fn successor(&self, directory: &Path) -> Option<(DatasetKey, String)> {
         let directory = fluvial_mount::device::mount_point(directory).ok()?;
-        let staged = self.shared.staged().get(&directory)?.volume.dataset.clone();
-        self.shared.ledger.cached_dataset(&staged.namespace, &staged.name).filter(|current| current.uid != staged.uid)
+        let staged = self.shared.staged().get(&directory)?.volume.clone();
+        let current = self.shared.ledger.cached_dataset(&staged.dataset.namespace, &staged.dataset.name)?;
+        (current.uid != staged.dataset.uid).then(|| (current, staged.suffix()))
     }
 
     /// Mounts a [successor](Self::successor) read-only under `folder`, and returns the path. The kubelet does not stage a
@@ -229,9 +245,13 @@ impl Volumes {
     ///
     /// # Errors
     /// As [`Volumes::stage`].
-    pub async fn stage_successor(&self, dataset: &DatasetKey, folder: &Path) -> Result<PathBuf, Error> {
-        let directory = folder.join(format!("{}.{SUCCESSOR}", dataset.uid));
-        self.stage((&dataset.namespace, &dataset.name), &directory).await?;
+    pub async fn stage_successor(
+        &self,
+        (dataset, suffix): &(DatasetKey, String),
+        folder: &Path,
+    ) -> Result<PathBuf, Error> {
+        let directory = folder.join(format!("{}{suffix}.{SUCCESSOR}", dataset.uid));
+        self.stage((&dataset.namespace, &format!("{}{suffix}", dataset.name)), &directory).await?;
         Ok(directory)
     }
 
@@ -241,6 +261,9 @@ impl Volumes {
     /// # Errors
     /// As [`Volumes::stage`].
     pub async fn stage_writable(&self, dataset: (&str, &str), folder: &Path) -> Result<Option<PathBuf>, Error> {
+        if split_reference(dataset.1).1.is_some() {
+            return Ok(None);
+        }
         let Some(key) = self.shared.ledger.cached_dataset(dataset.0, dataset.1) else {
             return Err(Error::NotAssigned { dataset: format!("{}/{}", dataset.0, dataset.1) });
         };
@@ -259,7 +282,7 @@ impl Volumes {
         directory: &Path,
         writable: bool,
         until: Instant,
-    ) -> Result<DatasetKey, Error> {
+    ) -> Result<Volume, Error> {
         let directory = mounts::resolve(directory).await?;
         let (namespace, name) = dataset;
         let shown = format!("{namespace}/{name}");
@@ -276,13 +299,12 @@ impl Volumes {
                     return Err(Error::Taken { directory: directory.display().to_string(), dataset });
                 }
                 None => {
-                    let wanted = self.shared.ledger.cached_dataset(dataset.0, dataset.1);
-                    let dataset = wanted.ok_or_else(|| Error::NotAssigned { dataset: shown.clone() })?;
-                    let directory = directory.clone();
-                    let work = self.shared.cache_work(&dataset);
-                    let backing = work.map(|(work, _)| Backing::of(&work, writable)).unwrap_or_default();
-                    let volume =
-                        Volume { mount: uuid::Uuid::new_v4().to_string(), dataset, directory, writable, backing };
+                    let (work, pin) =
+                        self.shared.find(dataset).ok_or_else(|| Error::NotAssigned { dataset: shown.clone() })?;
+                    let version = pin.as_ref().and_then(|pin| work.version(&pin.reference));
+                    let backing = version.map_or_else(|| Backing::of(&work, writable), Backing::of_version);
+                    let (mount, directory) = (uuid::Uuid::new_v4().to_string(), directory.clone());
+                    let volume = Volume { mount, dataset: work.dataset, directory, writable, backing, pin };
                     self.persist_staged(Some(&volume)).await?;
                     self.follow(volume)
                 }
@@ -291,7 +313,7 @@ impl Volumes {
         let mounted = tokio::time::timeout_at(until, state.wait_for(|state| state.mounted)).await;
         match mounted.map(|mounted| mounted.is_ok()) {
             Ok(true) => {
-                let of = |staged: &Staged| staged.volume.dataset.clone();
+                let of = |staged: &Staged| staged.volume.clone();
                 return self.shared.staged().get(&directory).map(of).ok_or(Error::Ending);
             }
             Ok(false) => return Err(Error::Ending),
@@ -381,7 +403,23 @@ impl Volumes {
     /// Whether the dataset is assigned to this cluster.
     #[must_use]
     pub fn has(&self, dataset: (&str, &str)) -> bool {
-        self.shared.ledger.cached_dataset(dataset.0, dataset.1).is_some()
+        self.shared.find(dataset).is_some()
+    }
+
+    /// The versions that running pods go on reading, whether or not the assignment still has them.
+    pub(crate) fn fixed_roots(&self, work: &CacheWork) -> Vec<Root> {
+        let fixed = |volume: &Volume| match (&volume.pin, self.shared.mounts.shown(&volume.mount)) {
+            (Some(pin), _) => Some(pin.root),
+            (None, Some(MountContent::Version(root, _))) if work.only_pinned => Some(root),
+            _ => None,
+        };
+        let staged = self.shared.staged();
+        staged
+            .values()
+            .map(|staged| &staged.volume)
+            .filter(|volume| volume.dataset == work.dataset)
+            .filter_map(fixed)
+            .collect()
     }
 
     /// Waits until no volume uses the dataset with this uid.
@@ -436,6 +474,16 @@ impl Shared {
         self.staged().values().any(|staged| staged.volume.mount == id)
     }
 
+    /// The assignment that serves `NAME` or `NAME@REF` to new pods.
+    fn find(&self, (namespace, name): (&str, &str)) -> Option<(CacheWork, Option<Pin>)> {
+        let (name, reference) = split_reference(name);
+        let (work, _) = self.cache_work(&self.ledger.cached_dataset(namespace, name)?)?;
+        match reference {
+            Some(reference) => Pin::new(&work, reference).map(|pin| (work, Some(pin))),
+            None => (!work.only_pinned).then_some((work, None)),
+        }
+    }
+
     /// The dataset's current or most recent cache work, with its secrets.
     fn cache_work(&self, dataset: &DatasetKey) -> Option<(CacheWork, Secrets)> {
         match self.ledger.assignment(&dataset.cache_id())? {
@@ -484,7 +532,7 @@ impl VolumeReconciler {
 
     /// Mounts the cache's current or most recent version. An unassigned dataset stays mounted while it is in use.
     async fn update(&self, view: &mut MountView, engine: Option<&mut Attachment>) -> Result<(), String> {
-        let Volume { dataset, mount, directory, writable, backing } = &self.volume;
+        let Volume { dataset, mount, directory, writable, backing, pin } = &self.volume;
         let serving = engine.map(|engine| engine.state.borrow_and_update().serving.clone());
         match (backing, serving) {
             (Backing::Forwarded | Backing::Socket, Some(Err(problem))) => {
@@ -504,6 +552,9 @@ impl VolumeReconciler {
             }
             _ => {}
         }
+        if let Some(pin) = pin {
+            return self.apply(view, MountContent::Version(pin.root, None)).await;
+        }
         let Some((work, secrets)) = self.shared.cache_work(dataset) else { return Ok(()) };
         let content = if *writable && !work.write_targets.is_empty() {
             if Backing::of(&work, true) == Backing::Forwarded {
@@ -515,6 +566,8 @@ impl VolumeReconciler {
             targets.iter_mut().for_each(|target| target.hold.clone_from(&work.hold));
             // Write access is controlled by which pods can use the PVC.
             MountContent::WriteTargets { targets, staging: self.shared.mounts.staging(mount), for_all: true }
+        } else if work.only_pinned {
+            return Ok(());
         } else {
             MountContent::Version(work.root.parse().map_err(|error| chain(&error))?, None)
         };

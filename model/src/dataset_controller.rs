@@ -8,31 +8,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
-use jiff::Timestamp;
 
-pub use self::context::{Inputs, Plan, WorkById};
-use self::context::{Limits, condition, key, report};
+pub use self::caches::cache_status;
+use self::caches::fraction;
+pub use self::context::{Inputs, JobInput, Plan, WorkById};
+use self::context::{condition, key, report};
 pub use self::mounts::paused_mount;
-use crate::desired::{CacheWork, Endpoint, ExternalCache, RemoveWork, ScanWork, Work};
+use crate::desired::{Endpoint, RemoveWork, ScanWork, Work};
 use crate::display::human_bytes;
-use crate::engines::{Access, NATIVE};
-use crate::kinds::cachelocation::CacheLocationSpec;
-use crate::kinds::dataset::{annotations, scanned};
+use crate::kinds::dataset::scanned;
 use crate::kinds::{
-    CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetPhase, DatasetSpec, DatasetStatus, Home,
+    CacheLocation, CacheLocationStatus, Cluster, ClusterState, DatasetPhase, DatasetSpec, DatasetStatus, Home,
     HomeState,
 };
 use crate::meta::ConditionStatus;
-use crate::report::{CachePhase, CacheReport, Problem, Report, ScanReport};
+use crate::report::{CachePhase, Problem, Report, ScanReport};
 use crate::uri::Uri;
 use crate::versions::{self, Found};
 use crate::{registration, route};
 
+mod caches;
 mod context;
 pub mod hold;
 mod mountable;
 mod mounts;
 mod old_agents;
+mod pins;
 pub mod rescan;
 mod runtimes;
 pub mod writes;
@@ -63,8 +64,9 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     runtimes::plan(inputs, &mut next);
     scan(inputs, &mut next);
     homes(inputs, &mut next);
-    caches(inputs, &mut next);
-    mounts::plan(inputs, &mut next);
+    let pins = pins::resolve(inputs, &mut next);
+    caches::plan(inputs, &pins, &mut next);
+    mounts::plan(inputs, &pins, &mut next);
     hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
     versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.now);
@@ -288,150 +290,6 @@ fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
         next.status.conditions.retain(|c| c.kind != "HomesRemoved");
     } else {
         condition(inputs, &mut next.status, "HomesRemoved", ConditionStatus::False, "Retrying", &stuck.join("; "));
-    }
-}
-
-/// What a cluster's cache should hold.
-#[derive(Default)]
-struct DesiredCache {
-    /// An empty path is everything.
-    paths: BTreeSet<String>,
-    pinned: bool,
-    /// A Placement requests it. Otherwise files are cached on demand, as a mount reads them.
-    placed: bool,
-    limits: Limits,
-}
-
-/// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
-fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
-    let engines = next.status.engines.clone();
-    let mut desired: BTreeMap<&str, DesiredCache> =
-        engines.iter().map(|engine| (engine.cluster.as_str(), DesiredCache::default())).collect();
-    // Writable mounts read directly from the source and need no cache.
-    for mount in mountable::live(inputs).filter(|mount| !writes::wants_to_write(inputs, mount)) {
-        desired.entry(&mount.spec.cluster).or_default();
-    }
-    if let Some(cluster) = registration::cluster_of(inputs.dataset)
-        && !inputs.dataset.spec.runtimes.is_empty()
-        && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
-    {
-        desired.entry(cluster).or_default().limits = Limits::of(&inputs.dataset.spec);
-    }
-    for (placement, decision) in inputs.placements {
-        for cluster in &decision.clusters {
-            let DesiredCache { paths, pinned, placed, .. } = desired.entry(cluster).or_default();
-            *placed = true;
-            // An empty list of paths means "all", which overrides every other list.
-            if placement.spec.paths.is_empty() {
-                paths.insert(String::new());
-            }
-            paths.extend(placement.spec.paths.iter().map(|p| p.trim_matches('/').to_owned()));
-            *pinned |= placement.spec.pinned;
-        }
-    }
-    let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
-    let sources = route::sources(&dataset, inputs.storages);
-    for (cluster, DesiredCache { paths, pinned, placed, limits }) in desired {
-        let mut location = CacheLocation::new(
-            &dataset.metadata.namespace,
-            &format!("{}.{cluster}", dataset.metadata.name),
-            CacheLocationSpec { dataset: dataset.metadata.name.clone(), cluster: cluster.to_owned() },
-        );
-        let mut status =
-            CacheLocationStatus { engine: NATIVE.to_owned(), phase: "Pending".to_owned(), ..Default::default() };
-        let engine = runtimes::assigned(next, cluster);
-        let source = match engine {
-            Some((_, Access::Socket)) => Some((None, Vec::new(), false)),
-            _ => route::nearest(&sources, cluster)
-                .map(|source| (source.root.clone(), source.endpoints.clone(), source.is_mirror)),
-        };
-        match (next.status.root.clone(), source) {
-            (None, _) => "waiting until the dataset's sources are listed".clone_into(&mut status.message),
-            (Some(_), None) => {
-                CachePhase::Failed.as_str().clone_into(&mut status.phase);
-                "the cluster can reach neither the dataset's sources nor a copy in a Storage"
-                    .clone_into(&mut status.message);
-            }
-            (Some(root), Some((source_root, sources, is_mirror))) => {
-                let all = paths.contains("");
-                let external = engine.filter(|(_, access)| *access != Access::Cached).map(|(work, _)| ExternalCache {
-                    engine: work.engine.clone(),
-                    workers: work.topology.clone().unwrap_or_default().workers,
-                });
-                // A placed dataset is cached in full on every node, and an external engine has its own limits.
-                let Limits { replicas, worker_nodes, quota_bytes } =
-                    if placed || external.is_some() { Limits::default() } else { limits };
-                let writes::WriteTargets { endpoints: write_targets, read_only_paths } =
-                    writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
-                let hold = next.status.write_hold.as_ref().filter(|_| engine.is_none() && !write_targets.is_empty());
-                let work = CacheWork {
-                    dataset: key(&dataset),
-                    sources_may_change: is_mirror || (next.status.digested && source_root.is_none()),
-                    root: source_root.unwrap_or(root),
-                    sources,
-                    paths: if all { Vec::new() } else { paths.into_iter().collect() },
-                    pinned,
-                    on_demand: !placed,
-                    own: registration::cluster_of(inputs.dataset) == Some(cluster),
-                    adopted: !placed && registration::is_adopted(inputs.dataset, cluster),
-                    replicas,
-                    worker_nodes,
-                    quota_bytes,
-                    load_first: annotations::load_first(&dataset.metadata).filter(|_| external.is_none()),
-                    external,
-                    write_targets,
-                    read_only_paths,
-                    hold: hold.map(|hold| hold.id.clone()),
-                };
-                let (root, paths, digest) = (work.root.clone(), work.paths.clone(), work.paths_digest());
-                let work = Work::Cache(work);
-                if let Some(Report::Cache(reported)) = report(inputs, cluster, &work) {
-                    status = cache_status(reported, inputs.now);
-                    // The agent has not seen the new paths or the new version yet.
-                    let is_other_version =
-                        reported.phase == CachePhase::Ready && !reported.root.is_empty() && reported.root != root;
-                    if is_other_version || reported.describes_other_paths(&digest) {
-                        let phase = if placed { CachePhase::Filling } else { CachePhase::OnDemand };
-                        phase.as_str().clone_into(&mut status.phase);
-                    }
-                }
-                // A long list would be written again with each progress report.
-                if status.phase != CachePhase::Filling.as_str() {
-                    status.paths = paths;
-                }
-                next.assignments.insert((cluster.to_owned(), WorkById(work)));
-            }
-        }
-        location.status = Some(status);
-        next.cache_locations.push(location);
-    }
-}
-
-/// Converts a cache report received at `now` to a CacheLocation status.
-#[must_use]
-pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStatus {
-    CacheLocationStatus {
-        engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
-        phase: reported.phase.as_str().to_owned(),
-        paths: Vec::new(),
-        cached_bytes: reported.cached_bytes,
-        total_bytes: reported.total_bytes,
-        cached_files: reported.cached_files,
-        total_files: reported.total_files,
-        cached_fraction: fraction(reported.cached_bytes, reported.total_bytes, reported.phase == CachePhase::Ready),
-        nodes: reported.nodes.clone(),
-        root: Some(reported.root.clone()).filter(|root| !root.is_empty()),
-        message: reported.problem.as_ref().map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
-        reported_time: Some(now),
-    }
-}
-
-#[allow(clippy::cast_precision_loss, reason = "the fraction is for display only")]
-fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
-    match whole {
-        // A dataset of empty files is fully cached once its cache reports that.
-        0 => f64::from(u8::from(complete)),
-        _ => (part as f64 / whole as f64).min(1.0),
     }
 }
 

@@ -6,12 +6,15 @@
 //! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
 //! never has different content.
 
+mod pinned;
+
 use std::collections::BTreeMap;
 
 pub use fluvial_base::cache::{DatasetKey, caches_of};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use self::pinned::PinnedVersion;
 pub use crate::endpoint::{Endpoint, WorkerNodes};
 use crate::engines::EngineWork;
 use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
@@ -67,6 +70,12 @@ pub struct CacheWork {
     /// The version has digests, but `sources` are the user's and not a home, so their files may change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sources_may_change: bool,
+    /// The versions that mounts, Placements and jobs have pinned, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<PinnedVersion>,
+    /// The current version is not held: `root` is the first of `versions`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_pinned: bool,
     /// Paths to hold; all if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
@@ -112,7 +121,22 @@ impl CacheWork {
     /// Identifies [`Self::paths`] in reports, which are frequent and must stay small.
     #[must_use]
     pub fn paths_digest(&self) -> String {
-        Digest::of(self.paths.join("\0").as_bytes()).to_string()
+        let mut paths = self.paths.join("\0");
+        for version in self.versions.iter().filter(|version| !version.on_demand && version.root != self.root) {
+            paths += &format!("\0\0{}\0{}", version.number, version.paths.join("\0"));
+        }
+        Digest::of(paths.as_bytes()).to_string()
+    }
+
+    /// The roots of all versions to hold.
+    pub fn roots(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.root).chain(self.versions.iter().map(|version| &version.root))
+    }
+
+    /// The version that pods may mount as `NAME@reference`.
+    #[must_use]
+    pub fn version(&self, reference: &str) -> Option<&PinnedVersion> {
+        self.versions.iter().find(|version| version.references.iter().any(|known| known == reference))
     }
 }
 
@@ -244,6 +268,9 @@ pub struct MountWork {
     pub mount: String,
     /// The version to mount; empty for a writable mount.
     pub root: String,
+    /// It never shows another version, and reports a file that it cannot read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
     /// The absolute path of the mount point.
     pub directory: String,
     /// The node to mount on; the agent's own machine if empty.
@@ -549,6 +576,8 @@ impl Work {
             | Self::Leave(_) => (&[], None),
         };
         let mounts = if let Self::Engine(w) = self { &w.mounts[..] } else { &[] };
+        let pinned = if let Self::Cache(w) = self { &w.versions[..] } else { &[] };
+        let others = others.iter().chain(pinned.iter().flat_map(|version| &version.sources));
         self.sources().iter().chain(others).chain(target).chain(mounts.iter().map(|mount| &mount.endpoint))
     }
 }

@@ -20,7 +20,7 @@ pub const NESTED_SOURCES: &str = "nested-sources";
 pub const VERSIONS: &str = "versions";
 
 /// The features of this build.
-pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, NESTED_SOURCES, SOURCE_FILTERS, SYNC];
+pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, NESTED_SOURCES, SOURCE_FILTERS, SYNC, VERSIONS];
 
 /// The reason in a status when work waits for the upgrade of an agent.
 pub const AGENT_TOO_OLD: &str = "AgentTooOld";
@@ -31,6 +31,13 @@ pub fn needed(work: &Work) -> Vec<String> {
     let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
     if let Work::Mount(mount) = work.underlying() {
         features.extend(mount.cache_features.iter().cloned());
+        features.extend(mount.pinned.then(|| VERSIONS.to_owned()));
+    }
+    if let Work::Cache(cache) = work
+        && (cache.only_pinned || cache.roots().any(|root| *root != cache.root))
+    {
+        features.insert(VERSIONS.to_owned());
+        features.extend(cache.versions.iter().flat_map(|version| needed_to_read(&version.sources)));
     }
     let works_in_passes = match work.underlying() {
         Work::Migrate(migrate) => migrate.pass.is_some(),

@@ -14,8 +14,10 @@ use jiff::Timestamp;
 use crate::dataset_controller::rescan;
 use crate::dependency::{self, DependencyState};
 use crate::desired::{DatasetKey, LoadWork};
-use crate::kinds::dataload::{ClusterLoad, DataLoadStatus, LoadTier};
-use crate::kinds::{DataLoad, Dataset, OperationPhase, Progress};
+use crate::engines::{self, Access};
+use crate::kinds::dataload::{ClusterLoad, DataLoadStatus};
+use crate::kinds::dataset::history::{UnknownVersion, Version};
+use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, Progress};
 use crate::registration;
 use crate::report::{CacheReport, LoadPhase, LoadReport};
 
@@ -28,8 +30,10 @@ pub struct Inputs<'a> {
     pub clusters: &'a BTreeSet<String>,
     /// See [`rescan::pending_scan`].
     pub pending_scan: Option<&'a str>,
-    /// The version that the caches of the dataset are to hold, by cluster.
+    /// The root to load, by the clusters that hold the [`pinned_version`] or else the current one.
     pub caches: &'a BTreeMap<String, String>,
+    /// No source or copy has the pinned version.
+    pub is_version_gone: bool,
     /// The cache reports, by cluster.
     pub cache_reports: &'a BTreeMap<String, &'a CacheReport>,
     /// The current assignments, by cluster.
@@ -49,6 +53,22 @@ pub struct Plan {
     pub assignments: BTreeMap<String, LoadWork>,
     /// Requests a rescan of the dataset's sources, with this request ID.
     pub rescan: Option<String>,
+}
+
+/// The version that a load names, if it names one.
+///
+/// # Errors
+/// If the dataset does not have it.
+pub fn pinned_version<'a>(load: &DataLoad, known: &'a DatasetStatus) -> Result<Option<&'a Version>, UnknownVersion> {
+    let number = load.status.as_ref().and_then(|status| status.version).map(|number| number.to_string());
+    (!load.spec.version.is_empty()).then(|| known.resolve(number.as_ref().unwrap_or(&load.spec.version))).transpose()
+}
+
+/// The cache that would load the newest data in a cluster, whatever version it is asked for.
+fn external_cache<'a>(dataset: &'a Dataset, cluster: &str) -> Option<&'a str> {
+    let engine = dataset.status.as_ref()?.engine_in(cluster).map(|engine| engine.name.as_str());
+    let has_cache = |name: &&str| engines::definition(name).is_some_and(|engine| engine.access != Access::Cached);
+    engine.filter(has_cache).or(registration::is_adopted(dataset, cluster).then_some("Fluid"))
 }
 
 /// Decides the next state.
@@ -107,8 +127,16 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             return wait(status, "waiting until the dataset's sources are listed again", (!sent).then_some(request));
         }
     }
+    let name = &dataset.metadata.name;
+    status.version = match pinned_version(inputs.operation, &known) {
+        Ok(version) => version.map(|version| version.number),
+        Err(unknown) => return fail(status, "NoSuchVersion", &format!("dataset \"{name}\" {unknown}")),
+    };
+    if let Some(number) = status.version.filter(|_| inputs.is_version_gone && inputs.caches.is_empty()) {
+        return fail(status, "VersionGone", &format!("no copy of version {number} of dataset \"{name}\" is left"));
+    }
     // Only the changes reported so far count, or a constant writer would hold the load back for ever.
-    if let Some(why) = inputs.pending_scan.filter(|_| !spec.dry_run)
+    if let Some(why) = inputs.pending_scan.filter(|_| !spec.dry_run && spec.version.is_empty())
         && known.listed_changes < *status.awaited_changes.get_or_insert(known.source_changes)
     {
         return wait(status, why, None);
@@ -116,12 +144,22 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let holders: Vec<(&String, &String)> =
         inputs.caches.iter().filter(|(cluster, _)| spec.cluster.is_empty() || **cluster == spec.cluster).collect();
     if holders.is_empty() {
+        let what = if spec.version.is_empty() { "the dataset".to_owned() } else { format!("{name}@{}", spec.version) };
         let message = match spec.cluster.as_str() {
-            "" => "no cluster holds the dataset: create a Placement, or mount it".to_owned(),
-            cluster => format!("cluster {cluster} does not hold the dataset: place it there, or mount it"),
+            "" => format!("no cluster holds {what}: create a Placement, or mount it"),
+            cluster => format!("cluster {cluster} does not hold {what}: place it there, or mount it"),
         };
         let dry = spec.dry_run;
         return if dry { fail(status, "NotHeld", &message) } else { wait(status, &message, None) };
+    }
+    if status.version.is_some()
+        && let Some(engine) = holders.iter().find_map(|(cluster, _)| external_cache(dataset, cluster))
+    {
+        return fail(
+            status,
+            "Unsupported",
+            &format!("{engine} loads only the newest data, not {name}@{}", spec.version),
+        );
     }
     if spec.dry_run {
         status.clusters = holders.iter().map(|(cluster, _)| planned(inputs, cluster)).collect();
@@ -165,6 +203,7 @@ fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
         .get(cluster)
         .map_or((0, 0), |cache_reports| (cache_reports.cached_files, cache_reports.cached_bytes));
     let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+    let pinned = pinned_version(inputs.operation, &known).ok().flatten();
     ClusterLoad {
         cluster: cluster.to_owned(),
         phase: OperationPhase::Pending,
@@ -175,9 +214,9 @@ fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
         },
         progress: Progress {
             files_done,
-            files_total: known.files,
+            files_total: pinned.map_or(known.files, |version| version.files),
             bytes_done,
-            bytes_total: known.total_bytes,
+            bytes_total: pinned.map_or(known.total_bytes, |version| version.bytes),
             ..Progress::default()
         },
         ..ClusterLoad::default()
@@ -253,6 +292,9 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
 
 /// Says which version was loaded and of when, and takes over what its scan left out.
 fn record_version(inputs: &Inputs<'_>, status: &mut DataLoadStatus) -> String {
+    if let Some(number) = status.version {
+        return format!("loaded version {number}");
+    }
     let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
     let roots: BTreeSet<&String> = inputs.assigned.values().map(|work| &work.root).collect();
     let describe = |root: &String| {

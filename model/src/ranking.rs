@@ -63,8 +63,8 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
     let status = inputs.dataset.status.as_ref();
     let (root, total_bytes) = status.map_or((None, 0), |status| (status.root.as_ref(), status.total_bytes));
     let current = inputs.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
-    let current = current.filter(|(_, cache)| cache.root.as_ref() == root);
-    let cached: BTreeMap<&str, u64> = current.map(|(cluster, cache)| (cluster, cache.cached_bytes)).collect();
+    let cached: BTreeMap<&str, u64> =
+        current.filter_map(|(cluster, cache)| Some((cluster, cache.cached_bytes_of(root?)?))).collect();
     let candidate = |(name, cluster): (&String, &Cluster)| {
         let cached_bytes = cached.get(name.as_str()).copied().unwrap_or(0);
         let cache = cluster.status.as_ref();

@@ -140,6 +140,13 @@ pub const MAX_RESULT_BYTES: u64 = 4096;
 pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
     let mut merged = own;
     for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
+        let is_up_to_date = !other.describes_other_paths(&merged.paths_digest);
+        for version in &mut merged.versions {
+            match other.versions.iter().find(|theirs| is_up_to_date && theirs.root == version.root) {
+                Some(theirs) => *version = merge(std::mem::take(version), std::iter::once(theirs)),
+                None => version.phase = version.phase.min(CachePhase::Filling),
+            }
+        }
         if !other.written.is_empty() {
             // Hashing keeps the token's length fixed for any number of nodes.
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
@@ -315,6 +322,9 @@ pub struct MountReport {
     /// A token that changes on every write.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
+    /// The first file that its sources did not supply, and why.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unreadable: String,
     /// The last hold under which nothing was open for writing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<String>,

@@ -47,6 +47,7 @@ mod nodes;
 mod notifications;
 mod old_agents;
 mod operation_faults;
+mod pinned_versions;
 mod processes;
 mod python;
 mod reads;

@@ -46,6 +46,9 @@ pub struct CacheLocationStatus {
     /// The manifest root held.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
+    /// The versions that are pinned in this cluster. They share equal files with each other and with `root`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<VersionCacheStatus>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,7 +56,36 @@ pub struct CacheLocationStatus {
     pub reported_time: Option<Timestamp>,
 }
 
+/// What the cache holds of a pinned version.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VersionCacheStatus {
+    /// Absent if the Placement was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// The Placements that ask for it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<String>,
+    pub phase: String,
+    pub cached_bytes: u64,
+    pub total_bytes: u64,
+    pub cached_files: u64,
+    pub total_files: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
 impl CacheLocationStatus {
+    /// How much is cached of the version with this root, if it is held.
+    #[must_use]
+    pub fn cached_bytes_of(&self, root: &str) -> Option<u64> {
+        let pinned = self.versions.iter().map(|version| (&version.root, version.cached_bytes));
+        let mut all = std::iter::once((&self.root, self.cached_bytes)).chain(pinned);
+        all.find(|(held, _)| held.as_deref() == Some(root)).map(|(_, bytes)| bytes)
+    }
+
     /// Whether the status takes a Placement with these paths into account.
     #[must_use]
     pub fn covers(&self, paths: &[String]) -> bool {

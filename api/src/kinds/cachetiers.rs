@@ -1,4 +1,4 @@
-//! ① The storage tiers of a CacheRuntime's workers and clients.
+//! ① The storage tiers of a CacheRuntime's workers and clients, and those that data is loaded into.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,6 +6,17 @@ use serde_with::skip_serializing_none;
 
 use super::embedded::Quantity;
 use super::runtime::sum;
+
+/// The tier that data is loaded into.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum LoadTier {
+    /// Into the cache's tiers.
+    #[default]
+    Disk,
+    /// Also into the machine's page cache.
+    PageCache,
+}
 
 /// A component's storage tiers, fastest first.
 #[skip_serializing_none]

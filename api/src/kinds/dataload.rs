@@ -6,7 +6,9 @@ use fluvial_base::manifest::RelativePath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cachetiers::LoadTier;
 use super::datamigrate::DatasetRef;
+use super::dataset::history::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
 use super::operation::{self, Operation, OperationKind, OperationPhase, OperationStatus, Policy, Progress, RunAfter};
 use super::runtime::PodMetadata;
@@ -26,22 +28,14 @@ object!(
     DataLoadStatus
 );
 
-/// The tier that data is loaded into.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum LoadTier {
-    /// Into the cache's tiers.
-    #[default]
-    Disk,
-    /// Also into the machine's page cache.
-    PageCache,
-}
-
 /// Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataLoadSpec {
     pub dataset: DatasetRef,
+    /// The number, tag or root of a version that a Placement or mount holds. Defaults to the current version.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
     /// List the sources again before anything is loaded.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub load_metadata: bool,
@@ -137,6 +131,9 @@ pub struct DataLoadStatus {
     pub operation: OperationStatus,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<ClusterLoad>,
+    /// The number of the version that `spec.version` named at first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
     /// The dataset's `sourceChanges` that the load waits to be scanned before it begins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_changes: Option<u64>,
@@ -200,6 +197,7 @@ impl Resource for DataLoad {
             let at = spec.key("dataset").key("namespace");
             errors.invalid(&at, namespace, "must be the operation's own namespace");
         }
+        validate_reference(&self.spec.version, &spec.key("version"), errors);
         if self.spec.target.len() > MAX_TARGETS {
             let message = format!("too many items: {}, must have at most {MAX_TARGETS}", self.spec.target.len());
             errors.push(&spec.key("target"), message);
@@ -225,6 +223,7 @@ impl Resource for DataLoad {
         if let Some(old) = old {
             let fixed = [
                 ("dataset", old.spec.dataset != self.spec.dataset),
+                ("version", old.spec.version != self.spec.version),
                 ("target", old.spec.target != self.spec.target),
                 ("cluster", old.spec.cluster != self.spec.cluster),
                 ("tier", old.spec.tier != self.spec.tier),

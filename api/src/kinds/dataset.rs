@@ -198,6 +198,9 @@ pub struct DatasetStatus {
     pub versions: Vec<Version>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
+    /// The number that each Placement's `version` named at first, by `UID@REF`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub placed_versions: BTreeMap<String, u64>,
     /// Whether every file's digest is part of `root`, or only sizes and times as listed.
     pub digested: bool,
     pub total_bytes: u64,

@@ -6,6 +6,7 @@ use jiff::SignedDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::dataset::history::validate_reference;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::meta::Condition;
@@ -33,6 +34,9 @@ pub struct PlacementSpec {
     /// Paths of the dataset to cache; all if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
+    /// Fetch nothing ahead: files are cached when they are read or loaded, and may be evicted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub on_demand: bool,
     /// How long a cluster must be Unreachable before another replaces it, such as `5m`. No failover if unset. A cluster
     /// that has recovered loses its assignment only after it has been back for as long.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,6 +44,14 @@ pub struct PlacementSpec {
     /// Never evict.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pinned: bool,
+}
+
+impl PlacementSpec {
+    /// [`Self::on_demand`], which earlier Python SDKs ask for by placing a path that does not exist.
+    #[must_use]
+    pub fn is_on_demand(&self) -> bool {
+        self.on_demand || self.paths == ["/.fluvial-on-demand"]
+    }
 }
 
 /// Selects datasets in the Placement's namespace by name or label. Selects none if empty.
@@ -123,12 +135,23 @@ impl Resource for Placement {
         if self.spec.datasets.names.is_empty() && self.spec.datasets.selector.is_none() {
             errors.required(&datasets, "names or a selector");
         }
+        for (i, name) in self.spec.datasets.names.iter().enumerate().filter(|(_, name)| name.contains('@')) {
+            errors.invalid(
+                &datasets.key("names").index(i),
+                name,
+                "must be a name alone: the version goes into spec.version",
+            );
+        }
         let selectors =
             [(&self.spec.datasets.selector, datasets), (&self.spec.clusters.selector, spec.key("clusters"))];
         for (selector, at) in selectors {
             if let Some(selector) = selector {
                 selector.validate(&at.key("selector"), errors);
             }
+        }
+        validate_reference(&self.spec.version, &spec.key("version"), errors);
+        if self.spec.on_demand && (self.spec.pinned || !self.spec.paths.is_empty()) {
+            errors.push(&spec.key("onDemand"), "cannot be combined with paths or pinned, which fetch files ahead");
         }
         if self.spec.clusters.count == Some(0) {
             errors.push(&spec.key("clusters").key("count"), "must be at least 1; omit it for all matching clusters");

@@ -33,7 +33,7 @@ pub async fn candidates(
     for CacheLocation { spec, status, .. } in caches_of(objects, dataset, &root.to_string()).await? {
         let status = status.unwrap_or_default();
         if CachePhase::parse(&status.phase) != Some(CachePhase::Failed) {
-            caches.insert(spec.cluster, status.cached_bytes);
+            caches.insert(spec.cluster, status.cached_bytes_of(&root.to_string()).unwrap_or_default());
         }
     }
     let clusters = objects.list::<Cluster>(Consistency::Stale).await?;

@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::objects::{ObjectError, Stored};
-use fluvial_model::dataset_controller::{self, Inputs, Plan};
+use fluvial_model::dataset_controller::{self, Inputs, JobInput, Plan};
+use fluvial_model::desired::Work;
 use fluvial_model::job::NO_DATASET;
-use fluvial_model::kinds::{CacheLocation, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement};
+use fluvial_model::kinds::{
+    CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement,
+};
 use fluvial_model::placement::Decision;
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
@@ -204,9 +207,22 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         syncs: &syncs,
         active: &active,
         mounts: &mounts,
+        jobs: &job_inputs(informer, name, dataset),
         runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
         now: context.clock.now(),
     })
+}
+
+fn job_inputs<'a>(informer: &'a InformerCache, name: &DatasetName, dataset: &Dataset) -> Vec<JobInput<'a>> {
+    let mut found = Vec::new();
+    for job in informer.operations.unfinished_on::<DataProcess>(name) {
+        let has_pinned_pods = |work: &Work| matches!(work.underlying(), Work::Process(work) if work.directory.is_empty() && !work.versions.is_empty());
+        let pods_in = informer.work_of(&job.metadata.uid).find(|it| has_pinned_pods(it.work)).map(|it| it.cluster);
+        let inputs =
+            job.status.iter().flat_map(|status| &status.inputs).filter(|input| input.uid == dataset.metadata.uid);
+        found.extend(inputs.map(|input| JobInput { version: input.version, pods_in }));
+    }
+    found
 }
 
 pub(super) fn mounts_of<'a>(

@@ -97,6 +97,7 @@ impl Bed {
             dataset: DatasetKey { namespace: "default".into(), name: name.into(), uid: format!("uid-{name}") },
             root,
             sources: vec![OpenMount { path: RelativePath::root(), backend: Location::new(uri).open().expect(WORKS) }],
+            aliases: Vec::new(),
             sources_may_change: false,
             paths: Vec::new(),
             pinned: false,

@@ -24,6 +24,8 @@ pub struct CacheRequest {
     pub dataset: DatasetKey,
     /// The version. Its manifest blocks must be available locally.
     pub root: Root,
+    /// The roots of the version's other manifests, by which its files may be opened too.
+    pub aliases: Vec<Root>,
     /// Where the bytes are.
     pub sources: Vec<OpenMount>,
     /// Whether files there may change although the version has digests. A digest is checked only when a file is complete,
@@ -154,7 +156,7 @@ pub enum EngineError {
         source: Box<TransferError>,
     },
     /// No source is mounted above a path of the version.
-    #[error("load {dataset}: {path:?} is not under any source path")]
+    #[error("load {dataset}: {path:?} is not under any source path that this cluster reaches")]
     NoSource {
         /// The dataset.
         dataset: String,
@@ -259,6 +261,15 @@ impl EngineError {
         }
     }
 
+    /// Whether the sources did not supply a file as its version has it.
+    #[must_use]
+    pub fn is_unreadable_source(&self) -> bool {
+        matches!(
+            self,
+            Self::Source { .. } | Self::NoSource { .. } | Self::DigestMismatch { .. } | Self::SourceDiffers { .. }
+        )
+    }
+
     /// Whether the cause is a full disk.
     pub(crate) fn is_full(&self) -> bool {
         match self {
@@ -284,7 +295,21 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the version's manifest blocks are missing, or a write fails.
-    async fn prepare(&self, request: &CacheRequest) -> Result<(), EngineError>;
+    async fn prepare(&self, request: &CacheRequest) -> Result<(), EngineError> {
+        self.prepare_versions(request, &[], &[]).await
+    }
+
+    /// As [`Engine::prepare`], and holds `others` of the same dataset beside it. Versions share their equal files. A further
+    /// request for one root only adds aliases, and sources to fall back on. Prepared versions that are `mounted` stay too.
+    ///
+    /// # Errors
+    /// As [`Engine::prepare`].
+    async fn prepare_versions(
+        &self,
+        request: &CacheRequest,
+        others: &[CacheRequest],
+        mounted: &[Root],
+    ) -> Result<(), EngineError>;
 
     /// Fetches the missing files of a prepared dataset. A permanent error for one file is returned after the others are
     /// fetched; a transient error ends the call.

@@ -35,11 +35,13 @@ mod partial;
 mod pattern_prefetch;
 mod prefetch;
 mod provenance;
+mod ranges;
 mod serve;
 pub mod share;
 mod state;
 mod store;
 mod uncached;
+mod versions;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,7 +49,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_base::cache::{CachePhase, CacheReport, NodeUsage};
+use fluvial_base::cache::{CacheReport, NodeUsage};
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_transfer::BlockStore;
 use tokio::sync::{Semaphore, watch};
@@ -202,18 +204,15 @@ impl Engine for NodeCache {
         "nodecache"
     }
 
-    async fn prepare(&self, request: &CacheRequest) -> Result<(), EngineError> {
-        let request = request.clone();
+    async fn prepare_versions(
+        &self,
+        request: &CacheRequest,
+        others: &[CacheRequest],
+        mounted: &[Root],
+    ) -> Result<(), EngineError> {
+        let (request, others, mounted) = (request.clone(), others.to_vec(), mounted.to_vec());
         maintenance::begin(&self.shared);
-        self.blocking("prepare", move |shared| {
-            let mut inner = shared.store.lock();
-            let dropped = inner.index.prepare(&request, &shared.blocks.getter())?;
-            shared.fetch.mounts().insert(request.dataset.uid.clone(), context::Sources::of(&request));
-            shared.store.remove(&mut inner, &dropped)?;
-            inner.discard_unused(&shared.store)?;
-            shared.orders.prepared(&request.dataset.uid, &inner.index)
-        })
-        .await
+        self.blocking("prepare", move |shared| versions::prepare(shared, &request, &others, &mounted)).await
     }
 
     async fn load(&self, request: &CacheRequest) -> Result<Loaded, EngineError> {
@@ -247,32 +246,7 @@ impl Engine for NodeCache {
 
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {
         let uid = uid.to_owned();
-        self.blocking("status", move |shared| {
-            let partial_files = shared.partials.present_bytes();
-            let (held, partial) = {
-                let inner = shared.store.lock();
-                (store::totals(&inner, &uid, partial_files)?, inner.partial.contains_key(&uid))
-            };
-            let Some(held) = held else { return Ok(None) };
-            let complete = held.cached_files == held.total_files;
-            let phase = match (complete, held.on_demand, partial) {
-                (true, ..) => CachePhase::Ready,
-                (false, true, _) => CachePhase::OnDemand,
-                (false, false, true) => CachePhase::Partial,
-                (false, false, false) => CachePhase::Filling,
-            };
-            Ok(Some(CacheReport {
-                phase,
-                cached_bytes: held.cached_bytes,
-                total_bytes: held.total_bytes,
-                cached_files: held.cached_files,
-                total_files: held.total_files,
-                nodes: vec![NodeUsage { media: shared.store.media_of(&held.by_tier), ..shared.node.clone() }],
-                root: held.root,
-                ..CacheReport::default()
-            }))
-        })
-        .await
+        self.blocking("status", move |shared| versions::status(shared, &uid)).await
     }
 
     async fn usage(&self) -> Result<Vec<NodeUsage>, EngineError> {
@@ -292,17 +266,7 @@ impl Engine for NodeCache {
 
     async fn evict(&self, uid: &str) -> Result<(), EngineError> {
         let uid = uid.to_owned();
-        self.blocking("evict", move |shared| {
-            shared.fetch.mounts().remove(&uid);
-            pattern_prefetch::write(shared)?;
-            pattern_prefetch::forget(shared, &uid);
-            let mut inner = shared.store.lock();
-            inner.partial.remove(&uid);
-            let dropped = inner.index.evict(&uid)?;
-            shared.store.remove(&mut inner, &dropped)?;
-            inner.discard_unused(&shared.store)
-        })
-        .await
+        self.blocking("evict", move |shared| versions::evict(shared, &uid)).await
     }
 
     async fn stop(&self) {

@@ -106,6 +106,8 @@ pub struct SlotState {
     pub mode: Option<Mode>,
     /// A token that changes whenever data may have been written.
     pub written: String,
+    /// The first file that its sources did not supply, and why.
+    pub unreadable: String,
     /// The last hold that the process has confirmed.
     pub held: Option<String>,
     /// Set once the mount is gone or has failed: the error message, or empty after a clean unmount.
@@ -183,6 +185,12 @@ impl Slot {
     #[must_use]
     pub fn recent_roots(&self) -> Vec<Root> {
         wire::newest(&self.versions.borrow()).iter().map(|version| version.root).collect()
+    }
+
+    /// What a read-only mount shows now.
+    #[must_use]
+    pub fn shown(&self) -> Option<MountContent> {
+        self.versions.borrow().last().map(|version| MountContent::Version(version.root, version.top_mode))
     }
 
     /// Requests an unmount.
@@ -427,6 +435,9 @@ impl Connection {
         };
         if let Err(error) = answered {
             let message = chain(&error);
+            if error.is_unreadable_source() && self.slot.state.borrow().unreadable.is_empty() {
+                self.slot.state.send_modify(|state| state.unreadable.clone_from(&message));
+            }
             let failure = Failure { errno: errno(&error), message };
             self.answer(FromAgent::Failed { request, failure }, None).await;
         }

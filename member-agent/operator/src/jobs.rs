@@ -14,11 +14,13 @@ use crate::dataset::{MANAGED_BY, MANAGER};
 
 /// The pod label with the uid of the hub's DataProcess, if the hub started it.
 pub const OPERATION: &str = "fluvial.io/operation";
+/// The annotation with [`ProcessWork::versions`](fluvial_model::desired::ProcessWork::versions), as JSON.
+pub const VERSIONS: &str = "fluvial.io/versions";
 /// The annotation that holds the script, and its file in the container.
 const SCRIPT: &str = "fluvial.io/script";
 const SCRIPTS: &str = "/fluid-scripts";
 const SCRIPT_FILE: &str = "preprocess.sh";
-const DATASET_VOLUME: &str = "fluvial-dataset";
+pub(crate) const DATASET_VOLUME: &str = "fluvial-dataset";
 const SCRIPT_VOLUME: &str = "fluvial-script";
 /// Kubernetes' default termination message path.
 const TERMINATION_LOG: &str = "/dev/termination-log";

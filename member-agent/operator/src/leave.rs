@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::informer::resource;
 use crate::owners::set_owner;
 use crate::service::Service;
+use crate::version_claims::VERSION_CLAIM;
 use crate::{claims, webhook};
 
 /// What is left after a cleanup pass.
@@ -95,7 +96,7 @@ async fn forget_kind(client: &Client, info: &KindInfo, clear_status: bool) -> Re
             delete(&exporters, &claims::exporter_name(&name), "delete the Deployment for the claims of a Dataset")
                 .await?;
         }
-        if object.labels().contains_key(FROM_HUB) {
+        if object.labels().contains_key(FROM_HUB) || object.labels().contains_key(VERSION_CLAIM) {
             delete(&of, &name, "delete an object created by the hub").await?;
         } else if clear_status && object.data.get("status").is_some() {
             let cleared =

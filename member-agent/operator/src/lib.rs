@@ -36,6 +36,7 @@ mod processes;
 pub mod runtime;
 mod service;
 pub mod shared;
+mod version_claims;
 pub mod webhook;
 
 use std::collections::BTreeSet;
@@ -197,6 +198,7 @@ async fn run_controllers(
                 let (nodes, of_nodes) = informer::nodes(&client);
                 tokio::join!(
                     machines::follow(context.clone(), nodes.clone(), of_nodes),
+                    version_claims::keep(context.clone()),
                     owners::report_unused_runtimes(context.clone()),
                     place_pods(context, nodes, webhook)
                 );

@@ -3,6 +3,7 @@
 //! Invariants: a process has one Job, suspended while the process is paused; if the Job is deleted, the process fails
 //! and is not rerun; a finished process never changes.
 
+mod pinned;
 mod recurring;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams
 use kube::runtime::controller::{Action, Config, Controller};
 use serde_json::json;
 
+use self::pinned::Blocked;
 use crate::context::{CONCURRENCY, Context, RETRY, apply_params, now, waits};
 use crate::dataset::FROM_HUB;
 use crate::error::Error;
@@ -131,7 +133,15 @@ impl Context {
             status.wait(format!("waiting until Dataset \"{dataset}\" in this namespace is bound"));
             return Ok(RETRY.min(POLL_INTERVAL * 2));
         };
-        let made = jobs.patch(&name, &apply_params(), &Patch::Apply(job(process, &claim))).await;
+        let mut job = job(process, &claim);
+        if let Err(blocked) = self.pin_volumes(process, &mut job) {
+            match blocked {
+                Blocked::Waits(message) => status.wait(message),
+                Blocked::Fails((reason, message)) => status.finish(Failed, reason, &message, now()),
+            }
+            return Ok(POLL_INTERVAL);
+        }
+        let made = jobs.patch(&name, &apply_params(), &Patch::Apply(job)).await;
         match made {
             Ok(_) => {
                 status.begin("", format!("by Job {name}"), now());

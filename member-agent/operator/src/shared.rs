@@ -1,11 +1,14 @@
 //! ⑤ Dataset references: `dataset://NAMESPACE/NAME` as the only mount shows that Dataset's contents, from the
-//! same cache.
+//! same cache. With `@REF` it shows a version that is placed in the cluster.
 //!
 //! Invariants: another namespace sees a Dataset only if it is shared with it ([`SHARED_WITH`]); unsharing takes effect
 //! for new pods at once. Such Datasets are not registered with the hub.
 
 use std::time::Duration;
 
+use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts};
+use fluvial_model::desired::PinnedVersion;
+use fluvial_model::kinds::dataset::history::{reference_problem, split_reference};
 use fluvial_model::kinds::{Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{ConditionStatus, set_condition};
 use fluvial_model::registration::{SHARED_WITH, is_shared_with};
@@ -38,7 +41,11 @@ pub fn refers_to(dataset: &Dataset) -> Option<Result<NamespacedName, Refused>> {
     if mounts.len() > 1 {
         return wrong("must be the only mount");
     }
-    match point.trim_end_matches('/').split_once('/') {
+    let (named, version) = split_reference(point.trim_end_matches('/'));
+    if let Some(problem) = version.and_then(reference_problem) {
+        return wrong(&format!("names no version: a number, tag or root {problem}"));
+    }
+    match named.split_once('/') {
         Some((_, name)) if name.contains('/') => {
             wrong("must name a whole Dataset: pods can read part of it with `subPath` in their volumeMounts")
         }
@@ -47,6 +54,11 @@ pub fn refers_to(dataset: &Dataset) -> Option<Result<NamespacedName, Refused>> {
         }
         _ => wrong("must be dataset://NAMESPACE/NAME"),
     }
+}
+
+/// What follows the `@` in a reference.
+fn version_of(dataset: &Dataset) -> Option<&str> {
+    split_reference(dataset.spec.mounts.first()?.mount_point.trim_end_matches('/')).1
 }
 
 /// Whether a Dataset in `namespace` may reference `source`.
@@ -166,6 +178,13 @@ impl Context {
         let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
             let status = source_status(source.as_ref(), of, &meta.namespace)?;
             let known_as = self.hub_name_of(&of.0, &of.1).ok_or_else(|| not_bound(of))?;
+            let (status, known_as) = match version_of(dataset) {
+                Some(version) => (
+                    self.version_status(status, &(of.0.clone(), known_as.clone()), version),
+                    format!("{known_as}@{version}"),
+                ),
+                None => (Ok(status.clone()), known_as),
+            };
             // The kubelet treats two volumes with the same handle as one, so a pod with both never starts.
             Ok((status, format!("{}/{known_as}#{}/{}", of.0, meta.namespace, meta.name)))
         });
@@ -174,7 +193,8 @@ impl Context {
             Ok((_, handle)) => self.serve(dataset, handle).await?,
             Err(_) => self.unbind(dataset).await.map(|()| Binding::Terminating)?,
         };
-        let status = status(dataset, shown.map(|(status, _)| status), &binding, now());
+        let shown = shown.and_then(|(status, _)| status);
+        let status = status(dataset, shown.as_ref().map_err(Clone::clone), &binding, now());
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
         }
@@ -183,6 +203,38 @@ impl Context {
                 .await;
         }
         Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
+    }
+
+    /// The status of a version of the dataset with this hub name. The claim stays without one, but new pods cannot mount it.
+    fn version_status(
+        &self,
+        source: &DatasetStatus,
+        on_hub: &NamespacedName,
+        reference: &str,
+    ) -> Result<DatasetStatus, Refused> {
+        let version = self.placed_version(on_hub, reference)?;
+        let states = self.dataset_states();
+        let held = states.get(on_hub).and_then(|state| state.cache_report.as_ref()?.of_root(&version.root));
+        let mut status = DatasetStatus {
+            root: Some(version.root),
+            files: held.map_or(0, |held| held.total_files),
+            total_bytes: held.map_or(0, |held| held.total_bytes),
+            cache_states: cache_states(held.map(|held| cache_status(held, now())).iter()),
+            // It does not depend on the scans of the source.
+            conditions: Vec::new(),
+            ..source.clone()
+        };
+        derive_size_texts(&mut status);
+        Ok(status)
+    }
+
+    /// A version that pods may mount, of the dataset with this hub name.
+    pub(crate) fn placed_version(&self, on_hub: &NamespacedName, reference: &str) -> Result<PinnedVersion, Refused> {
+        let version =
+            self.dataset_states().get(on_hub).and_then(|state| state.cache.as_ref()?.version(reference).cloned());
+        let message =
+            || format!("{}@{reference} is not in this cluster: create a Placement for it on the hub", on_hub.1);
+        version.ok_or_else(|| ("VersionNotPlaced", message()))
     }
 
     /// Records a reference and, if it changed, enqueues the source, whose status lists its references.

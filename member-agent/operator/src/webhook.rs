@@ -166,8 +166,10 @@ impl Webhook {
                     usage.media.iter().map(|m| m.cached_bytes).sum::<u64>();
             }
             let (start, end, word) = REQUIRED;
-            let asks = pod.pointer("/metadata/labels").and_then(|labels| labels.get(format!("{start}{name}{end}")));
-            let required = asks.is_some_and(|asks| asks == word);
+            // A job's claim may have been replaced by that of a version.
+            let required = [name, dataset.as_str()]
+                .iter()
+                .any(|name| pod["metadata"]["labels"][format!("{start}{name}{end}")] == word);
             Some(Data { name: name.to_owned(), bytes: held.total_bytes, held: nodes, required })
         };
         datasets.iter().copied().filter_map(read).collect()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_model::desired::{CacheWork, Work};
+use fluvial_model::desired::{CacheWork, PinnedVersion, Work};
 use fluvial_model::features;
 use fluvial_model::liveness::UNREACHABLE_AFTER;
 use fluvial_model::manifest::BlockHash;
@@ -489,7 +489,15 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     match &assignment.work {
         Work::Cache(cache) if cache.dataset.uid == uid => {
             let replicas = cache.replicas.filter(|replicas| *replicas > 0);
+            let without_sources = |version: &PinnedVersion| PinnedVersion {
+                sources: Vec::new(),
+                through_nodes: true,
+                paths: Vec::new(),
+                on_demand: true,
+                ..version.clone()
+            };
             let own = CacheWork {
+                versions: cache.versions.iter().map(without_sources).collect(),
                 sources: Vec::new(),
                 paths: Vec::new(),
                 pinned: false,

@@ -5,17 +5,20 @@ use std::time::Duration;
 use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use fluvial_model::desired::{CacheWork, DatasetKey, LoadWork, Work};
 use fluvial_model::kinds;
-use fluvial_model::manifest::lookup;
-use fluvial_model::report::{LoadPhase, LoadReport, Problem, Report};
+use fluvial_model::manifest::{RelativePath, links, lookup};
+use fluvial_model::report::{CachePhase, LoadPhase, LoadReport, Problem, Report};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::report::WorkError;
 use super::work::{WorkContext, ticker};
-use crate::locate;
+use crate::{blocks, locate};
 
 /// Poll interval while waiting for the cache to get the version. The hub either assigns both or unassigns the load.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long the end of a load waits for the hub to store the cache's figures.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl WorkContext {
     /// Runs this node's part of a load, waiting until the node is one of the dataset's workers.
@@ -47,12 +50,19 @@ impl WorkContext {
         work: &LoadWork,
         quota: Option<u64>,
     ) -> Result<Report, WorkError> {
-        let request = PrefetchRequest {
+        let mut request = PrefetchRequest {
             uid: work.dataset.uid.clone(),
             root: work.root.parse()?,
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             page_cache: work.page_cache,
             most_bytes: quota,
+        };
+        // An external engine has a namespace of its own, which the version may not describe.
+        let is_native = self.cache_of(&work.dataset)?.is_none_or(|cache| cache.external.is_none());
+        let missing_target = if is_native && !work.paths.is_empty() {
+            self.follow_links(&work.dataset.name, &mut request).await?
+        } else {
+            None
         };
         let progress = watch::Sender::new(PrefetchProgress::default());
         let changes = progress.subscribe();
@@ -97,23 +107,48 @@ impl WorkContext {
             last.phase = LoadPhase::Failed;
             last.problem = Some(Problem { reason: "NoSpace".to_owned(), message, retrying: false });
         }
-        // An external engine has a namespace of its own, which the version may not describe.
-        if self.cache_of(&work.dataset)?.is_none_or(|cache| cache.external.is_none())
-            && let Some(problem) = self.missing_target(&request).await
-        {
+        if is_native {
+            self.report_cache(&work.dataset).await?;
+        }
+        if let Some(problem) = missing_target {
             (last.phase, last.problem) = (LoadPhase::Failed, Some(problem));
         }
         Ok(Report::Load(last))
     }
 
-    /// Returns a problem if the load names a path that is not in its version.
-    async fn missing_target(&self, request: &PrefetchRequest) -> Option<Problem> {
+    /// Adds the targets of links to the request's paths. Returns a problem if one is not in the version.
+    async fn follow_links(&self, dataset: &str, request: &mut PrefetchRequest) -> Result<Option<Problem>, WorkError> {
         let (blocks, root, paths) = (self.blocks.clone(), request.root, request.paths.clone());
-        let find = move || paths.into_iter().find(|path| lookup(root, path, &blocks.getter()) == Ok(None));
-        let path = fluvial_seams::spawn_blocking(find).await.ok()??;
-        let message =
-            format!("the dataset has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");
-        Some(Problem { reason: "TargetNotFound".to_owned(), message, retrying: false })
+        blocks::pull(&self.link, &blocks, root).await?;
+        let find = move || {
+            let get = blocks.getter();
+            let is_missing = |path: &&RelativePath| {
+                lookup(root, path, &get) == Ok(None) && links::resolve(root, path, &get) == Ok(None)
+            };
+            (links::reachable(root, &paths, &get), paths.iter().find(is_missing).cloned())
+        };
+        let (reachable, missing) = fluvial_seams::spawn_blocking(find).await.map_err(|_| WorkError::Cancelled)?;
+        request.paths.extend(reachable.map_err(|error| WorkError::new("Internal", &error, true))?);
+        Ok(missing.map(|path| {
+            let message = format!("dataset \"{dataset}\" has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");
+            Problem { reason: "TargetNotFound".to_owned(), message, retrying: false }
+        }))
+    }
+
+    /// Reports what a healthy cache holds now, so that whoever sees the end of a load also sees its effect.
+    async fn report_cache(&self, dataset: &DatasetKey) -> Result<(), WorkError> {
+        let id = dataset.cache_id();
+        let Some(last) = self.ledger.last_report(&id) else { return Ok(()) };
+        if matches!(last.report, Report::Cache(cache) if cache.problem.is_none() && cache.phase >= CachePhase::OnDemand)
+            && let Some(held) = self.cache_status(&dataset.uid).await?
+        {
+            self.publish(&id, last.generation, Report::Cache(held)).await?;
+        }
+        let deadline = Instant::now() + REPORT_TIMEOUT;
+        while self.ledger.is_unsent(&id) && Instant::now() < deadline {
+            tokio::time::sleep(REPORT_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Returns the load's cache work from the ledger. It may not have started, since both are assigned together.

@@ -254,6 +254,7 @@ pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
         without_passthrough,
         writable: state.slot.mode == Some(Mode::ReadWrite),
         written: state.slot.written.clone(),
+        unreadable: state.slot.unreadable.clone(),
         held: state.slot.held.clone(),
         problem,
     }

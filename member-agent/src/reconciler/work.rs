@@ -8,6 +8,7 @@
 mod adopted;
 mod backup;
 mod cache;
+mod cache_versions;
 mod context;
 mod engine;
 mod engine_cache;
@@ -242,7 +243,7 @@ impl WorkContext {
                 })
             }
             Work::Cache(cache) => {
-                let held = self.engine.status(&cache.dataset.uid).await.ok().flatten();
+                let held = self.cache_status(&cache.dataset.uid).await.ok().flatten();
                 let held = held.unwrap_or_else(|| CacheReport { root: cache.root.clone(), ..CacheReport::default() });
                 let phase = if problem.retrying { CachePhase::Filling } else { CachePhase::Failed };
                 Report::Cache(CacheReport { phase, problem: Some(problem), ..held })
@@ -369,6 +370,7 @@ impl WorkContext {
         match assignment.work.underlying() {
             Work::Cache(work) => {
                 self.engine.evict(&work.dataset.uid).await?;
+                self.version_problems().remove(&work.dataset.uid);
                 self.env.workers.forget(&work.dataset.uid);
             }
             Work::Migrate(work) | Work::Restore(RestoreWork { copy: work, .. }) => {
@@ -416,10 +418,7 @@ impl WorkContext {
 fn is_polled(work: &Work, problem: &Problem) -> bool {
     match work {
         Work::Scan(_) => true,
-        // Not after a corrupt download, which each attempt would pay for again.
-        Work::Cache(cache) if cache.external.is_none() && !cache.adopted => {
-            ["NotFound", "AccessDenied", "NoSpace"].contains(&problem.reason.as_str())
-        }
+        Work::Cache(cache) if cache.external.is_none() && !cache.adopted => cache_versions::may_pass(problem),
         _ => false,
     }
 }

@@ -1,6 +1,6 @@
 //! ⑥ What a volume reads from.
 
-use fluvial_model::desired::{CacheWork, Endpoint};
+use fluvial_model::desired::{CacheWork, Endpoint, PinnedVersion};
 use fluvial_model::engines::{self, Access};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,11 @@ pub(super) enum Backing {
 }
 
 impl Backing {
+    /// Only the native cache knows versions.
+    pub(super) fn of_version(version: &PinnedVersion) -> Self {
+        if version.sources.iter().any(|source| source.uri.is_engine()) { Self::Cached } else { Self::Native }
+    }
+
     pub(super) fn of(work: &CacheWork, writable: bool) -> Self {
         let has_engine = |endpoints: &[Endpoint]| endpoints.iter().any(|endpoint| endpoint.uri.is_engine());
         match work.external.as_ref().and_then(|external| engines::definition(&external.engine)) {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use fluvial_model::manifest::Root;
 use tokio::sync::watch;
 
-/// Version and status of running loads, by dataset uid. Finished loads are not kept, because their data may be evicted
+/// The status of running loads, by dataset uid and root. Finished loads are not kept, because their data may be evicted
 /// before the next pod starts.
-pub(super) type Loads = BTreeMap<String, (Root, watch::Receiver<LoadProgress>)>;
+pub(super) type Loads = BTreeMap<(String, Root), watch::Receiver<LoadProgress>>;
 
 /// The progress of a pre-start load.
 #[derive(Debug, Clone, Default)]

@@ -27,19 +27,16 @@ impl Volumes {
     ///
     /// # Errors
     /// If it is not loaded by `until`. Loading continues.
-    pub(super) async fn until_loaded(&self, dataset: &DatasetKey, until: Instant) -> Result<(), Error> {
+    pub(super) async fn until_loaded(
+        &self,
+        dataset: &DatasetKey,
+        pinned: Option<Root>,
+        until: Instant,
+    ) -> Result<(), Error> {
         let Some((root, tier)) = self.preload_target(dataset) else { return Ok(()) };
-        let mut state = {
-            let mut loads = self.loads();
-            match loads.get(&dataset.uid) {
-                Some((known, state)) if *known == root => state.clone(),
-                _ => {
-                    let state = self.begin(dataset.clone(), root, tier);
-                    loads.insert(dataset.uid.clone(), (root, state.clone()));
-                    state
-                }
-            }
-        };
+        let root = pinned.unwrap_or(root);
+        let begin = || self.begin(dataset.clone(), root, tier);
+        let mut state = self.loads().entry((dataset.uid.clone(), root)).or_insert_with(begin).clone();
         if let Ok(over) = tokio::time::timeout_at(until, state.wait_for(|state| state.over)).await {
             return over.map(drop).map_err(|_| Error::Ending);
         }
@@ -105,12 +102,7 @@ impl Volumes {
         if let Some(why) = left_out {
             tracing::warn!(dataset = dataset.name, "pods are starting before the dataset is fully loaded: {why}");
         }
-        {
-            let mut loads = self.loads();
-            if loads.get(&dataset.uid).is_some_and(|(of, _)| *of == root) {
-                loads.remove(&dataset.uid);
-            }
-        }
+        self.loads().remove(&(dataset.uid, root));
         updates.send_modify(|state| state.over = true);
     }
 }

@@ -31,9 +31,19 @@ pub struct Inputs<'a> {
     pub active: &'a [&'a str],
     /// The mounts of the dataset.
     pub mounts: &'a [&'a DatasetMount],
+    /// The versions that unfinished jobs read.
+    pub jobs: &'a [JobInput<'a>],
     /// The runtimes of the same name on the hub, in order of precedence.
     pub runtimes: &'a [&'a Runtime],
     pub now: Timestamp,
+}
+
+/// A version that a job reads.
+#[derive(Debug, Clone, Copy)]
+pub struct JobInput<'a> {
+    pub version: u64,
+    /// The cluster whose pods mount it. On a host, the job has a DatasetMount.
+    pub pods_in: Option<&'a str>,
 }
 
 /// The desired state after this reconcile.
@@ -76,7 +86,7 @@ pub(super) fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Opt
 }
 
 /// The node selection and per-node quota from a dataset's runtime.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Limits {
     pub(super) replicas: Option<u32>,
     pub(super) worker_nodes: Option<WorkerNodes>,

@@ -2,9 +2,10 @@
 
 use super::context::{Inputs, Plan, WorkById, key, report};
 use super::mountable::{can_mount, is_of_earlier_dataset, live, takes_precedence};
+use super::pins::{self, Pins};
 use super::runtimes;
 use super::writes::{self, Refusal};
-use crate::desired::{DatasetKey, MountWork, PausedWork, Work};
+use crate::desired::{DatasetKey, Endpoint, MountWork, PausedWork, Work};
 use crate::engines::Access;
 use crate::features;
 use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetMountStatus};
@@ -13,7 +14,7 @@ use crate::route;
 use crate::uri::{Uri, redacted};
 
 /// Assigns each live mount with its version, and computes the status of every mount.
-pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
     let mut dataset = inputs.dataset.clone();
     dataset.status = Some(next.status.clone());
     let sources = route::sources(&dataset, inputs.storages);
@@ -46,6 +47,19 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                 "mount \"{}\" already uses this directory",
                 earlier.map(|other| other.metadata.name.as_str()).unwrap_or_default()
             )),
+            _ if !mount.spec.version.is_empty() => match pins.mounts.get(mount.metadata.name.as_str()) {
+                None => waits("it is being deleted".to_owned()),
+                Some(Err(Refusal::Waits(message))) => waits(message.clone()),
+                Some(Err(Refusal::Fails(message))) => fails(message.clone()),
+                Some(Ok(pin)) => {
+                    let root = pins::mounted_root(mount, pin);
+                    let work =
+                        Work::Mount(MountWork { pinned: true, ..read_only(inputs, next, mount, root, &pin.sources) });
+                    let reported = assign(inputs, next, mount, work, &mut status);
+                    (status.version, status.root) = (Some(pin.number), Some(root.clone()));
+                    reported
+                }
+            },
             _ if (targets.is_some() || (next.status.root.is_some() && source.is_none()))
                 && let Some(advice) = missing_engine(inputs, next, cluster) =>
             {
@@ -63,6 +77,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                         node: mount.spec.node.clone(),
                         write_targets: targets.endpoints,
                         read_only_paths: targets.read_only_paths,
+                        pinned: false,
                         top_mode: None,
                         cache_features: Vec::new(),
                         hold: next.status.write_hold.as_ref().filter(|_| engine.is_none()).map(|hold| hold.id.clone()),
@@ -75,23 +90,34 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                 fails("the cluster can reach neither the dataset's sources nor a copy in a Storage".to_owned())
             }
             (_, Some(root), Some(source)) => {
-                let work = Work::Mount(MountWork {
-                    dataset: key(&dataset),
-                    mount: mount.metadata.uid.clone(),
-                    root: source.root.clone().unwrap_or_else(|| root.clone()),
-                    directory: mount.spec.directory.clone(),
-                    node: mount.spec.node.clone(),
-                    write_targets: Vec::new(),
-                    read_only_paths: Vec::new(),
-                    top_mode: next.status.top_mode,
-                    cache_features: features::needed_to_read(&source.endpoints),
-                    hold: None,
-                });
+                let work = Work::Mount(read_only(
+                    inputs,
+                    next,
+                    mount,
+                    source.root.as_ref().unwrap_or(root),
+                    &source.endpoints,
+                ));
                 assign(inputs, next, mount, work, &mut status)
             }
         };
         (status.phase, status.message) = current;
         next.mounts.insert(mount.metadata.name.clone(), status);
+    }
+}
+
+fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str, sources: &[Endpoint]) -> MountWork {
+    MountWork {
+        dataset: key(inputs.dataset),
+        mount: mount.metadata.uid.clone(),
+        root: root.to_owned(),
+        directory: mount.spec.directory.clone(),
+        node: mount.spec.node.clone(),
+        write_targets: Vec::new(),
+        read_only_paths: Vec::new(),
+        pinned: false,
+        top_mode: next.status.top_mode,
+        cache_features: features::needed_to_read(sources),
+        hold: None,
     }
 }
 
@@ -127,6 +153,7 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster) -> Option<Work> {
         node: mount.spec.node.clone(),
         write_targets: Vec::new(),
         read_only_paths: Vec::new(),
+        pinned: false,
         top_mode: None,
         cache_features: Vec::new(),
         hold: None,
@@ -163,6 +190,9 @@ fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'
 
 fn reported(status: &mut DatasetMountStatus, reported: MountReport) -> (DatasetMountPhase, String) {
     status.root = Some(reported.root).filter(|root| !root.is_empty());
+    if status.version.is_some() && status.unreadable.is_empty() {
+        status.unreadable = reported.unreadable;
+    }
     status.process = reported.process;
     status.mode = match (reported.mounted, reported.passthrough) {
         (false, _) => String::new(),

@@ -215,6 +215,7 @@ mod tests {
             storages: &BTreeMap::new(),
             clusters: &["a", "b", "c"].map(cluster).into(),
             placements: &[],
+            jobs: &[],
             reports: &BTreeMap::new(),
             migrations: &[],
             mounts: &mounts.iter().collect::<Vec<_>>(),

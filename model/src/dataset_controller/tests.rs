@@ -1,8 +1,12 @@
 //! Tests of the dataset controller, from the first scan to the removal of homes.
 
 mod mounts;
+mod pins;
 mod source_filters;
 
+use jiff::Timestamp;
+
+use super::context::Limits;
 use super::*;
 use crate::desired::WorkerNodes;
 use crate::kinds::dataset::CacheableNodes;
@@ -13,10 +17,10 @@ use crate::kinds::{
     BoundRuntime, ClusterSpec, ClusterStatus, DatasetMountPhase, DatasetMountSpec, Mount, PlacementSpec,
     SecretKeySelector, StorageSpec,
 };
-use crate::kinds::{DatasetMount, DatasetSpec, Placement, Storage};
+use crate::kinds::{Dataset, DatasetMount, DatasetSpec, Placement, Storage};
 use crate::placement::Decision;
 use crate::report::StoredReport;
-use crate::report::{MountReport, Problem, RemoveReport, Totals, Version};
+use crate::report::{CacheReport, MountReport, Problem, RemoveReport, Totals, Version};
 use crate::resource::Resource as _;
 
 fn dataset(uri: &str) -> Dataset {
@@ -77,6 +81,7 @@ impl World {
         let reports = self.reports.iter().map(|(named, stored)| (named.clone(), stored)).collect();
         plan(&Inputs {
             runtimes: &[],
+            jobs: &[],
             dataset: &self.dataset,
             storages: &self.storages,
             clusters: &self.clusters,

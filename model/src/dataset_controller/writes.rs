@@ -44,7 +44,9 @@ pub fn access(modes: &[String]) -> WriteAccess {
 
 /// Whether a mount is to be writable.
 pub(super) fn wants_to_write(inputs: &Inputs<'_>, mount: &DatasetMount) -> bool {
-    !mount.spec.read_only && access(&inputs.dataset.spec.access_modes) != WriteAccess::None
+    !mount.spec.read_only
+        && mount.spec.version.is_empty()
+        && access(&inputs.dataset.spec.access_modes) != WriteAccess::None
 }
 
 /// Why a mount is read-only, if it is. `engine` is the external engine that serves the dataset in the mount's cluster.
@@ -57,6 +59,8 @@ pub(super) fn read_only_reason(
     if engine.is_some_and(|(_, access)| access == Access::Socket) {
         // Clients write to the socket, not to files.
         None
+    } else if !mount.spec.version.is_empty() {
+        Some("the mount is pinned to a version".to_owned())
     } else if mount.spec.read_only {
         Some("the mount sets readOnly".to_owned())
     } else if access(&spec.access_modes) == WriteAccess::None {

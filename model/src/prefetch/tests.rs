@@ -62,6 +62,7 @@ impl World {
             clusters: &self.clusters,
             pending_scan: known.filter(|known| known.source_changes > known.listed_changes).map(|_| "a scan"),
             caches: &self.caches,
+            is_version_gone: false,
             cache_reports: &BTreeMap::new(),
             assigned: &self.assigned,
             reports: &self.reports.iter().map(|(name, report)| (name.clone(), report)).collect(),

@@ -21,8 +21,8 @@ use http::Method;
 use kube::Client;
 use serde_json::json;
 
+pub(crate) use self::common::{name_and_version, path, scanned, totals};
 use self::common::{options_secret, wait_for_scan};
-pub(crate) use self::common::{path, scanned, totals};
 pub(crate) use self::mounts::location_uri;
 use super::options::{self, Options, SplitOptions};
 use super::report;

@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use fluvial_api::kinds::{DataLoad, DataLoadSpec, DataLoadStatus, DatasetRef, LoadTarget, LoadTier, OperationPhase};
 use fluvial_api::resource::Resource as _;
 
+use super::dataset::name_and_version;
 use super::operation;
 use crate::client;
 use crate::kinds::in_path;
@@ -23,6 +24,8 @@ enum Tier {
 
 #[derive(Debug, Args)]
 pub struct Arguments {
+    /// With a number, tag or root after the @: a version that a Placement or mount holds.
+    #[arg(value_name = "DATASET[@REF]")]
     dataset: String,
     /// A file or directory of the dataset; all of it if none is given.
     #[arg(long = "path", value_name = "PATH")]
@@ -47,7 +50,7 @@ pub struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
-    let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)).await?;
+    let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
     let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
         let planned = operation::plan(&client, named, arguments.start.timeout).await?;
@@ -57,11 +60,13 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     operation::report_created(&client, named, &created, &arguments.start).await
 }
 
-fn new_operation(namespace: &str, arguments: &Arguments) -> DataLoad {
+fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
+    let (dataset, version) = name_and_version(&arguments.dataset, None)?;
     let target = |path: &String| LoadTarget { path: path.clone(), replicas: None };
     let (policy, schedule, trigger) = arguments.schedule.fields();
     let spec = DataLoadSpec {
-        dataset: DatasetRef { name: arguments.dataset.clone(), ..DatasetRef::default() },
+        dataset: DatasetRef { name: dataset.to_owned(), ..DatasetRef::default() },
+        version: version.unwrap_or_default().to_owned(),
         load_metadata: arguments.metadata,
         target: arguments.paths.iter().map(target).collect(),
         cluster: arguments.cluster.clone().unwrap_or_default(),
@@ -79,9 +84,9 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> DataLoad {
     };
     let mut operation = DataLoad::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);
     if operation.metadata.name.is_empty() {
-        operation.metadata.generate_name = format!("{}-", arguments.dataset);
+        operation.metadata.generate_name = format!("{dataset}-");
     }
-    operation
+    Ok(operation)
 }
 
 fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_api::kinds::dataset::annotations;
 use fluvial_api::kinds::{
     CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
     DatasetMountStatus,
@@ -18,8 +19,9 @@ use http::Method;
 use kube::Client;
 use tokio::time::Instant;
 
+use super::dataset::{name_and_version, scanned};
 use crate::args::{Namespace, duration};
-use crate::client::{self, JSON};
+use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
 use crate::signals::shutdown_signal;
 use crate::wait::{WaitReason, scan_problem};
@@ -36,6 +38,8 @@ const NAME_DIGITS: usize = 8;
 
 #[derive(Debug, Args)]
 pub struct Mount {
+    /// With a number, tag or root after the @, the mount is read-only and stays at that version.
+    #[arg(value_name = "DATASET[@REF]")]
     dataset: String,
     /// An empty or new directory.
     directory: PathBuf,
@@ -65,7 +69,10 @@ pub struct Unmount {
     what: String,
     #[command(flatten)]
     namespace: Namespace,
-    /// How long to wait until it is gone.
+    /// Do not wait until what was written can be read as a version of the dataset.
+    #[arg(long)]
+    no_wait: bool,
+    /// How long to wait until it is gone, and then for that version.
     #[arg(long, default_value = "1m", value_parser = duration)]
     timeout: Duration,
 }
@@ -76,24 +83,30 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
     let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
     let Some(shown) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
-    objects::check_exists::<Dataset>(&client, &namespace, &arguments.dataset).await?;
-    let here = match local_clusters(&client, &namespace, &arguments.dataset, States::Ready).await {
+    let (dataset, version) = name_and_version(&arguments.dataset, None)?;
+    objects::check_exists::<Dataset>(&client, &namespace, dataset).await?;
+    let here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
         Err(_) if arguments.cluster.is_some() => Vec::new(),
         here => here?,
     };
     let cluster = match arguments.cluster {
         Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
-        None => best_cluster(&client, &namespace, &arguments.dataset, here.clone()).await?,
+        None => best_cluster(&client, &namespace, dataset, here.clone()).await?,
     };
     if here.contains(&cluster) && arguments.node.is_none() {
         check_directory(&directory)?;
     }
-    if let Some(problem) = scan_problem(&client, &namespace, &arguments.dataset).await {
+    if let Some(problem) = scan_problem(&client, &namespace, dataset).await.filter(|_| version.is_none()) {
         eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
     }
-    let (dataset, read_only, node) = (arguments.dataset, arguments.read_only, arguments.node.unwrap_or_default());
-    let spec =
-        DatasetMountSpec { dataset, cluster, directory: shown.to_owned(), node, read_only, version: String::new() };
+    let spec = DatasetMountSpec {
+        dataset: dataset.to_owned(),
+        version: version.unwrap_or_default().to_owned(),
+        cluster,
+        directory: shown.to_owned(),
+        node: arguments.node.unwrap_or_default(),
+        read_only: arguments.read_only || version.is_some(),
+    };
     let name = name_of(&spec);
     let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
         // A shared dataset may only be mounted read-only.
@@ -115,7 +128,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         }
     };
     let remark = if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
-    output::print(&format!("{} is mounted at {shown} by {}: {}{remark}", spec.dataset, spec.cluster, status.mode))?;
+    output::print(&format!(
+        "{} is mounted at {shown} by {}: {}{remark}",
+        arguments.dataset, spec.cluster, status.mode
+    ))?;
     if is_forced_read_only {
         eprintln!("it is read-only: you are not allowed to write to this dataset");
     } else if !spec.read_only && !status.read_only_reason.is_empty() {
@@ -128,7 +144,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         tokio::select! {
             () = &mut stop => {
                 delete(&client, &namespace, &name).await?;
-                return until_gone(&directory, "", arguments.timeout).await;
+                until_gone(&directory, "", arguments.timeout).await?;
+                let mount = DatasetMount { status: Some(status), ..DatasetMount::new(&namespace, &name, spec) };
+                until_readable(&client, &mount, arguments.timeout).await;
+                return Ok(());
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {
                 // Ignore errors: the mount keeps working while the hub is unavailable.
@@ -174,7 +193,36 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
     if local {
         until_gone(Path::new(&mount.spec.directory), &mount.metadata.uid, arguments.timeout).await?;
     }
+    if !arguments.no_wait {
+        until_readable(&client, &mount, arguments.timeout).await;
+    }
     output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
+}
+
+/// Waits until what a mount may have written is in the dataset's version. The mount is gone either way, so this only warns.
+async fn until_readable(client: &Client, mount: &DatasetMount, limit: Duration) {
+    let could_write = |status: &DatasetMountStatus| {
+        status.phase == DatasetMountPhase::Mounted && status.mode == "read-write" && status.read_only_reason.is_empty()
+    };
+    if mount.status.as_ref().is_some_and(could_write)
+        && let Err(error) = Box::pin(scan_writes(client, &mount.metadata.namespace, &mount.spec.dataset, limit)).await
+    {
+        eprintln!("warning: what was written is at the sources, but may not be in a version yet: {error:#}");
+    }
+}
+
+/// Asks for a scan, since the last writes may never have been reported, and waits for it.
+async fn scan_writes(client: &Client, namespace: &str, dataset: &str, limit: Duration) -> Result<()> {
+    let status = objects::get::<Dataset>(client, namespace, dataset).await?.and_then(|dataset| dataset.status);
+    // A restored version is not replaced without cause.
+    if status.is_none_or(|status| status.scanned_root.is_none() && status.source_changes == status.listed_changes) {
+        return Ok(());
+    }
+    let request = jiff::Timestamp::now().to_string();
+    let patch = serde_json::json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
+    client::write(client, Method::PATCH, &super::dataset::path(namespace, dataset)?, Some((MERGE_PATCH, &patch)))
+        .await?;
+    scanned(client, namespace, dataset, limit, &request).await.map(drop)
 }
 
 /// A deterministic name for a dataset's mount at one directory of one machine.

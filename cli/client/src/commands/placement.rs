@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_api::kinds::{
-    CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
+    CacheLocation, CacheLocationStatus, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec,
+    PlacementStatus,
 };
 use fluvial_api::resource::Resource as _;
 use fluvial_api::selector::LabelSelector;
@@ -16,6 +17,7 @@ use http::Method;
 use kube::Client;
 use tokio::time::Instant;
 
+use super::dataset::name_and_version;
 use crate::args::{Namespace, duration};
 use crate::client::{self, Failure, JSON};
 use crate::kinds::in_path;
@@ -43,8 +45,8 @@ pub enum Command {
 #[derive(Debug, Args)]
 pub struct Create {
     name: String,
-    /// A dataset to cache; repeat it for more.
-    #[arg(long = "dataset", value_name = "NAME", required_unless_present = "dataset_selector")]
+    /// A dataset to cache; repeat it for more. With a number, tag or root after the @, the caches stay at that version.
+    #[arg(long = "dataset", value_name = "NAME[@REF]", required_unless_present = "dataset_selector")]
     datasets: Vec<String>,
     /// Datasets with these labels, such as tier=hot,team!=a.
     #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
@@ -70,6 +72,9 @@ pub struct Create {
     /// Replace a cluster that has been Unreachable this long, such as 5m. Default: never.
     #[arg(long, value_name = "DURATION")]
     failover_after: Option<String>,
+    /// Fetch nothing ahead: cache files when they are read or loaded.
+    #[arg(long, conflicts_with_all = ["paths", "pinned"])]
+    on_demand: bool,
     /// Never evict.
     #[arg(long)]
     pinned: bool,
@@ -89,9 +94,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let Command::Create(arguments) = command;
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    let (names, version) = names_and_version(&arguments.datasets)?;
     let spec = PlacementSpec {
-        version: String::new(),
-        datasets: DatasetChoice { names: arguments.datasets, selector: arguments.dataset_selector },
+        version,
+        on_demand: arguments.on_demand,
+        datasets: DatasetChoice { names, selector: arguments.dataset_selector },
         clusters: ClusterChoice {
             names: arguments.clusters,
             selector: arguments.cluster_selector,
@@ -109,6 +116,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Err(error) if !arguments.wait => eprintln!("warning: {error:#}"),
         checked => checked.context("the placement was not created")?,
     }
+    check_version(&client, &namespace, &spec).await.context("the placement was not created")?;
     let made = create(&client, &namespace, &arguments.name, spec).await?;
     let created = format!("placement.fluvial.io/{} created", made.metadata.name);
     if !arguments.wait {
@@ -136,6 +144,44 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         ))?;
     }
     Ok(())
+}
+
+/// The names in `NAME[@REF]` arguments, and the reference that they share.
+fn names_and_version(datasets: &[String]) -> Result<(Vec<String>, String)> {
+    let split: Vec<_> = datasets.iter().map(|text| name_and_version(text, None)).collect::<Result<_>>()?;
+    let version = split.first().and_then(|(_, version)| *version);
+    if split.iter().any(|(_, other)| *other != version) {
+        bail!("{} differ after the @, and a placement has one version: create one for each", datasets.join(", "));
+    }
+    Ok((split.into_iter().map(|(name, _)| name.to_owned()).collect(), version.unwrap_or_default().to_owned()))
+}
+
+/// Fails if a scanned dataset lacks the placement's version.
+async fn check_version(client: &Client, namespace: &str, spec: &PlacementSpec) -> Result<()> {
+    for name in spec.datasets.names.iter().filter(|_| !spec.version.is_empty()) {
+        if let Ok(Some(Dataset { status: Some(status), .. })) = objects::get(client, namespace, name).await
+            && !status.versions.is_empty()
+            && let Err(unknown) = status.resolve(&spec.version)
+        {
+            bail!("dataset \"{name}\" {unknown}");
+        }
+    }
+    Ok(())
+}
+
+/// What a cache says about a placement's version; `None` if it does not take the placement into account yet.
+fn status_for(status: CacheLocationStatus, placement: &Placement) -> Option<CacheLocationStatus> {
+    if placement.spec.version.is_empty() {
+        return (placement.spec.is_on_demand() || status.covers(&placement.spec.paths)).then_some(status);
+    }
+    let own = status.versions.iter().find(|version| version.placements.contains(&placement.metadata.name))?.clone();
+    Some(CacheLocationStatus {
+        phase: own.phase,
+        message: own.message,
+        cached_bytes: own.cached_bytes,
+        cached_files: own.cached_files,
+        ..status
+    })
 }
 
 /// Fails if the placement names something that does not exist, or if a selector matches nothing.
@@ -209,7 +255,7 @@ async fn cache_progress(
     path: &str,
 ) -> Result<Result<(PlacementStatus, Vec<CacheLocation>), Incomplete>> {
     let placement = Placement::from_value(&client::get(client, path, JSON).await?).context("reading the placement")?;
-    let status = placement.status.unwrap_or_default();
+    let status = placement.status.clone().unwrap_or_default();
     if status.observed_generation != placement.metadata.generation {
         return Ok(Err(Incomplete::Waiting("no placement decision yet".to_owned())));
     }
@@ -224,9 +270,10 @@ async fn cache_progress(
     for dataset in &chosen {
         wanted.extend(status.clusters.iter().map(|cluster| ((dataset.clone(), cluster.clone()), None)));
     }
-    for location in all {
+    for mut location in all {
         // Locations are updated shortly after the placement's status.
-        if location.status.as_ref().is_some_and(|status| status.covers(&placement.spec.paths))
+        location.status = location.status.and_then(|status| status_for(status, &placement));
+        if location.status.is_some()
             && let Some(slot) = wanted.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone()))
         {
             *slot = Some(location);
@@ -241,11 +288,12 @@ async fn cache_progress(
             return Ok(Err(Incomplete::Failed(why)));
         }
     }
+    let enough = if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready };
     let mut ready = Vec::new();
     for ((dataset, cluster), location) in wanted {
         let status = location.as_ref().and_then(|location| location.status.clone()).unwrap_or_default();
         match location {
-            Some(location) if CachePhase::parse(&status.phase) == Some(CachePhase::Ready) => ready.push(location),
+            Some(location) if CachePhase::parse(&status.phase) >= Some(enough) => ready.push(location),
             _ => {
                 let phase = if status.phase.is_empty() { "not begun" } else { status.phase.as_str() };
                 let why = scan_problem(client, namespace, &dataset).await.unwrap_or_else(|| status.message.clone());

@@ -60,7 +60,8 @@ pub(super) async fn caches_of(
     let mut caches = Vec::new();
     for item in objects.store.list(request).await?.items {
         let cache = objects.decode::<CacheLocation>(&item)?.object;
-        if cache.spec.dataset == *name && cache.status.as_ref().and_then(|status| status.root.as_deref()) == Some(root)
+        if cache.spec.dataset == *name
+            && cache.status.as_ref().and_then(|status| status.cached_bytes_of(root)).is_some()
         {
             caches.push(cache);
         }

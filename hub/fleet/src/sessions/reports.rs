@@ -264,7 +264,13 @@ fn is_significant_change(old: &StoredReport, new: &StoredReport) -> bool {
 fn without_progress(report: &Report) -> Report {
     match report {
         Report::Cache(cache) => {
-            Report::Cache(CacheReport { cached_bytes: 0, cached_files: 0, nodes: Vec::new(), ..cache.clone() })
+            let plain = |held: &CacheReport| CacheReport {
+                cached_bytes: 0,
+                cached_files: 0,
+                nodes: Vec::new(),
+                ..held.clone()
+            };
+            Report::Cache(CacheReport { versions: cache.versions.iter().map(plain).collect(), ..plain(cache) })
         }
         Report::Engine(engine) => {
             let mut engine = engine.clone();

@@ -103,6 +103,7 @@ impl InformerCache {
         self.enqueue_owners(operation.object.meta());
         match operation.dependent.clone() {
             Some(Dependent::Dataset(name)) => self.work_queue.dataset(name),
+            Some(Dependent::Inputs(names)) => names.into_iter().for_each(|name| self.work_queue.dataset(name)),
             Some(Dependent::Repository(name)) => self.work_queue.repositories.extend([name]),
             None => {}
         }

@@ -66,7 +66,7 @@ impl Locations {
         // The fraction follows from the bytes and the phase.
         let reported = status.map(|s| {
             let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
-            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.message)
+            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, &s.message)
         });
         self.fingerprints.hash_one(reported)
     }

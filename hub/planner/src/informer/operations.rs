@@ -90,7 +90,19 @@ pub(crate) struct Slots {
 #[derive(Debug, Clone)]
 pub(crate) enum Dependent {
     Dataset(DatasetName),
+    /// The datasets whose versions a job has pinned.
+    Inputs(Vec<DatasetName>),
     Repository(String),
+}
+
+impl Dependent {
+    fn datasets(&self) -> &[DatasetName] {
+        match self {
+            Self::Dataset(name) => std::slice::from_ref(name),
+            Self::Inputs(names) => names,
+            Self::Repository(_) => &[],
+        }
+    }
 }
 
 /// An operation of any kind.
@@ -149,8 +161,8 @@ impl Operations {
     pub(super) fn insert(&mut self, key: OperationKey, operation: CachedOperation) {
         let uid = operation.object.meta().uid.clone();
         self.take(&key);
-        if let Some(Dependent::Dataset(dataset)) = &operation.dependent
-            && !operation.object.phase().is_final()
+        for dataset in
+            operation.dependent.iter().filter(|_| !operation.object.phase().is_final()).flat_map(Dependent::datasets)
         {
             self.by_dataset.entry(dataset.clone()).or_default().insert(key.clone());
         }
@@ -162,9 +174,8 @@ impl Operations {
     fn take(&mut self, key: &OperationKey) -> Option<CachedOperation> {
         let taken = self.by_key.remove(key)?;
         self.by_uid.remove(&taken.object.meta().uid);
-        if let Some(Dependent::Dataset(dataset)) = &taken.dependent
-            && let Some(keys) = self.by_dataset.get_mut(dataset)
-        {
+        for dataset in taken.dependent.iter().flat_map(Dependent::datasets) {
+            let Some(keys) = self.by_dataset.get_mut(dataset) else { continue };
             keys.remove(key);
             if keys.is_empty() {
                 self.by_dataset.remove(dataset);

@@ -32,8 +32,10 @@ pub(crate) struct Assigned {
     pub(crate) revision: Revision,
     /// Hash of the work; the chance of a collision is one in 2^64.
     fingerprint: u64,
-    /// The version that a cache should hold.
+    /// The current version, if a cache should hold it.
     pub(crate) root: Option<Box<str>>,
+    /// The pinned versions that it should hold.
+    pinned: Box<[String]>,
     /// The features that the work needs.
     pub(crate) features: Box<[String]>,
 }
@@ -48,9 +50,16 @@ pub(crate) struct WorkEntry {
 /// A cache that a cluster is assigned.
 pub(crate) struct AssignedCache<'a> {
     pub cluster: &'a str,
-    /// The desired version.
-    pub root: &'a str,
+    /// The current version, unless it holds only pinned ones.
+    pub root: Option<&'a str>,
+    pinned: &'a [String],
     pub report: Option<&'a CacheReport>,
+}
+
+impl AssignedCache<'_> {
+    pub(crate) fn holds(&self, root: &str) -> bool {
+        self.root == Some(root) || self.pinned.iter().any(|pinned| pinned == root)
+    }
 }
 
 /// Id and cluster, ordered so that a dataset's entries are adjacent.
@@ -67,11 +76,12 @@ pub(crate) struct DatasetWorkIndex {
 
 impl DatasetWorkIndex {
     pub(super) fn assign(&mut self, cluster: &str, id: &str, work: &Work, revision: Revision) {
-        let root = if let Work::Cache(work) = work { Some(work.root.as_str().into()) } else { None };
+        let cache = if let Work::Cache(work) = work { Some(work) } else { None };
         let assigned = Assigned {
             revision,
             fingerprint: self.fingerprints.hash_one(work),
-            root,
+            root: cache.filter(|cache| !cache.only_pinned).map(|cache| cache.root.as_str().into()),
+            pinned: cache.iter().flat_map(|cache| &cache.versions).map(|version| version.root.clone()).collect(),
             features: features::needed(work).into(),
         };
         self.piece(cluster, id).assigned = Some(assigned);
@@ -117,7 +127,8 @@ impl DatasetWorkIndex {
                 Some(Report::Cache(report)) => Some(report),
                 _ => None,
             };
-            Some(AssignedCache { cluster, root: piece.assigned.as_ref()?.root.as_deref()?, report })
+            let assigned = piece.assigned.as_ref()?;
+            Some(AssignedCache { cluster, root: assigned.root.as_deref(), pinned: &assigned.pinned, report })
         })
     }
 

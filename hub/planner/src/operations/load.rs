@@ -7,6 +7,7 @@ use fluvial_model::dataset_controller::rescan;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::{DataLoad, OperationKind};
 use fluvial_model::prefetch::{self, Inputs};
+use fluvial_model::reads;
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
@@ -16,17 +17,28 @@ use crate::informer::{InformerCache, Slots, assignments};
 impl Handler for DataLoad {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
+        let known = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
+        let version = known.and_then(|known| prefetch::pinned_version(self, known).ok()?);
+        let is_version_gone = dataset
+            .as_ref()
+            .zip(version.and_then(|version| version.root.parse().ok()))
+            .is_some_and(|(stored, root)| reads::sources(&stored.object, &informer.storages, root).is_empty());
         let (mut caches, mut cache_reports) = (BTreeMap::new(), BTreeMap::new());
         for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
-            caches.insert(cache.cluster.to_owned(), cache.root.to_owned());
-            cache_reports.extend(cache.report.map(|report| (cache.cluster.to_owned(), report)));
+            let root = if self.spec.version.is_empty() {
+                cache.root
+            } else {
+                version.and_then(|version| version.roots().find(|root| cache.holds(root)))
+            };
+            let Some(root) = root else { continue };
+            caches.insert(cache.cluster.to_owned(), root.to_owned());
+            cache_reports.extend(cache.report.map(|all| (cache.cluster.to_owned(), all.of_root(root).unwrap_or(all))));
         }
         let (mut assigned, mut reports) = (BTreeMap::new(), BTreeMap::new());
         for load in assignments!(informer, &self.metadata.uid, Load) {
             assigned.insert(load.cluster.to_owned(), load.work.clone());
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
-        let known = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
         let pending_scan = known.and_then(|known| rescan::pending_scan(known, &informer.clusters));
         let next = prefetch::step(&Inputs {
             operation: self,
@@ -34,6 +46,7 @@ impl Handler for DataLoad {
             clusters: &informer.clusters.keys().cloned().collect(),
             pending_scan: pending_scan.as_deref(),
             caches: &caches,
+            is_version_gone,
             cache_reports: &cache_reports,
             assigned: &assigned,
             reports: &reports,

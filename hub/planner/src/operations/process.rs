@@ -20,9 +20,16 @@ use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
 use crate::apply::Change;
 use crate::context::PlannerContext;
-use crate::informer::{InformerCache, assignments};
+use crate::informer::{DatasetName, Dependent, InformerCache, assignments};
 
 impl Handler for DataProcess {
+    fn dependent(&self) -> Option<Dependent> {
+        let inputs = self.status.as_ref()?.inputs.iter();
+        Some(Dependent::Inputs(
+            inputs.map(|input| DatasetName::new(&self.metadata.namespace, &input.dataset)).collect(),
+        ))
+    }
+
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let assigned = assignments!(informer, &self.metadata.uid, Process).next();
         // Once an agent has the work, nothing depends on the dataset any more.

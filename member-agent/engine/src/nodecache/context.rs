@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -13,8 +13,10 @@ use super::share::{PartHashes, Peers};
 use super::store::Store;
 use crate::engine::{CacheRequest, EngineError};
 
-/// Where a dataset's bytes are read.
+/// Where a version's bytes are read.
 pub(super) struct Sources {
+    pub root: Root,
+    aliases: Vec<Root>,
     /// Deepest first: a path belongs to the deepest source above it.
     pub mounts: Vec<OpenMount>,
     /// See [`CacheRequest::sources_may_change`].
@@ -25,7 +27,12 @@ impl Sources {
     pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
         let mut mounts = request.sources.clone();
         mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
-        Arc::new(Self { mounts, may_change: request.sources_may_change })
+        Arc::new(Self {
+            root: request.root,
+            aliases: request.aliases.clone(),
+            mounts,
+            may_change: request.sources_may_change,
+        })
     }
 
     /// The source that has a file, and the file's path there.
@@ -44,15 +51,15 @@ pub(super) struct FetchContext {
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     pub(super) asked: Arc<Semaphore>,
     pub(super) part_hashes: PartHashes,
-    /// The sources of the datasets prepared since startup, by uid.
-    pub(super) mounts: Mutex<HashMap<String, Arc<Sources>>>,
+    /// The sources of the versions prepared since startup, by dataset uid, in order of preference.
+    pub(super) mounts: Mutex<HashMap<String, Vec<Arc<Sources>>>>,
     /// Bytes fetched from sources and from peers.
     pub(super) source_bytes: AtomicU64,
     pub(super) peer_bytes: AtomicU64,
 }
 
 impl FetchContext {
-    pub(super) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Arc<Sources>>> {
+    pub(super) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Vec<Arc<Sources>>>> {
         self.mounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -61,9 +68,30 @@ impl FetchContext {
         self.peers.as_ref().is_some_and(|peers| peers.any())
     }
 
-    /// The sources of a dataset.
-    pub(super) fn mounts_of(&self, uid: &str) -> Result<Arc<Sources>, EngineError> {
-        self.mounts().get(uid).cloned().ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })
+    /// The preferred sources of a version.
+    pub(super) fn mounts_of(&self, uid: &str, root: Root) -> Result<Arc<Sources>, EngineError> {
+        let mounts = self.mounts();
+        let known = mounts.get(uid).ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })?;
+        known
+            .iter()
+            .find(|sources| sources.root == root)
+            .cloned()
+            .ok_or(EngineError::Superseded { root, path: String::new() })
+    }
+
+    /// All sources of a version.
+    pub(super) fn alternatives(&self, uid: &str, root: Root) -> Vec<Arc<Sources>> {
+        self.mounts().get(uid).into_iter().flatten().filter(|sources| sources.root == root).cloned().collect()
+    }
+
+    /// The prepared root for what may be an alias.
+    pub(super) fn resolve(&self, uid: &str, root: Root) -> Root {
+        let mounts = self.mounts();
+        let known = || mounts.get(uid).into_iter().flatten();
+        let found = known()
+            .find(|sources| sources.root == root)
+            .or_else(|| known().find(|sources| sources.aliases.contains(&root)));
+        found.map_or(root, |sources| sources.root)
     }
 
     /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large

@@ -34,19 +34,17 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
     let uid = request.dataset.uid.clone();
     let dataset = request.dataset.name.clone();
     let sources = Sources::of(request);
-    let (known, listing) = with_index(shared, "load", {
-        let uid = uid.clone();
+    let (key, listing) = with_index(shared, "load", {
+        let (uid, root) = (uid.clone(), request.root);
         move |inner| {
-            inner.partial.remove(&uid);
-            Ok((inner.index.version(&uid)?.is_some(), inner.index.needs_listing(&uid)?))
+            let key = inner.index.prepared(&uid, root, "")?.key;
+            inner.partial.remove(&key);
+            inner.index.needs_listing(&key).map(|listing| (key, listing))
         }
     })
     .await?;
-    if !known {
-        return Err(EngineError::NotPrepared { dataset });
-    }
     if listing {
-        list(shared, &uid, &dataset, &sources.mounts).await?;
+        list(shared, &key, &dataset, &sources.mounts).await?;
     }
 
     let mut progress = Progress::default();
@@ -54,8 +52,8 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
     let mut after = String::new();
     loop {
         let batch = with_index(shared, "load", {
-            let (uid, after) = (uid.clone(), after.clone());
-            move |inner| inner.index.missing(&uid, &after, BATCH)
+            let (key, after) = (key.clone(), after.clone());
+            move |inner| inner.index.missing(&key, &after, BATCH)
         })
         .await?;
         let Some(last) = batch.last() else { break };
@@ -72,7 +70,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
     while !fetching.is_empty() {
         progress.record(fetching.join_next().await)?;
     }
-    progress.end(shared, uid).await
+    progress.end(shared, key).await
 }
 
 /// The results so far.
@@ -104,7 +102,7 @@ impl Progress {
         }
     }
 
-    async fn end(self, shared: &Arc<Shared>, uid: String) -> Result<Loaded, EngineError> {
+    async fn end(self, shared: &Arc<Shared>, key: String) -> Result<Loaded, EngineError> {
         let partial = self.without_space.first().map(|(path, _)| {
             let bytes: u64 = self.without_space.iter().map(|(_, bytes)| bytes).sum();
             let files = self.without_space.len();
@@ -112,7 +110,7 @@ impl Progress {
         });
         if let Some(message) = partial.clone() {
             with_index(shared, "load", move |inner| {
-                inner.partial.insert(uid, message);
+                inner.partial.insert(key, message);
                 Ok(())
             })
             .await?;

@@ -5,6 +5,9 @@
 //! With `synchronous=NORMAL` a power failure may lose the latest rows; their files are removed as orphans at startup
 //! and fetched again. Files are synced in batches, and unsynced ones are verified again at startup.
 //!
+//! The column `uid` has a version's *key*: the dataset's uid for its main version, and `UID@ROOT` for the others. All keys of a
+//! dataset are therefore `uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A'`.
+//!
 //! Invariant: a row is durably deleted before its file. Otherwise a power failure could restore a row marked as synced
 //! for a file that was fetched again and not synced.
 
@@ -12,18 +15,18 @@ use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
-use bytes::Bytes;
-use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, Selection, walk};
+use fluvial_base::manifest::{Digest, Root};
 use fluvial_transfer::database::{Durability, open_exclusive};
-use rusqlite::{Connection, OptionalExtension, Transaction, params};
+use rusqlite::{Connection, OptionalExtension, params};
 
 use super::config::PART_BYTES;
-use crate::engine::{CacheRequest, EngineError};
+use crate::engine::EngineError;
 
 mod eviction;
 mod orders;
 mod subtree;
 mod unfinished;
+mod versions;
 
 /// The schema version. A cache with another version is discarded, since everything can be fetched again.
 const SHAPE: i64 = 4;
@@ -44,8 +47,6 @@ CREATE TABLE IF NOT EXISTS unfinished(
   object TEXT PRIMARY KEY, tier TEXT NOT NULL, file TEXT NOT NULL, bytes INTEGER NOT NULL, tag TEXT,
   parts BLOB NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS orders(number INTEGER PRIMARY KEY AUTOINCREMENT, uid TEXT NOT NULL UNIQUE, body TEXT NOT NULL);
-CREATE TEMP TABLE previous(
-  path TEXT PRIMARY KEY, object TEXT NOT NULL, bytes INTEGER NOT NULL, mtime INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TEMP TABLE listed(
   uid TEXT NOT NULL, path TEXT NOT NULL, bytes INTEGER NOT NULL, mtime INTEGER NOT NULL, tag TEXT NOT NULL,
   PRIMARY KEY(uid, path)) WITHOUT ROWID;
@@ -67,6 +68,14 @@ struct Memo {
     max_evictable: HashMap<String, u64>,
     /// The objects that do not count towards it because they are open.
     open: HashSet<String>,
+}
+
+/// A prepared version.
+pub(super) struct Prepared {
+    /// What its rows have in the column `uid`.
+    pub key: String,
+    /// The dataset's name.
+    pub dataset: String,
 }
 
 /// A complete file of the cache.
@@ -102,8 +111,6 @@ pub(super) struct ListedFile {
 #[derive(Debug, Clone)]
 pub(super) struct Openable {
     pub dataset: String,
-    /// The version that is prepared.
-    pub root: String,
     /// The file, if it is in the version, with its tier and last open time if it is cached.
     pub file: Option<(Missing, Option<(String, i64)>)>,
 }
@@ -117,7 +124,7 @@ pub(super) struct DatasetTotals {
     pub total_bytes: u64,
     pub cached_files: u64,
     pub total_files: u64,
-    /// Bytes on disk by tier; an object that two paths use counts once.
+    /// Bytes on disk by tier, for a main version with those of the dataset's others; an object that two paths use counts once.
     pub by_tier: Vec<(String, u64)>,
 }
 
@@ -245,23 +252,17 @@ impl Index {
         added.map(|rows| rows == 1).map_err(failed("record object"))
     }
 
-    /// What opening a path needs; `None` if the dataset was not prepared.
-    pub(super) fn openable(&self, uid: &str, path: &str) -> Result<Option<Openable>, EngineError> {
+    /// The dataset's name, and what opening a path of a prepared version needs.
+    pub(super) fn openable(&self, uid: &str, root: Root, path: &str) -> Result<Openable, EngineError> {
+        let Prepared { key, dataset } = self.prepared(uid, root, path)?;
         let read = || {
-            let dataset = "SELECT name, root FROM datasets WHERE uid = ?1";
-            let known: Option<(String, String)> = self
-                .connection
-                .prepare_cached(dataset)?
-                .query_row([uid], |row| Ok((row.get(0)?, row.get(1)?)))
-                .optional()?;
-            let Some((dataset, root)) = known else { return Ok(None) };
             let file = self
                 .connection
                 .prepare_cached(
                     "SELECT u.path, u.object, u.bytes, u.mtime, u.digest, NULL, NULL, NULL, NULL, o.tier, o.opened
                      FROM uses u LEFT JOIN objects o ON o.id = u.object WHERE u.uid = ?1 AND u.path = ?2",
                 )?
-                .query_row([uid, path], |row| {
+                .query_row([key.as_str(), path], |row| {
                     let tier: Option<String> = row.get(9)?;
                     let held = match tier {
                         Some(tier) => Some((tier, row.get(10)?)),
@@ -270,7 +271,7 @@ impl Index {
                     Ok((missing_of(row)?, held))
                 })
                 .optional()?;
-            Ok(Some(Openable { dataset, root, file }))
+            Ok(Openable { dataset, file })
         };
         read().map_err(failed("look up file"))
     }
@@ -327,93 +328,15 @@ impl Index {
     pub(super) fn read_of(&self, uid: &str) -> Result<Vec<Object>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
-                "SELECT id, tier, bytes FROM objects o WHERE id IN (SELECT object FROM uses WHERE uid = ?1)
-                 AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id AND (u.wanted OR u.uid <> ?1))
+                "SELECT id, tier, bytes FROM objects o
+                 WHERE id IN (SELECT object FROM uses WHERE uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A')
+                 AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = o.id
+                   AND (u.wanted OR NOT (u.uid = ?1 OR u.uid BETWEEN ?1 || '@' AND ?1 || 'A')))
                  ORDER BY opened",
             )?;
             statement.query_map([uid], object_of)?.collect::<Result<Vec<_>, _>>()
         };
         read().map_err(failed("list files cached on demand"))
-    }
-
-    /// Stores the request as the dataset's desired state. Returns the now unreferenced objects, whose rows are already
-    /// deleted.
-    pub(super) fn prepare<G>(&mut self, request: &CacheRequest, get: &G) -> Result<Vec<Object>, EngineError>
-    where
-        G: Fn(&BlockHash) -> Option<Bytes>,
-    {
-        self.synchronous("FULL").map_err(failed("prepare"))?;
-        let prepared = self.prepare_synced(request, get);
-        self.synchronous("NORMAL").map_err(failed("prepare"))?;
-        prepared
-    }
-
-    fn prepare_synced<G>(&mut self, request: &CacheRequest, get: &G) -> Result<Vec<Object>, EngineError>
-    where
-        G: Fn(&BlockHash) -> Option<Bytes>,
-    {
-        const OP: &str = "prepare";
-        let uid = &request.dataset.uid;
-        let root = request.root.to_string();
-        let paths = serde_json::Value::from_iter(request.paths.iter().map(|path| path.as_str())).to_string();
-        let transaction = self.connection.transaction().map_err(failed(OP))?;
-        let known: Option<(String, String, bool)> = transaction
-            .query_row("SELECT root, paths, on_demand FROM datasets WHERE uid = ?1", [uid], |row| {
-                Ok((row.get(0)?, row.get(1)?, row.get(2)?))
-            })
-            .optional()
-            .map_err(failed(OP))?;
-        if known.is_some_and(|known| known == (root.clone(), paths.clone(), request.on_demand)) {
-            transaction
-                .execute("UPDATE datasets SET pinned = ?2 WHERE uid = ?1", params![uid, request.pinned])
-                .map_err(failed(OP))?;
-            transaction.commit().map_err(failed(OP))?;
-            return Ok(Vec::new());
-        }
-        self.memo.take();
-        move_uses_to_previous(&transaction, uid).map_err(failed(OP))?;
-        let (selection, mut links) = (Selection::new(&request.paths), 0u64);
-        for step in walk(request.root, get) {
-            let (path, entry) = step.map_err(|error| EngineError::Manifest {
-                dataset: request.dataset.name.clone(),
-                root: request.root,
-                source: Box::new(error),
-            })?;
-            let chosen = selection.contains(&path);
-            match entry {
-                Entry::File(file) => {
-                    let wanted = chosen && !request.on_demand;
-                    add_use(&transaction, uid, &root, &path, &file, wanted).map_err(failed(OP))?;
-                }
-                Entry::Symlink { .. } if chosen => links += 1,
-                Entry::Symlink { .. } | Entry::Directory { .. } => {}
-            }
-        }
-        transaction
-            .execute(
-                "INSERT OR REPLACE INTO datasets(uid, name, root, paths, pinned, on_demand, links)
-                 VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)",
-                params![uid, request.dataset.name, root, paths, request.pinned, request.on_demand, stored(links)],
-            )
-            .map_err(failed(OP))?;
-        let dropped = drop_unused(&transaction).map_err(failed(OP))?;
-        transaction.commit().map_err(failed(OP))?;
-        Ok(dropped)
-    }
-
-    /// Removes a dataset. Returns the now unreferenced objects, whose rows are already deleted.
-    pub(super) fn evict(&mut self, uid: &str) -> Result<Vec<Object>, EngineError> {
-        let evict = |connection: &mut Connection| {
-            let transaction = connection.transaction()?;
-            move_uses_to_previous(&transaction, uid)?;
-            transaction.execute("DELETE FROM datasets WHERE uid = ?1", [uid])?;
-            transaction.execute("DELETE FROM listed WHERE uid = ?1", [uid])?;
-            let dropped = drop_unused(&transaction)?;
-            transaction.commit()?;
-            Ok(dropped)
-        };
-        self.memo.take();
-        self.synced_transaction(evict).map_err(failed("evict"))
     }
 
     /// The wanted files that are not cached, in path order, starting after `after`.
@@ -487,7 +410,8 @@ impl Index {
                 |row| Ok((number(row, 0)?, number(row, 1)?, number(row, 2)?, number(row, 3)?)),
             )?;
             let mut statement = self.connection.prepare_cached(
-                "SELECT tier, SUM(bytes) FROM objects WHERE id IN (SELECT object FROM uses WHERE uid = ?1) GROUP BY tier",
+                "SELECT tier, SUM(bytes) FROM objects
+                 WHERE id IN (SELECT object FROM uses WHERE uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A') GROUP BY tier",
             )?;
             let by_tier =
                 statement.query_map([uid], |row| Ok((row.get(0)?, number(row, 1)?)))?.collect::<Result<_, _>>()?;
@@ -526,52 +450,4 @@ fn missing_of(row: &rusqlite::Row<'_>) -> rusqlite::Result<Missing> {
 
 fn object_of(row: &rusqlite::Row<'_>) -> rusqlite::Result<Object> {
     Ok(Object { id: row.get(0)?, tier: row.get(1)?, bytes: number(row, 2)? })
-}
-
-/// Moves a dataset's uses to the table `previous`.
-fn move_uses_to_previous(transaction: &Transaction<'_>, uid: &str) -> rusqlite::Result<()> {
-    transaction.execute("DELETE FROM previous", [])?;
-    transaction.execute(
-        "INSERT INTO previous(path, object, bytes, mtime) SELECT path, object, bytes, mtime FROM uses WHERE uid = ?1",
-        [uid],
-    )?;
-    transaction.execute("DELETE FROM uses WHERE uid = ?1", [uid]).map(drop)
-}
-
-/// Adds one path. A file that the previous version had under this path keeps its object when it is the same file: by its
-/// digest, which every object knows once it was read, or, if the version gives none, by size and time.
-fn add_use(
-    transaction: &Transaction<'_>,
-    uid: &str,
-    root: &str,
-    path: &RelativePath,
-    file: &File,
-    wanted: bool,
-) -> rusqlite::Result<()> {
-    let digest = file.digest.map(|digest| digest.to_string());
-    let kept: Option<String> = transaction
-        .prepare_cached(
-            "SELECT p.object FROM previous p JOIN objects o ON o.id = p.object
-             WHERE p.path = ?1 AND p.bytes = ?2 AND CASE WHEN ?4 IS NULL THEN p.mtime = ?3 ELSE o.digest = ?4 END",
-        )?
-        .query_row(params![path.as_str(), stored(file.size), file.mtime_ns, digest], |row| row.get(0))
-        .optional()?;
-    let object = kept.or_else(|| digest.clone()).unwrap_or_else(|| {
-        let name = format!("{uid}\0{root}\0{path}");
-        Digest::of(name.as_bytes()).to_string()
-    });
-    transaction
-        .prepare_cached(
-            "INSERT INTO uses(uid, path, object, bytes, mtime, digest, wanted) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)",
-        )?
-        .execute(params![uid, path.as_str(), object, stored(file.size), file.mtime_ns, digest, wanted])
-        .map(drop)
-}
-
-/// Deletes the rows of objects in `previous` that are now unreferenced.
-fn drop_unused(transaction: &Transaction<'_>) -> rusqlite::Result<Vec<Object>> {
-    const UNUSED: &str = "id IN (SELECT object FROM previous) AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = id)";
-    let mut statement =
-        transaction.prepare(&format!("DELETE FROM objects WHERE {UNUSED} RETURNING id, tier, bytes"))?;
-    statement.query_map([], object_of)?.collect()
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use fluvial_base::manifest::Root;
 
+use super::ranges::PathRanges;
 use super::store::{self, Store};
 use crate::engine::EngineError;
 
@@ -26,14 +27,10 @@ pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, Engine
     loop {
         let page = {
             let inner = store.lock();
-            let not_prepared = || EngineError::NotPrepared { dataset: uid.to_owned() };
-            let (_, prepared) = inner.index.version(uid)?.ok_or_else(not_prepared)?;
-            if prepared != root.to_string() {
-                return Err(EngineError::Superseded { root, path: after });
-            }
-            let page = inner.index.files_below(uid, &[], &after, PAGE)?;
+            let key = inner.index.prepared(uid, root, &after)?.key;
+            let page = inner.index.files_below(&key, &PathRanges::new(&[]), &after, PAGE)?;
             let Some((last, _)) = page.last() else { break };
-            inner.index.mark_range_opened(uid, &after, &last.path, store::now())?;
+            inner.index.mark_range_opened(&key, &after, &last.path, store::now())?;
             after.clone_from(&last.path);
             page
         };

@@ -41,21 +41,22 @@ async fn open_as(
     path: &RelativePath,
     reads: bool,
 ) -> Result<(String, Option<String>, OpenFile), EngineError> {
+    let root = shared.fetch.resolve(uid, root);
     // Most opens are of complete files, which need only one blocking call.
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
         Lookup::Open(object, open) => {
             if reads {
-                pattern_prefetch::opened(shared, uid, path.as_str(), false);
+                pattern_prefetch::opened(shared, uid, root, path.as_str(), false);
             }
             return Ok((object, None, open));
         }
         Lookup::Missing(dataset, file) => (dataset, file),
     };
     let size = file.bytes;
-    let mounts = shared.fetch.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid, root)?;
     let object = file.object.clone();
     if reads {
-        pattern_prefetch::opened(shared, uid, path.as_str(), !shared.partials.has(&object));
+        pattern_prefetch::opened(shared, uid, root, path.as_str(), !shared.partials.has(&object));
     }
     let of = DatasetVersion { uid: uid.to_owned(), root };
     let mut tag = None;
@@ -92,6 +93,7 @@ pub(super) async fn open_complete(
     root: Root,
     path: &RelativePath,
 ) -> Result<Option<OpenFile>, EngineError> {
+    let root = shared.fetch.resolve(uid, root);
     Ok(match lookup(shared, uid, root, path).await? {
         Lookup::Open(_, open) => Some(open),
         Lookup::Missing(..) => None,
@@ -105,8 +107,9 @@ pub(super) async fn prefetch_file(
     root: Root,
     path: &RelativePath,
 ) -> Result<(), EngineError> {
+    let root = shared.fetch.resolve(uid, root);
     let Lookup::Missing(dataset, file) = lookup(shared, uid, root, path).await? else { return Ok(()) };
-    let mounts = shared.fetch.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid, root)?;
     let of = DatasetVersion { uid: uid.to_owned(), root };
     match begin(shared, &dataset, of, *file, &mounts).await? {
         Download::Partial(partial) => partial.fill_all().await,
@@ -126,11 +129,7 @@ async fn lookup(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath
 }
 
 fn lookup_blocking(shared: &Shared, uid: &str, root: Root, path: &str) -> Result<Lookup, EngineError> {
-    let openable = shared.store.lock().index.openable(uid, path)?;
-    let Some(openable) = openable else { return Err(EngineError::NotPrepared { dataset: uid.to_owned() }) };
-    if openable.root != root.to_string() {
-        return Err(EngineError::Superseded { root, path: path.to_owned() });
-    }
+    let openable = shared.store.lock().index.openable(uid, root, path)?;
     match openable.file {
         None => Err(EngineError::NotFound { root, path: path.to_owned() }),
         Some((file, None)) => Ok(Lookup::Missing(openable.dataset, Box::new(file))),

@@ -1,13 +1,13 @@
 //! Finds a file at its source and reads it there, checking that it is still the version in the manifest.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
-use fluvial_base::manifest::{Entry, RelativePath, Root};
+use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::{TransferError, read_digest};
+use tokio::sync::OnceCell;
 
-use super::blocking::blocking;
 use super::config::PART_BYTES;
 use super::context::{FetchContext, Sources};
 use super::index::{ListedFile, Missing};
@@ -27,20 +27,39 @@ pub(super) struct Origin {
     of: DatasetVersion,
     pub file: Missing,
     context: Weak<FetchContext>,
-    /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
-    backend: Mutex<Arc<dyn StorageBackend>>,
-    path: RelativePath,
+    /// Replaced when it fails and the version has another, such as with rotated keys or in a copy.
+    place: Mutex<Arc<Place>>,
     /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
     /// The source version is unknown, and is checked during the file's single read.
     unseen: bool,
-    /// Set if the file has a digest but may change before that is checked. Its version is looked up on the first read from
-    /// a backend, so that peers can supply the file without the source.
-    pinned: Option<tokio::sync::Mutex<Option<Pinned>>>,
 }
 
-/// A file's version at one backend.
-type Pinned = (Arc<dyn StorageBackend>, Tag);
+/// A file at one backend.
+struct Place {
+    backend: Arc<dyn StorageBackend>,
+    path: RelativePath,
+    /// See [`Sources::may_change`].
+    may_change: bool,
+    /// Size and time prove nothing, since the file was seen to change.
+    is_suspect: bool,
+    /// The version of a file that may change before its digest is checked. It is looked up on the first read, so that peers
+    /// can supply the file without the source.
+    tag: OnceCell<Tag>,
+}
+
+impl Place {
+    fn find(sources: &Sources, path: &str) -> Option<Self> {
+        let (mount, path) = sources.find(&RelativePath::parse(path).ok()?)?;
+        Some(Self {
+            backend: mount.backend.clone(),
+            path,
+            may_change: sources.may_change,
+            is_suspect: false,
+            tag: OnceCell::new(),
+        })
+    }
+}
 
 impl Origin {
     /// Finds a file's source and, if it has no digest, its version there.
@@ -52,23 +71,10 @@ impl Origin {
         sources: &Sources,
     ) -> Result<Self, EngineError> {
         let missing = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
-        let path = RelativePath::parse(&file.path).map_err(|_| missing())?;
-        let (mount, below) = sources.find(&path).ok_or_else(missing)?;
-        let (context, backend) = (Arc::downgrade(context), Mutex::new(mount.backend.clone()));
-        let mut origin = Self {
-            dataset: dataset.to_owned(),
-            of,
-            file,
-            context,
-            backend,
-            path: below,
-            tag: None,
-            unseen: false,
-            pinned: None,
-        };
+        let place = Mutex::new(Arc::new(Place::find(sources, &file.path).ok_or_else(missing)?));
+        let context = Arc::downgrade(context);
+        let mut origin = Self { dataset: dataset.to_owned(), of, file, context, place, tag: None, unseen: false };
         if origin.file.digest.is_some() {
-            // A file of one part is verified before anybody reads it.
-            origin.pinned = (sources.may_change && origin.file.bytes > PART_BYTES).then(Default::default);
             return Ok(origin);
         }
         let listed = match origin.file.listed.take() {
@@ -77,15 +83,15 @@ impl Origin {
                 origin.unseen = true;
                 return Ok(origin);
             }
-            None => origin.stat(mount.backend.as_ref()).await?,
+            None => origin.stat(&origin.place()).await?,
         };
         origin.check(listed.bytes, listed.mtime_ns)?;
         origin.tag = Some(Tag(listed.tag));
         Ok(origin)
     }
 
-    async fn stat(&self, backend: &dyn StorageBackend) -> Result<ListedFile, EngineError> {
-        match backend.stat(&self.path).await {
+    async fn stat(&self, place: &Place) -> Result<ListedFile, EngineError> {
+        match place.backend.stat(&place.path).await {
             Ok(Found { entry: Entry::File(found), tag, .. }) => {
                 Ok(ListedFile { path: self.file.path.clone(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 })
             }
@@ -94,26 +100,27 @@ impl Origin {
         }
     }
 
-    /// The version to read from a backend; `None` if any will do.
-    async fn tag_at(&self, backend: &Arc<dyn StorageBackend>) -> Result<Option<Tag>, EngineError> {
-        let Some(pinned) = &self.pinned else { return Ok(self.tag.clone()) };
-        let mut pinned = pinned.lock().await;
-        let known = pinned.clone().filter(|(at, _)| Arc::ptr_eq(at, backend));
-        if let Some((_, tag)) = known {
-            return Ok(Some(tag));
+    /// The version to read at a place; `None` if any will do.
+    async fn tag_at<'a>(&'a self, place: &'a Place) -> Result<Option<&'a Tag>, EngineError> {
+        // A file of one part is verified before anybody reads it.
+        if self.file.digest.is_none() || !place.may_change || self.file.bytes <= PART_BYTES {
+            return Ok(self.tag.as_ref());
         }
-        let found = self.stat(backend.as_ref()).await?;
+        place.tag.get_or_try_init(|| self.matching_tag(place)).await.map(Some)
+    }
+
+    async fn matching_tag(&self, place: &Place) -> Result<Tag, EngineError> {
+        let found = self.stat(place).await?;
         let tag = Tag(found.tag);
-        if let Err(differs) = self.check(found.bytes, found.mtime_ns) {
+        let differs = match self.check(found.bytes, found.mtime_ns) {
+            Ok(()) if !place.is_suspect => return Ok(tag),
+            Ok(()) => self.differs("it was replaced or written to"),
             // An object that a mirror took over from another tool has the time of its upload.
-            let may_be_equal = found.bytes == self.file.bytes && backend.keeps_attributes();
-            let digest = read_digest(backend.as_ref(), &self.path, &tag, found.bytes);
-            if !may_be_equal || Some(digest.await.map_err(|error| self.of_source(error))?) != self.file.digest {
-                return Err(differs);
-            }
-        }
-        *pinned = Some((backend.clone(), tag.clone()));
-        Ok(Some(tag))
+            Err(differs) if found.bytes == self.file.bytes && place.backend.keeps_attributes() => differs,
+            Err(differs) => return Err(differs),
+        };
+        let digest = read_digest(place.backend.as_ref(), &place.path, &tag, found.bytes).await;
+        if Some(digest.map_err(|error| self.of_source(error))?) == self.file.digest { Ok(tag) } else { Err(differs) }
     }
 
     /// Checks the source file's size and time against the manifest.
@@ -145,46 +152,47 @@ impl Origin {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
-    fn backend(&self) -> MutexGuard<'_, Arc<dyn StorageBackend>> {
-        self.backend.lock().unwrap_or_else(PoisonError::into_inner)
+    fn place(&self) -> Arc<Place> {
+        self.place.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Where the file would be read if it were opened now; nothing if the dataset has moved on to another version.
-    async fn current_backend(&self) -> Option<Arc<dyn StorageBackend>> {
-        let context = self.context.upgrade()?;
-        let mounts = context.mounts_of(&self.of.uid).ok()?;
-        let (uid, file) = (self.of.uid.clone(), self.file.path.clone());
-        let current = blocking("read", move || context.store.lock().index.openable(&uid, &file)).await.ok()??;
-        let path = RelativePath::parse(&self.file.path).ok()?;
-        let (mount, below) = mounts.find(&path)?;
-        (current.root == self.of.root.to_string() && below == self.path).then(|| mount.backend.clone())
+    /// Where the file would be read if it were opened now; nowhere if its version is no longer held.
+    fn alternatives(&self) -> Vec<Arc<Sources>> {
+        self.context.upgrade().map(|context| context.alternatives(&self.of.uid, self.of.root)).unwrap_or_default()
     }
 
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let backend = self.backend().clone();
-        let read = self.read_from(&backend, offset, length).await;
-        if !matches!(read, Err(EngineError::Source { .. })) {
-            return read;
-        }
-        let Some(current) = self.current_backend().await.filter(|current| !Arc::ptr_eq(current, &backend)) else {
-            return read;
+        let first = self.place();
+        let error = match self.read_from(&first, offset, length).await {
+            Err(error) if matches!(error, EngineError::Source { .. }) || self.file.digest.is_some() => error,
+            read => return read,
         };
-        let Ok(data) = self.read_from(&current, offset, length).await else { return read };
-        *self.backend() = current;
-        Ok(data)
+        // It changed while it was open. A sync may only have set it aside.
+        let is_suspect = first.tag.initialized() && matches!(error, EngineError::SourceDiffers { .. });
+        for sources in self.alternatives() {
+            let Some(found) = Place::find(&sources, &self.file.path) else { continue };
+            let other = Place { is_suspect, ..found };
+            if (is_suspect || !Arc::ptr_eq(&other.backend, &first.backend))
+                && let Ok(data) = self.read_from(&other, offset, length).await
+            {
+                *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(other);
+                return Ok(data);
+            }
+        }
+        Err(error)
     }
 
-    async fn read_from(
-        &self,
-        backend: &Arc<dyn StorageBackend>,
-        offset: u64,
-        length: u64,
-    ) -> Result<Bytes, EngineError> {
+    async fn read_from(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         if !self.unseen {
-            let read = backend.read(&self.path, self.tag_at(backend).await?.as_ref(), offset, length).await;
-            return read.map_err(|error| self.of_source(error));
+            let tag = self.tag_at(place).await?;
+            let data =
+                place.backend.read(&place.path, tag, offset, length).await.map_err(|error| self.of_source(error))?;
+            // The check of the complete file is too late to turn to another place, and an uncached file never gets it.
+            let is_unchecked = place.may_change && tag.is_none() && length == self.file.bytes;
+            let is_wrong = is_unchecked && self.file.digest.is_some_and(|digest| digest != Digest::of(&data));
+            return if is_wrong { Err(self.mismatch()) } else { Ok(data) };
         }
-        match backend.fetch(&self.path, self.file.bytes).await {
+        match place.backend.fetch(&place.path, self.file.bytes).await {
             Ok((Found { entry: Entry::File(found), .. }, data)) => {
                 self.check(found.size, found.mtime_ns)?;
                 let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());

@@ -7,12 +7,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::{RelativePath, Root};
 use futures::StreamExt as _;
 
 use super::access_order::{Access, AccessOrder};
 use super::config::PART_BYTES;
 use super::fill::{Download, begin};
+use super::index::Openable;
 use super::origin::DatasetVersion;
 use super::state::{Shared, with_index};
 use crate::engine::EngineError;
@@ -40,20 +41,20 @@ pub(super) fn forget(shared: &Shared, uid: &str) {
 }
 
 /// Starts prefetching after an open; `missing` is true for a cache miss.
-pub(super) fn opened(shared: &Arc<Shared>, uid: &str, path: &str, missing: bool) {
+pub(super) fn opened(shared: &Arc<Shared>, uid: &str, root: Root, path: &str, missing: bool) {
     let counter = if missing { &shared.misses } else { &shared.hits };
     counter.fetch_add(1, Ordering::Relaxed);
     let next = shared.orders.all().get_mut(uid).map(|order| order.opened(path, missing, WINDOW)).unwrap_or_default();
-    fetch(shared, uid, next);
+    fetch(shared, uid, root, next);
 }
 
 /// Prefetches a dataset's whole order.
-pub(super) fn everything(shared: &Arc<Shared>, uid: &str) {
+pub(super) fn everything(shared: &Arc<Shared>, uid: &str, root: Root) {
     let all = shared.orders.all().get_mut(uid).map(AccessOrder::everything).unwrap_or_default();
-    fetch(shared, uid, all);
+    fetch(shared, uid, root, all);
 }
 
-fn fetch(shared: &Arc<Shared>, uid: &str, accesses: Vec<Access>) {
+fn fetch(shared: &Arc<Shared>, uid: &str, root: Root, accesses: Vec<Access>) {
     if accesses.is_empty() {
         return;
     }
@@ -64,7 +65,7 @@ fn fetch(shared: &Arc<Shared>, uid: &str, accesses: Vec<Access>) {
             let (shared, uid) = (&shared, &uid);
             async move {
                 // A failed prefetch is harmless: a real read retries and gets the error.
-                if let Err(error) = one(shared, uid, &access).await {
+                if let Err(error) = one(shared, uid, root, &access).await {
                     tracing::debug!(error = &error as &dyn std::error::Error, path = access.path, "not replayed");
                 }
             }
@@ -76,25 +77,21 @@ fn fetch(shared: &Arc<Shared>, uid: &str, accesses: Vec<Access>) {
     });
 }
 
-async fn one(shared: &Arc<Shared>, uid: &str, access: &Access) -> Result<(), EngineError> {
+async fn one(shared: &Arc<Shared>, uid: &str, root: Root, access: &Access) -> Result<(), EngineError> {
     if RelativePath::parse(&access.path).is_err() {
         return Ok(());
     }
     let found = with_index(shared, "replay", {
         let (uid, path) = (uid.to_owned(), access.path.clone());
-        move |inner| inner.index.openable(&uid, &path)
+        move |inner| inner.index.openable(&uid, root, &path)
     })
     .await?;
-    let Some((dataset, root, file)) = found.and_then(|found| Some((found.dataset, found.root, found.file?))) else {
-        return Ok(());
-    };
-    let Ok(root) = root.parse() else { return Ok(()) };
-    let (file, None) = file else { return Ok(()) };
+    let Openable { dataset, file: Some((file, None)) } = found else { return Ok(()) };
     let size = file.bytes;
     if !shared.store.has_space(size) {
         return Ok(());
     }
-    let mounts = shared.fetch.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid, root)?;
     let Download::Partial(partial) =
         begin(shared, &dataset, DatasetVersion { uid: uid.to_owned(), root }, file, &mounts).await?
     else {

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use fluvial_base::manifest::Root;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
@@ -15,11 +14,12 @@ use super::blocking::blocking;
 use super::config::PARALLEL_FILES;
 use super::context::Sources;
 use super::fill::{Download, begin};
-use super::index::{Missing, Object};
+use super::index::{Missing, Object, Prepared};
 use super::origin::DatasetVersion;
 use super::pagecache::{self, Budget};
 use super::partial::Partial;
 use super::pattern_prefetch;
+use super::ranges::PathRanges;
 use super::state::{Shared, with_index};
 use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 
@@ -66,15 +66,16 @@ pub(super) async fn prefetch(
     progress: &watch::Sender<PrefetchProgress>,
 ) -> Result<PrefetchProgress, EngineError> {
     let PrefetchRequest { uid, root, paths, page_cache, most_bytes } = request;
+    let (paths, root) = (PathRanges::new(paths), shared.fetch.resolve(uid, *root));
     let (dataset, total) = with_index(shared, "load", {
-        let (uid, paths, root) = (uid.clone(), paths.clone(), *root);
+        let (uid, paths) = (uid.clone(), paths.clone());
         move |inner| {
-            let dataset = prepared(inner, &uid, root)?;
-            Ok((dataset, inner.index.sum_below(&uid, &paths)?))
+            let Prepared { key, dataset } = inner.index.prepared(&uid, root, "")?;
+            Ok((dataset, inner.index.sum_below(&key, &paths)?))
         }
     })
     .await?;
-    let mounts = shared.fetch.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid, root)?;
     let budget =
         if *page_cache { Some(blocking("read memory usage", || Ok(Budget::of_this_machine())).await?) } else { None };
     let _guard = {
@@ -84,13 +85,13 @@ pub(super) async fn prefetch(
         inner.loads.push((number, uid.clone(), paths.clone()));
         Guard { shared: shared.clone(), number }
     };
-    if paths.is_empty() {
-        pattern_prefetch::everything(shared, uid);
+    if request.paths.is_empty() {
+        pattern_prefetch::everything(shared, uid, root);
     }
     let run = Run {
         shared: shared.clone(),
         dataset,
-        of: DatasetVersion { uid: uid.clone(), root: *root },
+        of: DatasetVersion { uid: uid.clone(), root },
         mounts,
         budget,
         in_flight: Mutex::default(),
@@ -103,10 +104,10 @@ pub(super) async fn prefetch(
         if queue.is_empty()
             && let Some(from) = after.take()
         {
-            let (uid, paths, root) = (uid.clone(), paths.clone(), *root);
+            let (uid, paths) = (uid.clone(), paths.clone());
             let batch = with_index(shared, "load", move |inner| {
-                prepared(inner, &uid, root)?;
-                inner.index.files_below(&uid, &paths, &from, BATCH)
+                let key = inner.index.prepared(&uid, root, "")?.key;
+                inner.index.files_below(&key, &paths, &from, BATCH)
             })
             .await?;
             after = batch.last().map(|(file, _)| file.path.clone());
@@ -165,15 +166,6 @@ pub(super) async fn prefetch(
     done.page_cache_budget = run.budget.as_ref().map_or(0, Budget::budget);
     progress.send_replace(done.clone());
     Ok(done)
-}
-
-/// The dataset's name, if the version is the prepared one.
-fn prepared(inner: &super::store::Inner, uid: &str, root: Root) -> Result<String, EngineError> {
-    match inner.index.version(uid)? {
-        None => Err(EngineError::NotPrepared { dataset: uid.to_owned() }),
-        Some((_, known)) if known != root.to_string() => Err(EngineError::Superseded { root, path: String::new() }),
-        Some((name, _)) => Ok(name),
-    }
 }
 
 impl Run {

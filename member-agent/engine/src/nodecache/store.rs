@@ -13,11 +13,11 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use fluvial_base::cache::MediumUsage;
-use fluvial_base::manifest::RelativePath;
 
 use super::config::Tier;
 use super::index::{DatasetTotals, Index, Object, Unfinished};
 use super::provenance::{Provenance, digest_of};
+use super::ranges::PathRanges;
 use crate::engine::EngineError;
 
 pub(super) mod reservation;
@@ -67,7 +67,7 @@ pub(super) struct Inner {
     unsynced: Vec<Object>,
     synced_at: Instant,
     /// Running loads, by number. Their files are not evicted.
-    pub loads: Vec<(u64, String, Vec<RelativePath>)>,
+    pub loads: Vec<(u64, String, PathRanges)>,
     pub load_number: u64,
     /// Datasets that did not fit, each with a message.
     pub partial: HashMap<String, String>,

@@ -7,6 +7,7 @@
 
 use fluvial_model::causes::chain;
 use fluvial_model::desired::DatasetKey;
+use fluvial_model::kinds::dataset::history::split_reference;
 use fluvial_proto::v1;
 use fluvial_proto::v1::join_service_server::JoinService;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
@@ -66,7 +67,7 @@ impl Gate {
         Ok(self.link.call("admit a pod", call).await?.into_inner())
     }
 
-    /// Resolves a PVC to its dataset.
+    /// Resolves a PVC to its dataset, under the name by which the pod is to mount it: `NAME` or `NAME@REF`.
     async fn dataset_of(&self, namespace: &str, claim: &str) -> Result<DatasetKey, Status> {
         let away = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
         // Retryable: the PVC may be bound soon.
@@ -81,7 +82,8 @@ impl Gate {
         let volume = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&volume).await.map_err(away)?;
         let handle = volume.and_then(|volume| handle(&volume, &found.uid()?)).ok_or_else(not_yet)?;
         let (namespace, name) = csi::dataset(&handle).ok_or_else(not_yet)?;
-        self.ledger.cached_dataset(namespace, name).ok_or_else(not_yet)
+        let dataset = self.ledger.cached_dataset(namespace, split_reference(name).0).ok_or_else(not_yet)?;
+        Ok(DatasetKey { name: name.to_owned(), ..dataset })
     }
 }
 

@@ -8,7 +8,7 @@ use fluvial_model::report::{Problem, ProcessPhase, ProcessReport};
 use fluvial_model::resource::Resource as _;
 use fluvial_operator::apply_params;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
-use fluvial_operator::jobs::OPERATION;
+use fluvial_operator::jobs::{OPERATION, VERSIONS};
 use futures::AsyncReadExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -158,7 +158,8 @@ fn desired_object(work: &ProcessWork) -> serde_json::Value {
         "apiVersion": DataProcess::INFO.api_version(), "kind": DataProcess::INFO.kind,
         "metadata": {
             "namespace": work.dataset.namespace, "name": work.name,
-            "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true" }, "annotations": { OPERATION: work.operation },
+            "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true" },
+            "annotations": { OPERATION: work.operation, VERSIONS: json!(work.versions).to_string() },
         },
         "spec": spec,
     })

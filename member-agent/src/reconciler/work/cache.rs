@@ -3,19 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_engine::{CacheRequest, Loaded};
 use fluvial_model::desired::{CacheWork, Work};
-use fluvial_model::manifest::RelativePath;
-use fluvial_model::report::{CachePhase, CacheReport, Problem, Report};
-use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_model::report::{CachePhase, CacheReport, Report};
 use tokio::time::Instant;
 
-use super::super::report::{self, WorkError};
+use super::super::report::WorkError;
+use super::cache_versions::lack_of_space;
 use super::context::{WorkContext, ticker};
 use crate::ledger::Secrets;
-use crate::share::NodesBackend;
-use crate::{blocks, locate};
 
 /// Minimum interval between reports for an on-demand cache.
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,15 +24,6 @@ const MAX_STATUS_PAUSE: Duration = Duration::from_secs(30);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
 impl WorkContext {
-    /// Opens the dataset's sources or, if the assignment has none, a backend that reads from the nodes.
-    fn backends(&self, work: &CacheWork, secrets: &Secrets) -> Result<Vec<OpenMount>, WorkError> {
-        if !work.sources.is_empty() {
-            return self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?);
-        }
-        let backend = NodesBackend::new(self.env.share.clone(), self.blocks.clone(), &work.dataset, work.root.parse()?);
-        Ok(vec![OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }])
-    }
-
     pub(super) async fn cache(
         &self,
         id: &str,
@@ -45,23 +31,7 @@ impl WorkContext {
         work: &CacheWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        let request = CacheRequest {
-            dataset: work.dataset.clone(),
-            root: work.root.parse()?,
-            sources: self.backends(work, secrets)?,
-            sources_may_change: work.sources_may_change && !work.sources.is_empty(),
-            paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
-            pinned: work.pinned,
-            on_demand: work.on_demand || !self.env.caches || work.external.is_some(),
-        };
-        self.env.workers.set_desired(work);
-        match self.engine.prepare(&request).await {
-            Err(error) if report::lacks_blocks(&error) => {
-                blocks::pull(&self.link, &self.blocks, request.root).await?;
-                self.engine.prepare(&request).await?;
-            }
-            prepared => prepared?,
-        }
+        let (request, mut others) = Box::pin(self.prepare_cache(work, secrets)).await?;
         if let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| work.adopted) {
             return Box::pin(self.follow_adopted(id, generation, work, kubernetes)).await;
         }
@@ -70,23 +40,29 @@ impl WorkContext {
         }
         let uid = &work.dataset.uid;
         if !self.env.caches {
-            let held = self.engine.status(uid).await?.unwrap_or_default();
+            let mut held = self.cache_status(uid).await?.unwrap_or_default();
+            for version in &mut held.versions {
+                if work.versions.iter().any(|placed| placed.root == version.root && !placed.on_demand) {
+                    version.phase = CachePhase::Filling;
+                }
+            }
             let phase = if work.on_demand { held.phase } else { CachePhase::Filling };
             return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..held }));
         }
         let load = async {
+            self.fill_versions(&mut others).await?;
             let _permit = self.loads.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            self.engine.load(&request).await.map_err(WorkError::from)
+            self.engine.load(&request).await.map(|loaded| (loaded, others)).map_err(WorkError::from)
         };
         tokio::pin!(load);
         // An attempt after a failure is not worth a report until it gets further.
         let failed_at = if self.cache_has_failed(id, generation) {
-            Some(self.engine.status(uid).await?.unwrap_or_default().cached_bytes)
+            Some(self.cache_status(uid).await?.unwrap_or_default().cached_bytes)
         } else {
             None
         };
         let mut tick = ticker();
-        let loaded = loop {
+        let (loaded, unfilled) = loop {
             tokio::select! {
                 loaded = &mut load => break loaded?,
                 _ = tick.tick() => {
@@ -98,14 +74,13 @@ impl WorkContext {
                 }
             }
         };
-        let held = self.engine.status(uid).await?.unwrap_or_default();
-        let problem = match loaded {
-            Loaded::Complete => None,
-            Loaded::Partial(message) => Some(Problem { reason: "NoSpace".to_owned(), message, retrying: false }),
-        };
-        if work.on_demand {
+        let held = self.cache_status(uid).await?.unwrap_or_default();
+        let problem = lack_of_space(loaded);
+        // Reads and loads add to a cache that does not hold everything.
+        if problem.is_none() && (work.on_demand || !work.paths.is_empty() || !held.versions.is_empty()) {
             self.publish(id, generation, Report::Cache(held.clone())).await?;
-            return Box::pin(self.follow(id, generation, work, held)).await;
+            let follow = Box::pin(self.follow(id, generation, work, held));
+            return tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled))).map(|(report, ())| report);
         }
         Ok(Report::Cache(CacheReport { problem, ..held }))
     }
@@ -120,7 +95,7 @@ impl WorkContext {
     /// downloads and opens, so it gets a small share of the time.
     async fn status_and_pause(&self, uid: &str) -> Result<(CacheReport, Duration), WorkError> {
         let started = Instant::now();
-        let held = self.engine.status(uid).await?.unwrap_or_default();
+        let held = self.cache_status(uid).await?.unwrap_or_default();
         Ok((held, (started.elapsed() * STATUS_PAUSE_FACTOR).min(MAX_STATUS_PAUSE)))
     }
 

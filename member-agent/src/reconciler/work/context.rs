@@ -1,10 +1,12 @@
 //! The stores, limits and environment that all tasks share.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_engine::Engine;
+use fluvial_model::report::Problem;
 use fluvial_transfer::{BlockStore, Journal};
 use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
@@ -72,7 +74,7 @@ pub struct WorkContext {
     pub(crate) blocks: BlockStore,
     pub(super) journal: Journal,
     pub(crate) engine: Arc<dyn Engine>,
-    pub(super) link: HubLink,
+    pub(crate) link: HubLink,
     pub(super) mounts: Mounts,
     pub(super) volumes: Volumes,
     pub(crate) env: TaskEnvironment,
@@ -81,6 +83,8 @@ pub struct WorkContext {
     pub(super) loads: Semaphore,
     /// The reference count tracks how many caches are being monitored.
     pub(super) followed: Arc<()>,
+    /// Why pinned versions are not filled, by dataset uid and root.
+    pub(super) version_problems: Mutex<HashMap<String, HashMap<String, Problem>>>,
 }
 
 impl WorkContext {
@@ -97,7 +101,21 @@ impl WorkContext {
         let Stores { ledger, blocks, link } = stores;
         let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
         let followed = Arc::default();
-        Self { ledger, blocks, journal, engine, link, mounts, volumes, env, scans, copies, loads, followed }
+        Self {
+            ledger,
+            blocks,
+            journal,
+            engine,
+            link,
+            mounts,
+            volumes,
+            env,
+            scans,
+            copies,
+            loads,
+            followed,
+            version_problems: Mutex::default(),
+        }
     }
 }
 

@@ -29,7 +29,11 @@ impl WorkContext {
             blocks::pull(&self.link, &self.blocks, root).await?;
             // Only the job reaches its mount, and its unprivileged user must be able to enter.
             let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
-            MountContent::Version(root, work.top_mode.filter(|_| !for_job))
+            match self.mounts.shown(&work.mount) {
+                // Even a new mode of the top directory would replace all inodes.
+                Some(shown @ MountContent::Version(at, _)) if work.pinned && at == root => shown,
+                _ => MountContent::Version(root, work.top_mode.filter(|_| !for_job)),
+            }
         } else {
             let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
             targets.iter_mut().for_each(|target| target.hold.clone_from(&work.hold));

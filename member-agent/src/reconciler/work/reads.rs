@@ -75,7 +75,11 @@ impl WorkContext {
     pub(crate) fn cached_at(&self, version: &DatasetVersion) -> Option<CachedAt> {
         let assignment = self.ledger.entry(&version.dataset.cache_id())?.assignment;
         let Work::Cache(work) = &assignment.work else { return None };
-        if assignment.unassigned || work.adopted || work.external.is_some() || work.root != version.root.to_string() {
+        if assignment.unassigned
+            || work.adopted
+            || work.external.is_some()
+            || !work.roots().any(|root| *root == version.root.to_string())
+        {
             return None;
         }
         Some(if self.env.caches {

@@ -179,6 +179,7 @@ impl Filler {
         loop {
             dataset.status = Some(status.clone());
             let next = plan(&Inputs {
+                jobs: &[],
                 runtimes: &[],
                 dataset: &dataset,
                 storages: &storages,

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_api::kinds::dataset::scanned;
+use fluvial_api::kinds::dataset::history::split_reference;
+use fluvial_api::kinds::dataset::{annotations, scanned};
 use fluvial_api::kinds::{Dataset, DatasetStatus};
 use fluvial_api::meta::ConditionStatus;
 use fluvial_api::resource::Resource as _;
@@ -67,7 +68,10 @@ pub(crate) async fn scanned(
                 let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
                 let reason = condition.map_or("", |condition| condition.reason.as_str());
                 let current = status.observed_generation == dataset.metadata.generation;
-                if current && status.root.is_some() && (request.is_empty() || status.rescan_handled == request) {
+                // A later request replaces this one, and answers it too.
+                let is_handled = status.rescan_handled == request
+                    || dataset.metadata.annotations.get(annotations::REQUESTED) == Some(&status.rescan_handled);
+                if current && status.root.is_some() && (request.is_empty() || is_handled) {
                     return Ok(status);
                 }
                 if let Some(condition) = condition.filter(|condition| condition.status == ConditionStatus::False) {
@@ -119,6 +123,16 @@ pub(crate) fn totals(name: &str, status: &DatasetStatus) -> String {
 pub(crate) fn path(namespace: &str, name: &str) -> Result<String> {
     in_path("namespace", namespace)?;
     Ok(objects::path(&Dataset::INFO, namespace, Some(in_path("dataset", name)?)))
+}
+
+/// The dataset and the version that `NAME[@REF]` and the flag `--root` name.
+pub(crate) fn name_and_version<'a>(text: &'a str, flag: Option<&'a str>) -> Result<(&'a str, Option<&'a str>)> {
+    let (name, reference) = split_reference(text);
+    match (reference, flag) {
+        (Some(""), _) => bail!("\"{text}\" has no version after the @: give a number, a tag or a root"),
+        (Some(_), Some(flag)) => bail!("both \"{text}\" and --root {flag} name a version: leave out one"),
+        _ => Ok((name, reference.or(flag))),
+    }
 }
 
 /// The manifest root of the current version of a dataset.

@@ -1,0 +1,72 @@
+//! Follows the symbolic links that stay inside a tree.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::block::Item;
+use super::entry::Entry;
+use super::hash::{BlockHash, Root};
+use super::path::RelativePath;
+use super::read::{ReadError, lookup, walk};
+
+/// Linux's limit on the links in one path.
+const MAX_LINKS: usize = 40;
+
+/// The file or directory that a path leads to. `None` if it is missing, outside the tree or behind a loop.
+///
+/// # Errors
+/// When a block is missing or not valid.
+pub fn resolve<G: Fn(&BlockHash) -> Option<Bytes>>(
+    root: Root,
+    path: &RelativePath,
+    get: &G,
+) -> Result<Option<RelativePath>, ReadError> {
+    let mut rest: Vec<String> = path.components().rev().map(str::to_owned).collect();
+    let (mut at, mut links) = (RelativePath::root(), 0);
+    while let Some(name) = rest.pop() {
+        let next = match name.as_str() {
+            "" | "." => continue,
+            ".." => at.parent(),
+            name => at.join(name).ok(),
+        };
+        let Some(next) = next else { return Ok(None) };
+        match lookup(root, &next, get)? {
+            Some(Item::Symlink { target }) if links < MAX_LINKS && !target.starts_with('/') => {
+                links += 1;
+                rest.extend(target.rsplit('/').map(str::to_owned));
+            }
+            Some(Item::Directory { .. }) => at = next,
+            Some(Item::File(_)) if rest.is_empty() => at = next,
+            _ => return Ok(None),
+        }
+    }
+    Ok(Some(at))
+}
+
+/// The files and directories that can be reached at or below `paths`, as paths without links.
+///
+/// # Errors
+/// When a block is missing or not valid.
+pub fn reachable<G: Fn(&BlockHash) -> Option<Bytes>>(
+    root: Root,
+    paths: &[RelativePath],
+    get: &G,
+) -> Result<BTreeSet<RelativePath>, ReadError> {
+    let (mut open, mut found) = (paths.to_vec(), BTreeSet::new());
+    while let Some(path) = open.pop() {
+        let Some(path) = resolve(root, &path, get)? else { continue };
+        if std::iter::successors(Some(path.clone()), RelativePath::parent).any(|above| found.contains(&above)) {
+            continue;
+        }
+        if let Some(Item::Directory { block, .. }) = lookup(root, &path, get)? {
+            for step in walk(block.hash.into(), get) {
+                if let (below, Entry::Symlink { .. }) = step? {
+                    open.extend(path.join_path(&below).ok());
+                }
+            }
+        }
+        found.insert(path);
+    }
+    Ok(found)
+}

@@ -1,0 +1,221 @@
+//! Changes which versions of a dataset the index has. A new version takes over the objects of equal files from the others.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, Root, Selection, walk};
+use fluvial_transfer::BlockStore;
+use rusqlite::{Connection, OptionalExtension as _, params};
+
+use super::{Index, Object, Prepared, failed, object_of, stored};
+use crate::engine::{CacheRequest, EngineError};
+
+const OP: &str = "prepare";
+/// The versions in which a new one looks for each of its files.
+const MAX_DONORS: usize = 8;
+/// Holds the uses of replaced versions for the length of a transaction.
+const PREVIOUS: &str = "CREATE TEMP TABLE IF NOT EXISTS previous(
+  uid TEXT NOT NULL, path TEXT NOT NULL, object TEXT NOT NULL, bytes INTEGER NOT NULL, mtime INTEGER NOT NULL, digest TEXT,
+  PRIMARY KEY(uid, path)) WITHOUT ROWID";
+
+/// What a version's uses depend on.
+#[derive(PartialEq)]
+struct Selected {
+    root: String,
+    paths: String,
+    on_demand: bool,
+}
+
+impl Selected {
+    fn of(request: &CacheRequest) -> Self {
+        let paths = serde_json::Value::from_iter(request.paths.iter().map(|path| path.as_str())).to_string();
+        Self { root: request.root.to_string(), paths, on_demand: request.on_demand }
+    }
+}
+
+/// A version whose objects another may use.
+struct Donor {
+    key: String,
+    root: String,
+    /// Its uses are in the table `previous`.
+    is_replaced: bool,
+}
+
+impl Index {
+    /// Finds a version. `path` is for the error.
+    pub(in super::super) fn prepared(&self, uid: &str, root: Root, path: &str) -> Result<Prepared, EngineError> {
+        let read = || {
+            self.connection
+                .prepare_cached("SELECT uid, name FROM datasets WHERE uid IN (?1, ?1 || '@' || ?2) AND root = ?2")?
+                .query_row(params![uid, root.to_string()], |row| {
+                    Ok(Prepared { key: row.get(0)?, dataset: row.get(1)? })
+                })
+                .optional()
+        };
+        match read().map_err(failed("look up dataset"))? {
+            Some(prepared) => Ok(prepared),
+            None if self.keys(uid)?.is_empty() => Err(EngineError::NotPrepared { dataset: uid.to_owned() }),
+            None => Err(EngineError::Superseded { root, path: path.to_owned() }),
+        }
+    }
+
+    /// The keys of a dataset's versions, the main one first.
+    pub(in super::super) fn keys(&self, uid: &str) -> Result<Vec<String>, EngineError> {
+        Ok(versions_of(&self.connection, uid).map_err(failed("look up dataset"))?.into_keys().collect())
+    }
+
+    /// Makes the requests, the main one first, all that is held of a dataset. Returns the now unreferenced objects, whose
+    /// rows are already deleted.
+    pub(in super::super) fn set_versions(
+        &mut self,
+        uid: &str,
+        requests: &[CacheRequest],
+        blocks: &BlockStore,
+    ) -> Result<Vec<Object>, EngineError> {
+        let mut wanted: BTreeMap<String, &CacheRequest> =
+            requests.iter().take(1).map(|main| (uid.to_owned(), main)).collect();
+        for other in requests.iter().filter(|other| other.root != requests[0].root) {
+            wanted.entry(format!("{uid}@{}", other.root)).or_insert(other);
+        }
+        let mut donors = Vec::new();
+        for (key, known) in versions_of(&self.connection, uid).map_err(failed(OP))? {
+            let is_replaced = wanted.get(&key).is_none_or(|request| Selected::of(request) != known);
+            if !is_replaced {
+                wanted.remove(&key);
+            }
+            donors.push(Donor { key, root: known.root, is_replaced });
+        }
+        if wanted.is_empty() && donors.iter().all(|donor| !donor.is_replaced) {
+            return Ok(Vec::new());
+        }
+        self.memo.take();
+        self.synchronous("FULL").map_err(failed(OP))?;
+        let dropped = self.replace(wanted, donors, blocks);
+        self.synchronous("NORMAL").map_err(failed(OP))?;
+        dropped
+    }
+
+    fn replace(
+        &mut self,
+        new: BTreeMap<String, &CacheRequest>,
+        mut donors: Vec<Donor>,
+        blocks: &BlockStore,
+    ) -> Result<Vec<Object>, EngineError> {
+        let transaction = self.connection.transaction().map_err(failed(OP))?;
+        transaction.execute(PREVIOUS, []).map_err(failed(OP))?;
+        for donor in donors.iter().filter(|donor| donor.is_replaced) {
+            move_to_previous(&transaction, &donor.key).map_err(failed(OP))?;
+        }
+        // The main version comes last, so that it shares its downloads with a predecessor that stays.
+        for (key, request) in new.into_iter().rev() {
+            let root = request.root.to_string();
+            donors.sort_by_key(|donor| (donor.root != root, !donor.is_replaced));
+            add_version(&transaction, &key, request, &donors[..donors.len().min(MAX_DONORS)], &blocks.getter())?;
+            donors.push(Donor { key, root, is_replaced: false });
+        }
+        let dropped = drop_unused(&transaction).map_err(failed(OP))?;
+        transaction.commit().map_err(failed(OP))?;
+        Ok(dropped)
+    }
+}
+
+fn versions_of(connection: &Connection, uid: &str) -> rusqlite::Result<BTreeMap<String, Selected>> {
+    let sql = "SELECT uid, root, paths, on_demand FROM datasets WHERE uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A'";
+    let mut statement = connection.prepare_cached(sql)?;
+    statement
+        .query_map([uid], |row| {
+            Ok((row.get(0)?, Selected { root: row.get(1)?, paths: row.get(2)?, on_demand: row.get(3)? }))
+        })?
+        .collect()
+}
+
+fn move_to_previous(connection: &Connection, key: &str) -> rusqlite::Result<()> {
+    connection.execute(
+        "INSERT INTO previous SELECT uid, path, object, bytes, mtime, digest FROM uses WHERE uid = ?1",
+        [key],
+    )?;
+    for table in ["uses", "datasets", "listed"] {
+        connection.execute(&format!("DELETE FROM {table} WHERE uid = ?1"), [key])?;
+    }
+    Ok(())
+}
+
+fn add_version(
+    connection: &Connection,
+    key: &str,
+    request: &CacheRequest,
+    donors: &[Donor],
+    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+) -> Result<(), EngineError> {
+    let Selected { root, paths, on_demand } = Selected::of(request);
+    let sql = "INSERT INTO uses(uid, path, object, bytes, mtime, digest, wanted) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+    let mut insert = connection.prepare_cached(sql).map_err(failed(OP))?;
+    let (selection, mut links) = (Selection::new(&request.paths), 0u64);
+    for step in walk(request.root, get) {
+        let (path, entry) = step.map_err(|error| EngineError::Manifest {
+            dataset: request.dataset.name.clone(),
+            root: request.root,
+            source: Box::new(error),
+        })?;
+        let chosen = selection.contains(&path);
+        match entry {
+            Entry::File(file) => {
+                let digest = file.digest.map(|digest| digest.to_string());
+                let shared = shared_object(connection, donors, &root, &path, &file).map_err(failed(OP))?;
+                let own = || Digest::of(format!("{}\0{root}\0{path}", request.dataset.uid).as_bytes()).to_string();
+                let object = shared.or_else(|| digest.clone()).unwrap_or_else(own);
+                let row =
+                    params![key, path.as_str(), object, stored(file.size), file.mtime_ns, digest, chosen && !on_demand];
+                insert.execute(row).map_err(failed(OP))?;
+            }
+            Entry::Symlink { .. } if chosen => links += 1,
+            Entry::Symlink { .. } | Entry::Directory { .. } => {}
+        }
+    }
+    let sql =
+        "INSERT INTO datasets(uid, name, root, paths, pinned, on_demand, links) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+    let row = params![key, request.dataset.name, root, paths, request.pinned, on_demand, stored(links)];
+    connection.execute(sql, row).map(drop).map_err(failed(OP))
+}
+
+/// The object of the same file under this path in another version: by its digest, which every object knows once it was
+/// read, or, if the version gives none, by size and time. An object that is yet to be read is shared only with a version that
+/// stays, and would check it in the same way.
+fn shared_object(
+    connection: &Connection,
+    donors: &[Donor],
+    root: &str,
+    path: &RelativePath,
+    file: &File,
+) -> rusqlite::Result<Option<String>> {
+    macro_rules! select_from {
+        ($table:literal) => {
+            concat!(
+                "SELECT u.object, o.id IS NOT NULL FROM ",
+                $table,
+                " u LEFT JOIN objects o ON o.id = u.object WHERE u.uid = ?1 AND u.path = ?2 AND u.bytes = ?3 AND CASE
+                 WHEN ?5 IS NULL THEN u.mtime = ?4 AND (o.id IS NOT NULL OR u.digest IS NULL) ELSE o.digest = ?5 END"
+            )
+        };
+    }
+    let (digest, mut unread) = (file.digest.map(|digest| digest.to_string()), None);
+    for donor in donors {
+        let sql = if donor.is_replaced { select_from!("previous") } else { select_from!("uses") };
+        let values = params![donor.key, path.as_str(), stored(file.size), file.mtime_ns, digest];
+        match connection.prepare_cached(sql)?.query_row(values, |row| Ok((row.get(0)?, row.get(1)?))).optional()? {
+            Some((object, true)) => return Ok(Some(object)),
+            Some((object, false)) if !donor.is_replaced || donor.root == root => unread = unread.or(Some(object)),
+            _ => {}
+        }
+    }
+    Ok(unread)
+}
+
+/// Deletes the rows of objects in `previous` that are now unreferenced, and empties it.
+fn drop_unused(connection: &Connection) -> rusqlite::Result<Vec<Object>> {
+    const UNUSED: &str = "id IN (SELECT object FROM previous) AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = id)";
+    let mut statement = connection.prepare(&format!("DELETE FROM objects WHERE {UNUSED} RETURNING id, tier, bytes"))?;
+    let dropped = statement.query_map([], object_of)?.collect();
+    connection.execute("DELETE FROM previous", [])?;
+    dropped
+}

@@ -1,0 +1,66 @@
+//! Files and directories as ranges of the index's paths, so that the cost of a query does not grow with their number.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use fluvial_base::manifest::RelativePath;
+
+/// Sorted and disjoint. Clones share them.
+#[derive(Clone)]
+pub(super) struct PathRanges(Arc<[Range<String>]>);
+
+impl PathRanges {
+    /// The paths and everything below them; the whole tree if there are none.
+    pub(super) fn new(paths: &[RelativePath]) -> Self {
+        if paths.is_empty() || paths.iter().any(RelativePath::is_root) {
+            // Longer than any name.
+            return Self(std::iter::once(String::new()..char::MAX.to_string().repeat(64)).collect());
+        }
+        // `0` comes after `/`: everything in between begins with the path and a slash.
+        let of =
+            |path: &RelativePath| [path.to_string()..successor(path.as_str()), format!("{path}/")..format!("{path}0")];
+        let mut ranges: Vec<_> = paths.iter().flat_map(of).collect();
+        ranges.sort_by(|a, b| a.start.cmp(&b.start));
+        ranges.dedup_by(|inner, outer| inner.end <= outer.end);
+        Self(ranges.into())
+    }
+
+    /// What is left of the ranges after a path.
+    pub(super) fn after(&self, path: &str) -> impl Iterator<Item = (String, &str)> {
+        let first = successor(path);
+        let rest = &self.0[self.0.partition_point(|range| range.end <= first)..];
+        rest.iter().map(move |range| (range.start.as_str().max(first.as_str()).to_owned(), range.end.as_str()))
+    }
+
+    pub(super) fn contains(&self, path: &str) -> bool {
+        self.0.get(self.0.partition_point(|range| *range.end <= *path)).is_some_and(|range| *range.start <= *path)
+    }
+}
+
+/// The next path in byte order: none contains NUL.
+fn successor(path: &str) -> String {
+    format!("{path}\u{1}")
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::manifest::Selection;
+
+    use super::*;
+
+    #[test]
+    fn every_selected_path_is_in_exactly_one_range() {
+        let all = ["a", "a.b", "a/b", "a/b/c", "a0", "ab", "é"].map(|path| RelativePath::parse(path).unwrap());
+        for subset in 0..1 << all.len() {
+            let chosen: Vec<_> =
+                (0..all.len()).filter(|at| subset & (1 << at) != 0).map(|at| all[at].clone()).collect();
+            let ranges = PathRanges::new(&chosen);
+            for path in &all {
+                let (expected, path) = (Selection::new(&chosen).contains(path), path.as_str());
+                let count =
+                    |after| ranges.after(after).filter(|(start, end)| (start.as_str()..*end).contains(&path)).count();
+                assert_eq!((ranges.contains(path), count(""), count(path)), (expected, usize::from(expected), 0));
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Prepares, describes and evicts all versions of a dataset together.
+
+use fluvial_base::cache::{CachePhase, CacheReport, NodeUsage};
+use fluvial_base::manifest::Root;
+
+use super::context::Sources;
+use super::state::Shared;
+use super::{pattern_prefetch, store};
+use crate::engine::{CacheRequest, EngineError};
+
+/// See [`crate::Engine::prepare_versions`].
+pub(super) fn prepare(
+    shared: &Shared,
+    main: &CacheRequest,
+    others: &[CacheRequest],
+    mounted: &[Root],
+) -> Result<(), EngineError> {
+    let uid = &main.dataset.uid;
+    let mut requests: Vec<CacheRequest> = std::iter::once(main).chain(others).cloned().collect();
+    let mut sources: Vec<_> = requests.iter().map(Sources::of).collect();
+    let mut inner = shared.store.lock();
+    for shown in mounted {
+        let root = shared.fetch.resolve(uid, *shown);
+        if requests.iter().any(|request| request.root == *shown || request.aliases.contains(shown))
+            || inner.index.prepared(uid, root, "").is_err()
+        {
+            continue;
+        }
+        let earlier = shared.fetch.alternatives(uid, root);
+        let last = earlier.last();
+        let request = CacheRequest {
+            root,
+            aliases: vec![*shown],
+            sources: last.map_or_else(|| main.sources.clone(), |last| last.mounts.clone()),
+            sources_may_change: last.is_none_or(|last| last.may_change),
+            paths: Vec::new(),
+            on_demand: true,
+            ..main.clone()
+        };
+        sources.push(Sources::of(&request));
+        requests.push(request);
+    }
+    let dropped = inner.index.set_versions(uid, &requests, &shared.blocks)?;
+    shared.fetch.mounts().insert(uid.clone(), sources);
+    shared.store.remove(&mut inner, &dropped)?;
+    inner.discard_unused(&shared.store)?;
+    shared.orders.prepared(uid, &inner.index)
+}
+
+/// See [`crate::Engine::status`].
+pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, EngineError> {
+    let Some(mut main) = status_of(shared, uid)? else { return Ok(None) };
+    let keys = shared.store.lock().index.keys(uid)?;
+    for key in keys.iter().skip(1) {
+        main.versions.extend(status_of(shared, key)?.map(|other| CacheReport { nodes: Vec::new(), ..other }));
+    }
+    Ok(Some(main))
+}
+
+fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineError> {
+    let partial_files = shared.partials.present_bytes();
+    let (held, partial) = {
+        let inner = shared.store.lock();
+        (store::totals(&inner, key, partial_files)?, inner.partial.contains_key(key))
+    };
+    let Some(held) = held else { return Ok(None) };
+    let complete = held.cached_files == held.total_files;
+    let phase = match (complete, held.on_demand, partial) {
+        (true, ..) => CachePhase::Ready,
+        (false, true, _) => CachePhase::OnDemand,
+        (false, false, true) => CachePhase::Partial,
+        (false, false, false) => CachePhase::Filling,
+    };
+    Ok(Some(CacheReport {
+        phase,
+        cached_bytes: held.cached_bytes,
+        total_bytes: held.total_bytes,
+        cached_files: held.cached_files,
+        total_files: held.total_files,
+        nodes: vec![NodeUsage { media: shared.store.media_of(&held.by_tier), ..shared.node.clone() }],
+        root: held.root,
+        ..CacheReport::default()
+    }))
+}
+
+/// See [`crate::Engine::evict`].
+pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
+    shared.fetch.mounts().remove(uid);
+    pattern_prefetch::write(shared)?;
+    pattern_prefetch::forget(shared, uid);
+    let mut inner = shared.store.lock();
+    inner.partial.retain(|key, _| key.split('@').next() != Some(uid));
+    let dropped = inner.index.set_versions(uid, &[], &shared.blocks)?;
+    shared.store.remove(&mut inner, &dropped)?;
+    inner.discard_unused(&shared.store)
+}

@@ -1,0 +1,124 @@
+//! ⑤ Gives each version that a Placement or job has brought to the cluster a claim `NAME.REF`, by creating a
+//! [reference](crate::shared) of that name.
+//!
+//! Invariant: it is deleted only when no pod names the claim. Even a finished pod would keep the claim terminating, and the
+//! next job on that version could not start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::names::NameRule;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::{Api, DynamicObject, ListParams, Patch};
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::agent::NamespacedName;
+use crate::context::{Context, RETRY, apply_params, delete};
+use crate::dataset::{MANAGED_BY, MANAGER};
+use crate::error::Error;
+use crate::informer::reference;
+
+/// The label of these references.
+pub(crate) const VERSION_CLAIM: &str = "fluvial.io/version-claim";
+/// How often unused ones are looked for, which takes a list of pods.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The claim of a version. The hub's datasets have no dots in their names.
+pub(crate) fn claim_name(dataset: &str, reference: &str) -> String {
+    format!("{dataset}.{reference}")
+}
+
+/// Runs the sync loop.
+pub(crate) async fn keep(context: Arc<Context>) {
+    if !context.datasets.wait_for_sync().await {
+        return;
+    }
+    let (mut states, mut swept) = (context.dataset_states.subscribe(), Instant::now());
+    loop {
+        let is_known = states.borrow_and_update().is_some();
+        for (name, mount_point) in wanted(&context) {
+            log_failure(create(&context, &name, &mount_point).await);
+        }
+        if is_known && swept.elapsed() >= SWEEP_INTERVAL {
+            log_failure(sweep(&context).await);
+            swept = Instant::now();
+        }
+        let _ = tokio::time::timeout(RETRY, states.changed()).await;
+    }
+}
+
+fn log_failure(outcome: Result<(), Error>) {
+    if let Err(error) = outcome {
+        tracing::warn!(
+            error = &error as &dyn std::error::Error,
+            "failed to update the claims of versions; trying again soon"
+        );
+    }
+}
+
+/// The mount point of each reference that should exist.
+fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
+    let (mut wanted, mut called) = (BTreeMap::new(), None);
+    for (on_hub, state) in &*context.dataset_states() {
+        for version in state.cache.iter().flat_map(|cache| &cache.versions) {
+            let (namespace, name) = called.get_or_insert_with(|| context.called()).get(on_hub).unwrap_or(on_hub);
+            let claims = version.references.iter().map(|reference| claim_name(name, reference));
+            for claim in claims.filter(|claim| NameRule::Dns1123Subdomain.problem(claim).is_none()) {
+                wanted
+                    .entry((namespace.clone(), claim))
+                    .or_insert_with(|| format!("dataset://{namespace}/{name}@{}", version.number));
+            }
+        }
+    }
+    wanted
+}
+
+async fn create(context: &Context, (namespace, name): &NamespacedName, mount_point: &str) -> Result<(), Error> {
+    let existing = context.datasets.get(&reference(&context.kind, namespace, name));
+    if existing.is_some_and(|it| {
+        !it.labels().contains_key(VERSION_CLAIM) || it.data["spec"]["mounts"][0]["mountPoint"] == mount_point
+    }) {
+        return Ok(());
+    }
+    let desired = json!({
+        "apiVersion": context.kind.api_version, "kind": context.kind.kind,
+        "metadata": { "namespace": namespace, "name": name, "labels": { MANAGED_BY: MANAGER, VERSION_CLAIM: "true" } },
+        "spec": { "mounts": [{ "mountPoint": mount_point }] },
+    });
+    let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), namespace, &context.kind);
+    let made = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;
+    made.map(drop).map_err(Error::api("create the Dataset of a version"))
+}
+
+async fn sweep(context: &Context) -> Result<(), Error> {
+    let (wanted, mut unwanted) = (wanted(context), BTreeMap::<String, BTreeSet<String>>::new());
+    for object in context.datasets.state().iter().filter(|object| object.labels().contains_key(VERSION_CLAIM)) {
+        let name = (object.namespace().unwrap_or_default(), object.name_any());
+        if !wanted.contains_key(&name) {
+            unwanted.entry(name.0).or_default().insert(name.1);
+        }
+    }
+    for (namespace, mut unused) in unwanted {
+        let (pods, mut page) =
+            (Api::<Pod>::namespaced(context.client.clone(), &namespace), ListParams::default().limit(200));
+        loop {
+            let listed = pods.list(&page).await.map_err(Error::api("list the pods that may use a version"))?;
+            let volumes = listed.items.into_iter().filter_map(|pod| pod.spec?.volumes).flatten();
+            for claim in volumes.filter_map(|volume| volume.persistent_volume_claim) {
+                unused.remove(&claim.claim_name);
+            }
+            page.continue_token = listed.metadata.continue_.filter(|token| !token.is_empty());
+            if unused.is_empty() || page.continue_token.is_none() {
+                break;
+            }
+        }
+        let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &context.kind);
+        for name in unused {
+            delete(&datasets, &name, "delete the Dataset of a version").await?;
+        }
+    }
+    Ok(())
+}
