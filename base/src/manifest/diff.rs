@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::block::{Item, PageEntry};
+use super::block::{BlockRef, Item, PageEntry};
 use super::entry::{Entry, Totals};
 use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
@@ -107,42 +107,47 @@ where
     G: Fn(&BlockHash) -> Option<Bytes>,
     V: FnMut(Difference) -> ControlFlow<()>,
 {
-    if before == after {
-        return Ok(ControlFlow::Continue(()));
+    let mut differences = Differences::new(before, after);
+    while let Some(difference) = differences.next(get)? {
+        if visit(difference).is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
     }
-    let left = Cursor::new(before.block(), Totals::default());
-    let right = Cursor::new(after.block(), Totals::default());
-    Walker { get, visit }.directories(&RelativePath::root(), Some(left), Some(right))
+    Ok(ControlFlow::Continue(()))
 }
 
-struct Walker<'a, G, V> {
-    get: &'a G,
-    visit: &'a mut V,
+/// The differences of [`diff`], one at a time.
+#[derive(Debug)]
+pub struct Differences {
+    /// Each open directory in both trees, of which one may not have it. Bounded by the depth of paths.
+    open: Vec<(RelativePath, Cursor, Cursor)>,
 }
 
-impl<G, V> Walker<'_, G, V>
-where
-    G: Fn(&BlockHash) -> Option<Bytes>,
-    V: FnMut(Difference) -> ControlFlow<()>,
-{
-    /// Compares two directories of one path, of which one may not exist. Recursion is bounded by the depth of paths.
-    fn directories(
-        &mut self,
-        path: &RelativePath,
-        left: Option<Cursor>,
-        right: Option<Cursor>,
-    ) -> Result<ControlFlow<()>, ReadError> {
-        let mut left = left.unwrap_or_else(Cursor::empty);
-        let mut right = right.unwrap_or_else(Cursor::empty);
-        loop {
+impl Differences {
+    /// Reads nothing yet.
+    #[must_use]
+    pub fn new(before: Root, after: Root) -> Self {
+        let top = |root: Root| Cursor::new(root.block(), Totals::default());
+        Self { open: vec![(RelativePath::root(), top(before), top(after))] }
+    }
+
+    /// The next difference.
+    ///
+    /// # Errors
+    /// When a block that is needed is missing or not valid.
+    pub fn next<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, get: &G) -> Result<Option<Difference>, ReadError> {
+        while let Some((directory, left, right)) = self.open.last_mut() {
             let (take_left, take_right) = match (left.peek(), right.peek()) {
-                (None, None) => return Ok(ControlFlow::Continue(())),
+                (None, None) => {
+                    self.open.pop();
+                    continue;
+                }
                 (Some(Pending::Block { .. }), None) => {
-                    left.open(self.get)?;
+                    left.open(get)?;
                     continue;
                 }
                 (None, Some(Pending::Block { .. })) => {
-                    right.open(self.get)?;
+                    right.open(get)?;
                     continue;
                 }
                 (Some(Pending::Entry(_)), None) => (true, false),
@@ -155,22 +160,25 @@ where
                     }
                     Step::Open { in_left, in_right } => {
                         if in_left {
-                            left.open(self.get)?;
+                            left.open(get)?;
                         }
                         if in_right {
-                            right.open(self.get)?;
+                            right.open(get)?;
                         }
                         continue;
                     }
                     Step::Take { from_left, from_right } => (from_left, from_right),
                 },
             };
-            let before = if take_left { left.next(self.get)? } else { None };
-            let after = if take_right { right.next(self.get)? } else { None };
-            if self.entries(path, before, after)?.is_break() {
-                return Ok(ControlFlow::Break(()));
+            let before = if take_left { left.next(get)? } else { None };
+            let after = if take_right { right.next(get)? } else { None };
+            let Some(entry) = before.as_ref().or(after.as_ref()) else { continue };
+            let path = directory.join(&entry.name).map_err(ReadError::Path)?;
+            if let Some(change) = self.entries(&path, before, after) {
+                return Ok(Some(Difference { path, change }));
             }
         }
+        Ok(None)
     }
 
     fn step(a: &Pending, b: &Pending) -> Step {
@@ -210,17 +218,8 @@ where
         }
     }
 
-    /// Compares what two directories have under one name.
-    fn entries(
-        &mut self,
-        directory: &RelativePath,
-        before: Option<PageEntry>,
-        after: Option<PageEntry>,
-    ) -> Result<ControlFlow<()>, ReadError> {
-        let Some(name) = before.as_ref().or(after.as_ref()).map(|entry| entry.name.clone()) else {
-            return Ok(ControlFlow::Continue(()));
-        };
-        let path = directory.join(&name).map_err(ReadError::Path)?;
+    /// Compares what two directories have under one name, and opens it if there are differences below.
+    fn entries(&mut self, path: &RelativePath, before: Option<PageEntry>, after: Option<PageEntry>) -> Option<Change> {
         let entry = |side: &Option<PageEntry>| side.as_ref().map(|entry| entry.item.entry());
         let change = match (entry(&before), entry(&after)) {
             (Some(before), None) => Some(Change::Removed(before)),
@@ -231,21 +230,16 @@ where
             }
             (None, None) => None,
         };
-        if let Some(change) = change
-            && (self.visit)(Difference { path: path.clone(), change }).is_break()
-        {
-            return Ok(ControlFlow::Break(()));
-        }
         let below = |side: &Option<PageEntry>| match side {
             Some(PageEntry { item: Item::Directory { block, .. }, .. }) => Some(*block),
             _ => None,
         };
         let (left, right) = (below(&before), below(&after));
-        if left.map(|block| block.hash) == right.map(|block| block.hash) {
-            return Ok(ControlFlow::Continue(()));
+        if left.map(|block| block.hash) != right.map(|block| block.hash) {
+            let cursor = |side: Option<BlockRef>| side.map_or_else(Cursor::empty, |it| Cursor::new(it.hash, it.totals));
+            self.open.push((path.clone(), cursor(left), cursor(right)));
         }
-        let cursor = |block: super::BlockRef| Cursor::new(block.hash, block.totals);
-        self.directories(&path, left.map(cursor), right.map(cursor))
+        change
     }
 }
 
