@@ -113,7 +113,13 @@ impl Statement<'_> {
         let is_part = [self.before(index), self.text(index + 1)].iter().any(|it| ["|", "->", "->>"].contains(it));
         // A day is text, and stands for its midnight.
         let is_column = column_type(word).is_some() && !word.ends_with("day") && self.text(index + 1) != "(";
-        (is_value || is_column) && !is_part && !is_time(word)
+        (is_value || (is_column && !self.is_alias(word))) && !is_part && !is_time(word)
+    }
+
+    /// Whether the statement gives this name to something that may be a time.
+    fn is_alias(&self, word: &str) -> bool {
+        let name = word.rsplit('.').next().unwrap_or(word);
+        self.0.windows(3).any(|it| it[1].1 == "as" && it[2].1 == name && (it[0].1 == ")" || is_time(it[0].1)))
     }
 
     /// Whether the comparison at `operator` names a collation itself.
@@ -207,6 +213,7 @@ mod tests {
             "coalesce(NULL, created_at)NOT BETWEEN '2020-01-01 13:00' AND '2020-01-02'",
             "(SELECT a < b FROM (SELECT created_at AS a, datetime('2020-01-01 13:00') AS b))",
             "(SELECT created_at FROM (SELECT 1), (SELECT 2)) < (SELECT '2020-01-01 13:00')",
+            "(SELECT previous < '2020-01-01 13:00' FROM (SELECT created_at AS previous))",
             "CASE WHEN 1 THEN created_at END < date(created_at) || ' 13:00'",
             "created_at IN ('2020-01-01 12:00', 'x') AND created_at IS datetime(created_at)",
             "max(created_at, '2020-01-01 13:00') LIKE '%13:00'",
