@@ -10,12 +10,13 @@ mod caches;
 mod copies;
 mod datasets;
 mod declare;
+pub mod files;
 mod fleet;
 mod history;
 mod logs;
 mod operations;
 
-pub use fluvial_base::table::{Cell, Column, ColumnType, Projection, Row, RowChanges, Rows, Table};
+pub use fluvial_base::table::{Cell, Column, ColumnType, ComputedRow, Projection, Row, RowChanges, Rows, Table};
 
 use crate::kinds::{Dataset, kind_of_key};
 use crate::resource::Resource;
@@ -26,6 +27,8 @@ pub const TABLES: &[Table] = &[
     datasets::DATASETS,
     datasets::SOURCES,
     history::VERSIONS,
+    files::FILES,
+    files::FILE_CHANGES,
     history::LINEAGE,
     copies::COPIES,
     copies::HOMES,

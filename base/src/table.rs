@@ -149,6 +149,11 @@ pub struct Row {
     pub cells: Vec<Cell>,
 }
 
+/// A row of a table that is not stored. Only the cells that a query reads are computed.
+pub trait ComputedRow {
+    fn cell(&self, column: usize) -> Cell;
+}
+
 /// The rows to delete and to insert.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RowChanges {

@@ -50,7 +50,7 @@ use crate::api::watches::Watches;
 use crate::audit::AuditBuffer;
 use crate::blocks::Blocks;
 use crate::blocks::maintenance::run_maintenance;
-use crate::catalog::{Limits, QueryEngine};
+use crate::catalog::{FileIndex, Limits, QueryEngine, run_indexer};
 use crate::clock::{SharedClock, SystemClock};
 use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
 use crate::enrol::{Issuer, Joins, NodeCalls};
@@ -181,6 +181,7 @@ impl Hub {
             let peers = Arc::new(Peers::new(record.node_id, dialler.clone(), membership.clone()));
             let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
             blocks.ask_peers(peers.clone());
+            let files = FileIndex::new(dir.file_index(), Arc::new(store.clone()), blocks.getter());
             let maintained_blocks = blocks.clone();
             let issuer = Issuer { keys: keys.clone(), objects: objects.clone(), clock: clock.clone(), lifetime };
             let denied = Arc::new(DenyList::default());
@@ -220,7 +221,7 @@ impl Hub {
             };
             let grpc = services.into_routes().into_axum_router();
             let namespaces = Namespaces::default();
-            let api = crate::api::router(api_state(&objects, &clock, &store, &namespaces));
+            let api = crate::api::router(api_state(&objects, &clock, &store, &files, &namespaces));
             let requests = RequestMetrics::default();
             let metrics = MetricSources {
                 started: clock.now(),
@@ -261,6 +262,7 @@ impl Hub {
             tasks.spawn(follower.run());
             tasks.spawn(lead(objects.clone(), clock.clone()));
             tasks.spawn(run_maintenance(maintained_blocks, objects.clone()));
+            tasks.spawn(run_indexer(files));
             if record.first {
                 tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());
             } else {
@@ -320,8 +322,14 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, RunError> {
     }
 }
 
-fn api_state(objects: &Objects, clock: &SharedClock, store: &HubStore, namespaces: &Namespaces) -> ApiState {
-    let catalog = Arc::new(QueryEngine::open(Arc::new(store.clone()), Limits::default()));
+fn api_state(
+    objects: &Objects,
+    clock: &SharedClock,
+    store: &HubStore,
+    files: &Arc<FileIndex>,
+    namespaces: &Namespaces,
+) -> ApiState {
+    let catalog = Arc::new(QueryEngine::open(Arc::new(store.clone()), Limits::default()).with_files(files.clone()));
     ApiState {
         objects: objects.clone(),
         clock: clock.clone(),

@@ -35,6 +35,32 @@ macro_rules! table {
     };
 }
 
+/// The same for a table about datasets that is not stored.
+macro_rules! computed_table {
+    (
+        $table:ident = $name:literal, $about:literal,
+        |$row:ident: &$type:ty| { $($column:ident: $kind:ident $description:literal = $value:expr;)+ }
+    ) => {
+        #[doc = $about]
+        pub const $table: fluvial_base::table::Table = fluvial_base::table::Table {
+            name: $name,
+            description: $about,
+            rows: &[fluvial_base::table::Rows::DATASET],
+            columns: &[$($crate::catalog::declare::declared!($column, $kind, $description)),+],
+            indexes: &[],
+            stored: false,
+        };
+
+        impl fluvial_base::table::ComputedRow for $type {
+            fn cell(&self, column: usize) -> fluvial_base::table::Cell {
+                const CELLS: &[fn(&$type) -> fluvial_base::table::Cell] =
+                    &[$(|$row| $crate::catalog::declare::cell!($kind, $value)),+];
+                CELLS.get(column).map_or(fluvial_base::table::Cell::Null, |cell| cell(self))
+            }
+        }
+    };
+}
+
 macro_rules! declared {
     ($name:ident, $kind:ident, $description:literal $(, $lookup:literal)?) => {
         fluvial_base::table::Column {
@@ -52,7 +78,7 @@ macro_rules! cell {
     };
 }
 
-pub(super) use {cell, declared, table};
+pub(super) use {cell, computed_table, declared, table};
 
 pub(super) enum Text {}
 pub(super) enum Integer {}

@@ -1,7 +1,8 @@
 //! ② Catalog queries: resource-limited, read-only SQL over the tables of `fluvial_api::catalog`.
 //!
 //! Reading order: [`guard`] opens a connection restricted to the public tables, with SQLite's limits set; this file
-//! pools connections and limits time, rows and bytes; [`output`] encodes the result.
+//! pools connections and limits time, rows and bytes; [`output`] encodes the result. [`files`] computes the tables
+//! that come from manifests.
 //!
 //! Invariants: a statement reads only public columns of rows that its caller may list ([`row_filter`]) and ends by its
 //! deadline; at most [`Limits::connections`] run at once and none queues longer than [`Limits::wait`]; sorts and
@@ -9,6 +10,7 @@
 //!
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
+mod files;
 mod functions;
 mod guard;
 mod hints;
@@ -17,9 +19,8 @@ mod query;
 pub mod row_filter;
 mod times;
 
-use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use fluvial_api::catalog::{Column, TABLES, Table};
@@ -27,17 +28,12 @@ use rusqlite::Statement;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
+pub use self::files::{FileIndex, run_indexer};
 use self::guard::GuardedConnection;
-use self::query::Deadline;
-pub use self::query::{Format, Limits, QueryError};
+pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
+use self::query::{Deadline, lock};
 pub use self::row_filter::RowFilter;
 pub use self::times::column_name;
-
-/// Which file the catalog is in. An installed snapshot replaces the file, and then the generation changes.
-pub trait CatalogSource: Send + Sync + 'static {
-    fn path(&self) -> PathBuf;
-    fn generation(&self) -> u64;
-}
 
 /// An encoded query result.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +51,7 @@ struct Pooled {
 /// Executes SQL queries.
 pub struct QueryEngine {
     source: Arc<dyn CatalogSource>,
+    files: Option<Arc<FileIndex>>,
     limits: Limits,
     permits: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<Pooled>>>,
@@ -65,13 +62,25 @@ impl QueryEngine {
     #[must_use]
     pub fn open(source: Arc<dyn CatalogSource>, limits: Limits) -> Self {
         let permits = Arc::new(Semaphore::new(limits.connections));
-        Self { source, limits, permits, idle: Arc::new(Mutex::new(Vec::new())) }
+        Self { source, files: None, limits, permits, idle: Arc::new(Mutex::new(Vec::new())) }
     }
 
     /// An engine over the same data, with limits and connections of its own.
     #[must_use]
     pub fn with_limits(&self, limits: Limits) -> Self {
-        Self::open(Arc::clone(&self.source), limits)
+        Self { files: self.files.clone(), ..Self::open(Arc::clone(&self.source), limits) }
+    }
+
+    /// Adds the tables that are computed from manifests.
+    #[must_use]
+    pub fn with_files(self, files: Arc<FileIndex>) -> Self {
+        Self { files: Some(files), ..self }
+    }
+
+    /// Whether the file index has every current version.
+    pub async fn is_file_index_ready(&self) -> bool {
+        let Some(files) = self.files.clone() else { return false };
+        fluvial_seams::spawn_blocking(move || files.is_ready()).await.unwrap_or(false)
     }
 
     /// The tables and their columns.
@@ -111,6 +120,7 @@ impl QueryEngine {
         let Ok(Ok(permit)) = permit else { return Err(busy) };
         let (source, limits, idle, sql, row_filter) =
             (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), sql.to_owned(), row_filter.clone());
+        let files = self.files.clone();
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
         let task = fluvial_seams::spawn_blocking(move || {
             let _permit = permit;
@@ -120,12 +130,13 @@ impl QueryEngine {
             let kept = if is_shared { lock(&idle).pop() } else { None };
             let connection = match kept.filter(|pooled| pooled.generation == generation) {
                 Some(pooled) => pooled.connection,
-                None => GuardedConnection::open(&source.path(), &limits, &row_filter)?,
+                None => GuardedConnection::open(&source.path(), &limits, &row_filter, files)?,
             };
             connection.begin(Deadline { time: Instant::now() + limits.time, cancelled });
             let result = select(&connection, &sql).and_then(|mut statement| read(&mut statement));
+            let cause = connection.end();
             let result = result.map_err(|error| match error {
-                Failure::Sql(error) => connection.explain(&sql, error, &limits),
+                Failure::Sql(error) => cause.unwrap_or_else(|| connection.explain(&sql, error, &limits)),
                 Failure::Query(error) => error,
             });
             // A connection whose file may be gone or broken is not used again.
@@ -139,23 +150,6 @@ impl QueryEngine {
             result
         });
         task.await.map_err(|_| QueryError::Ended)?
-    }
-}
-
-fn lock(idle: &Mutex<Vec<Pooled>>) -> std::sync::MutexGuard<'_, Vec<Pooled>> {
-    idle.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Why reading a statement's rows failed.
-#[derive(Debug)]
-pub enum Failure {
-    Sql(rusqlite::Error),
-    Query(QueryError),
-}
-
-impl From<rusqlite::Error> for Failure {
-    fn from(error: rusqlite::Error) -> Self {
-        Self::Sql(error)
     }
 }
 

@@ -136,8 +136,10 @@ async fn query(State(state): State<ApiState>, request: Request) -> Response {
 }
 
 async fn query_schema(State(state): State<ApiState>, request: Request) -> Response {
-    match allowed(request.extensions(), Verb::Query, QUERY_RESOURCE, None) {
-        Ok(()) => special::schema(&state),
+    let extensions = request.into_parts().0.extensions;
+    let (caller, rights) = caller(&extensions);
+    match allowed(&extensions, Verb::Query, QUERY_RESOURCE, None) {
+        Ok(()) => special::schema(&state, &RowFilter::of(&rights, &caller)).await,
         Err(error) => error.into_response(),
     }
 }

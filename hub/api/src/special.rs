@@ -60,9 +60,13 @@ pub async fn query(
     Ok(response)
 }
 
-/// `GET` of the tables and their columns.
-pub fn schema(state: &ApiState) -> Response {
-    json_response(http::StatusCode::OK, &state.catalog.schema())
+/// `GET` of the tables and their columns. Administrators also learn the state of the file index.
+pub async fn schema(state: &ApiState, row_filter: &RowFilter) -> Response {
+    let mut schema = state.catalog.schema();
+    if *row_filter == RowFilter::All {
+        schema["fileIndex"] = if state.catalog.is_file_index_ready().await { "ready" } else { "behind" }.into();
+    }
+    json_response(http::StatusCode::OK, &schema)
 }
 
 impl From<QueryError> for ApiError {
@@ -74,7 +78,9 @@ impl From<QueryError> for ApiError {
                 Self::invalid(subject, "sql", error.to_string())
             }
             QueryError::Refused { .. } | QueryError::Sql { .. } => Self::BadRequest(error.to_string()),
-            QueryError::Open { .. } => Self::Unavailable { message: chain(&error), retry_after_seconds: 1 },
+            QueryError::Open { .. } | QueryError::Manifest { .. } => {
+                Self::Unavailable { message: chain(&error), retry_after_seconds: 1 }
+            }
             QueryError::Encode { .. } | QueryError::Ended => Self::Internal { message: chain(&error) },
         }
     }

@@ -3,7 +3,7 @@
 mod bad_input;
 mod clients;
 mod deletion;
-mod harness;
+pub(crate) mod harness;
 mod objects;
 mod quota;
 mod references;

@@ -12,6 +12,7 @@
 //! | `store.made` | marks that `store/` existed, so that it is never recreated |
 //! | `replica/` | with etcd, replaces `store/`: the catalog replicated from etcd |
 //! | `blocks/` | manifest blocks |
+//! | `files.db` | the index of the files in them; rebuilt if it is missing |
 //!
 //! Invariant: secret files are readable only by their owner.
 
@@ -177,6 +178,12 @@ impl DataDirectory {
     #[must_use]
     pub fn replica(&self) -> PathBuf {
         self.file("replica")
+    }
+
+    /// Where the file index is kept.
+    #[must_use]
+    pub fn file_index(&self) -> PathBuf {
+        self.file("files.db")
     }
 
     /// Where blocks are kept.

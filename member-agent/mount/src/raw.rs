@@ -1,4 +1,4 @@
-//! All `unsafe` code of the workspace.
+//! All `unsafe` calls of the workspace.
 #![allow(unsafe_code, reason = "see each call")]
 
 use std::fs::File;

@@ -13,6 +13,7 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 
+use super::files::{self, FileAccess, FileIndex};
 use super::query::{Deadline, Limits, QueryError};
 use super::row_filter::{FilterViews, RESERVED, RowFilter, TABLE_FUNCTIONS};
 use super::{functions, hints, times};
@@ -163,6 +164,7 @@ pub struct GuardedConnection {
     /// What the authorizer denied first.
     denied: Arc<Mutex<Option<String>>>,
     deadline: Arc<Mutex<Deadline>>,
+    files: Option<Arc<FileAccess>>,
 }
 
 fn set<T>(cell: &Mutex<T>, value: T) {
@@ -174,12 +176,22 @@ impl GuardedConnection {
     ///
     /// # Errors
     /// If the file cannot be opened, or SQLite does not take a setting.
-    pub fn open(path: &Path, limits: &Limits, row_filter: &RowFilter) -> Result<Self, QueryError> {
-        Self::prepare_connection(path, limits, row_filter)
+    pub fn open(
+        path: &Path,
+        limits: &Limits,
+        row_filter: &RowFilter,
+        index: Option<Arc<FileIndex>>,
+    ) -> Result<Self, QueryError> {
+        Self::prepare_connection(path, limits, row_filter, index)
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
     }
 
-    fn prepare_connection(path: &Path, limits: &Limits, row_filter: &RowFilter) -> rusqlite::Result<Self> {
+    fn prepare_connection(
+        path: &Path,
+        limits: &Limits,
+        row_filter: &RowFilter,
+        index: Option<Arc<FileIndex>>,
+    ) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
         connection.busy_timeout(BUSY)?;
@@ -187,6 +199,11 @@ impl GuardedConnection {
         connection.pragma_update(None, "temp_store", "FILE")?;
         functions::register(&connection)?;
         times::register(&connection)?;
+        let deadline = Arc::new(Mutex::new(Deadline::passed()));
+        let files = index.map(|index| FileAccess::new(index, row_filter.clone(), Arc::clone(&deadline)));
+        if let Some(access) = &files {
+            files::register(&connection, access)?;
+        }
         let window = match row_filter {
             RowFilter::All => None,
             RowFilter::Some(visible) => Some(FilterViews::put(&connection, visible)?),
@@ -213,17 +230,21 @@ impl GuardedConnection {
                 Authorization::Deny
             }
         }))?;
-        let deadline = Arc::new(Mutex::new(Deadline::passed()));
         let until = Arc::clone(&deadline);
         connection
             .progress_handler(STEPS, Some(move || until.lock().unwrap_or_else(PoisonError::into_inner).has_passed()))?;
-        Ok(Self { connection, denied, deadline })
+        Ok(Self { connection, denied, deadline, files })
     }
 
     /// Resets the connection for a query that must finish by `deadline`.
     pub fn begin(&self, deadline: Deadline) {
         set(&self.denied, None);
         set(&self.deadline, deadline);
+    }
+
+    /// Ends a query. Returns the error of a file table, if that stopped it.
+    pub fn end(&self) -> Option<QueryError> {
+        self.files.as_ref()?.end()
     }
 
     /// Compiles exactly one statement.
@@ -324,5 +345,5 @@ fn may_read(accessor: Option<&str>, table: &str, column: &str) -> bool {
     }
     let name = behind.filter(|name| accessor == Some(name)).unwrap_or(table);
     let Some(contract) = TABLES.iter().find(|contract| contract.name == name) else { return false };
-    contract.columns.iter().any(|known| known.name == column)
+    !contract.stored || contract.columns.iter().any(|known| known.name == column)
 }

@@ -1,12 +1,18 @@
-//! ② The limits, output formats and errors of a query.
+//! ② The source, limits, output formats and errors of a query.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use thiserror::Error;
+
+/// Which file the catalog is in. An installed snapshot replaces the file, and then the generation changes.
+pub trait CatalogSource: Send + Sync + 'static {
+    fn path(&self) -> PathBuf;
+    fn generation(&self) -> u64;
+}
 
 /// Resource limits for queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +87,8 @@ pub enum QueryError {
     /// A syntax error or an unknown name.
     #[error("invalid statement: {message}")]
     Sql { message: String },
+    #[error("cannot list the files of {version}: {why}; the condition dataset != '{dataset}' leaves them out")]
+    Manifest { version: String, dataset: String, why: String },
     #[error("{running} statements are already running; waited {waited:?} for one to finish")]
     Busy { running: usize, waited: Duration },
     #[error("opening the catalog {path:?} for reading")]
@@ -97,4 +105,21 @@ pub enum QueryError {
     },
     #[error("the statement's task ended before returning a result")]
     Ended,
+}
+
+/// Why reading a statement's rows failed.
+#[derive(Debug)]
+pub enum Failure {
+    Sql(rusqlite::Error),
+    Query(QueryError),
+}
+
+impl From<rusqlite::Error> for Failure {
+    fn from(error: rusqlite::Error) -> Self {
+        Self::Sql(error)
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

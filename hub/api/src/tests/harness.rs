@@ -20,13 +20,13 @@ use tower::ServiceExt as _;
 use zeroize::Zeroizing;
 
 use super::super::*;
-use crate::catalog::{CatalogSource, Limits, QueryEngine};
+use crate::catalog::{CatalogSource, FileIndex, Limits, QueryEngine};
 use crate::watches::Watches;
 
 /// Timeout for every wait.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Catalog(RaftStore);
+pub struct Catalog(pub RaftStore);
 
 impl CatalogSource for Catalog {
     fn path(&self) -> PathBuf {
@@ -85,7 +85,9 @@ impl Hub {
         let objects =
             Objects { store: Arc::new(store.clone()), vault: Arc::new(Vault::new(&Zeroizing::new([9; KEY_BYTES]))) };
         ensure_defaults(&objects, &SystemClock).await.unwrap();
-        let catalog = Arc::new(QueryEngine::open(Arc::new(Catalog(store.clone())), Limits::default()));
+        let source = Arc::new(Catalog(store.clone()));
+        let files = FileIndex::new(dir.path().join("files.db"), source.clone(), |_| None);
+        let catalog = Arc::new(QueryEngine::open(source, Limits::default()).with_files(files));
         let state = ApiState {
             objects,
             clock: Arc::new(SystemClock),

@@ -9,7 +9,7 @@ use super::harness::*;
 use super::roles::{QUERY, RBAC, binding, by, give};
 
 /// The rows of a query as CSV, separated by spaces. The administrator has no name here.
-pub(super) async fn rows(hub: &Hub, user: &str, sql: &str) -> String {
+async fn rows(hub: &Hub, user: &str, sql: &str) -> String {
     let body = json!({ "sql": sql, "format": "csv" });
     let reply =
         if user.is_empty() { hub.post(QUERY, &body).await } else { hub.send(by(user, "POST", QUERY, &body)).await };
@@ -18,7 +18,7 @@ pub(super) async fn rows(hub: &Hub, user: &str, sql: &str) -> String {
 }
 
 /// Lets a user get these resources of one dataset.
-pub(super) async fn share(hub: &Hub, user: &str, dataset: &str, resources: &[&str]) {
+async fn share(hub: &Hub, user: &str, dataset: &str, resources: &[&str]) {
     let rule = json!({ "apiGroups": ["*"], "verbs": ["get"], "resources": resources, "resourceNames": [dataset] });
     hub.post(&format!("{RBAC}/clusterroles"), &json!({ "metadata": { "name": user }, "rules": [rule] })).await.ok(201);
     hub.post(&format!("{RBAC}/namespaces/default/rolebindings"), &binding(user, user, user)).await.ok(201);

@@ -1,0 +1,38 @@
+//! ② The tables `files` and `file_changes`, computed from manifest blocks (`docs/decisions/0039-file-index.md`).
+//!
+//! [`virtual_table`] connects them to SQLite, and [`plan`] takes over the conditions that narrow a scan. [`scope`] finds
+//! the datasets and versions; [`search`] and [`changes`] walk their manifests. [`index`] tells a search which blocks it
+//! can skip, and [`indexer`] keeps it up to date.
+//!
+//! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes an answer
+//! slower and no less complete; a block that cannot be read is an error; a dataset that the caller may not see is
+//! treated like one that does not exist.
+
+mod changes;
+mod heads;
+mod index;
+mod index_writer;
+mod indexer;
+mod patterns;
+mod plan;
+mod reading;
+mod scope;
+mod search;
+mod virtual_table;
+
+use std::sync::Arc;
+
+use rusqlite::Connection;
+
+pub use self::index::FileIndex;
+pub use self::indexer::run_indexer;
+pub(super) use self::reading::FileAccess;
+
+/// Adds both tables to a connection.
+pub(super) fn register(connection: &Connection, access: &Arc<FileAccess>) -> rusqlite::Result<()> {
+    virtual_table::register::<search::Search>(connection, access)?;
+    virtual_table::register::<changes::Changes>(connection, access)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+//! ② The scan of `file_changes`: compares two manifests, and reads only the blocks that they do not share.
+
+use std::sync::Arc;
+
+use fluvial_api::catalog::Table;
+use fluvial_api::catalog::files::{ChangeRow, FILE_CHANGES, VersionName};
+use fluvial_api::kinds::DatasetStatus;
+use fluvial_api::kinds::dataset::history::Version;
+use fluvial_base::manifest::diff::Differences;
+use fluvial_base::manifest::{Change, Difference, Entry, HashError, ReadError, Root};
+
+use super::heads::Head;
+use super::plan::Conditions;
+use super::reading::Reading;
+use super::scope::Scope;
+use super::virtual_table::Scan;
+use crate::catalog::query::Failure;
+
+pub(super) struct Changes {
+    reading: Arc<Reading>,
+    scope: Scope,
+    /// Those of the present dataset that are not finished; the running one is the last.
+    comparisons: Vec<Comparison>,
+}
+
+impl Scan for Changes {
+    const TABLE: Table = FILE_CHANGES;
+    type Row = ChangeRow;
+
+    fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure> {
+        Ok(Self { scope: Scope::new(&reading, conditions, None)?, reading, comparisons: Vec::new() })
+    }
+
+    fn next_row(&mut self) -> Result<Option<ChangeRow>, Failure> {
+        loop {
+            if let Some(running) = self.comparisons.last_mut() {
+                let row =
+                    running.next_row(&self.reading).map_err(|error| self.reading.unreadable(&running.to, &error))?;
+                if row.is_some() {
+                    return Ok(row);
+                }
+                self.comparisons.pop();
+            } else if let Some(head) = self.scope.next_dataset()? {
+                let status = self.reading.status(&head.name)?;
+                for (from, to) in self.pairs(&head, &status)?.into_iter().rev() {
+                    let name = head.version(Some(to.number));
+                    let comparison = Comparison::new(&self.reading, &name, from, to);
+                    self.comparisons.push(comparison.map_err(|error| self.reading.unreadable(&name, &error))?);
+                }
+            } else {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+impl Changes {
+    fn pairs<'a>(
+        &mut self,
+        head: &Head,
+        status: &'a DatasetStatus,
+    ) -> Result<Vec<(&'a Version, &'a Version)>, Failure> {
+        let mut asked =
+            |column| self.scope.asks_for(column).then(|| self.scope.versions(column, head, status)).transpose();
+        let (olds, news) = (asked("from_version")?, asked("to_version")?);
+        let mut pairs = Vec::new();
+        for to in news.unwrap_or_else(|| status.current_version().into_iter().collect()) {
+            let previous = status.versions.iter().rfind(|version| version.number < to.number);
+            pairs.extend(olds.as_deref().unwrap_or(previous.as_slice()).iter().map(|from| (*from, to)));
+        }
+        Ok(pairs)
+    }
+}
+
+/// One of the two versions.
+struct Side {
+    root: Root,
+    /// The manifest that is compared.
+    compared: Root,
+}
+
+impl Side {
+    /// A manifest with digests shares no page with one without. The version's first manifest then stands in for it, as
+    /// long as the hubs keep that.
+    fn new(reading: &Reading, version: &Version, other: &Version) -> Result<Self, HashError> {
+        let root = version.root.parse()?;
+        let alias = version.aliases.first().filter(|_| version.digested && !other.digested);
+        let alias = alias.and_then(|it| it.parse::<Root>().ok()).filter(|it| reading.node(it.block()).is_ok());
+        Ok(Self { root, compared: alias.unwrap_or(root) })
+    }
+
+    /// The file or link, with its digest if the version knows it.
+    fn complete(&self, reading: &Reading, path: &str, entry: Option<Entry>) -> Result<Option<Entry>, ReadError> {
+        match entry.filter(|entry| !entry.is_directory()) {
+            Some(_) if self.compared != self.root => reading.find(self.root.block(), path),
+            entry => Ok(entry),
+        }
+    }
+}
+
+struct Comparison {
+    from: u64,
+    to: Arc<VersionName>,
+    old: Side,
+    new: Side,
+    differences: Differences,
+}
+
+impl Comparison {
+    fn new(reading: &Reading, name: &Arc<VersionName>, from: &Version, to: &Version) -> Result<Self, HashError> {
+        let (old, new) = (Side::new(reading, from, to)?, Side::new(reading, to, from)?);
+        let differences = Differences::new(old.compared, new.compared);
+        Ok(Self { from: from.number, to: Arc::clone(name), old, new, differences })
+    }
+
+    fn next_row(&mut self, reading: &Reading) -> Result<Option<ChangeRow>, ReadError> {
+        while let Some(difference) = self.differences.next(&|hash| reading.block(hash))? {
+            let Some(Difference { path, change }) = difference.ignoring_unknown_digests() else { continue };
+            let (old, new) = match change {
+                Change::Added(entry) => (None, Some(entry)),
+                Change::Removed(entry) => (Some(entry), None),
+                Change::Changed { before, after, .. } => (Some(before), Some(after)),
+            };
+            let path = String::from(path);
+            let (old, new) = (self.old.complete(reading, &path, old)?, self.new.complete(reading, &path, new)?);
+            if old.is_some() || new.is_some() {
+                return Ok(Some(ChangeRow { from: self.from, to: Arc::clone(&self.to), path, old, new }));
+            }
+        }
+        Ok(None)
+    }
+}

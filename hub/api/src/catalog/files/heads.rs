@@ -1,0 +1,69 @@
+//! ② Reads the datasets and their current versions from the catalog.
+
+use std::sync::Arc;
+
+use fluvial_api::catalog::files::VersionName;
+use fluvial_api::kinds::Dataset;
+use fluvial_api::resource::Resource as _;
+use fluvial_base::store::Revision;
+use fluvial_raft::CatalogReader;
+use rusqlite::{OptionalExtension as _, Row};
+
+const SELECT: &str = "SELECT namespace, name, version, root FROM datasets";
+
+/// A dataset's namespace and name.
+pub(super) type DatasetName = (String, String);
+
+/// A dataset and its current version, if it has one.
+pub(super) struct Head {
+    pub name: DatasetName,
+    pub number: Option<u64>,
+    pub root: Option<String>,
+}
+
+impl Head {
+    /// Names one of the dataset's versions.
+    pub fn version(&self, number: Option<u64>) -> Arc<VersionName> {
+        let (namespace, dataset) = self.name.clone();
+        Arc::new(VersionName { namespace, dataset, number })
+    }
+}
+
+fn head(row: &Row<'_>) -> rusqlite::Result<Head> {
+    let number = row.get::<_, Option<i64>>(2)?.map(i64::unsigned_abs);
+    Ok(Head { name: (row.get(0)?, row.get(1)?), number, root: row.get(3)? })
+}
+
+pub(super) fn get(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Option<Head>> {
+    let sql = format!("{SELECT} WHERE namespace = ?1 AND name = ?2");
+    catalog.tables().prepare_cached(&sql)?.query_row([namespace, name], head).optional()
+}
+
+/// The datasets of this name in all namespaces.
+pub(super) fn named(catalog: &CatalogReader, name: &str) -> rusqlite::Result<Vec<Head>> {
+    catalog.tables().prepare_cached(&format!("{SELECT} WHERE name = ?1"))?.query_map([name], head)?.collect()
+}
+
+/// The next few datasets, in the order of namespace and name.
+pub(super) fn after(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Vec<Head>> {
+    // A comparison of row values would read the namespace from its start.
+    for condition in ["namespace = ?1 AND name > ?2", "namespace > ?1 AND ?2 IS NOT NULL"] {
+        let sql = format!("{SELECT} WHERE {condition} ORDER BY namespace, name LIMIT 256");
+        let page: Vec<Head> =
+            catalog.tables().prepare_cached(&sql)?.query_map([namespace, name], head)?.collect::<Result<_, _>>()?;
+        if !page.is_empty() {
+            return Ok(page);
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// The datasets that were written or deleted after a revision; `None` if the store no longer knows.
+pub(super) fn changed(catalog: &CatalogReader, after: Revision) -> rusqlite::Result<Option<Vec<DatasetName>>> {
+    let prefix = Dataset::INFO.prefix();
+    let name = |key: &String| {
+        let (namespace, name) = key.strip_prefix(&prefix)?.split_once('/')?;
+        Some((namespace.to_owned(), name.to_owned()))
+    };
+    Ok(catalog.changed_keys(&prefix, after)?.map(|keys| keys.iter().filter_map(name).collect()))
+}

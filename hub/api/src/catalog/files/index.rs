@@ -1,0 +1,213 @@
+//! ② The file index, and its queries: which manifest blocks lead to a name or a digest.
+//!
+//! Invariants: a block is listed only together with everything below it; `heads` is exact for every dataset that has not
+//! been written since the index's position.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_base::manifest::{BlockHash, Digest};
+use fluvial_base::store::Revision;
+use fluvial_raft::{CatalogReader, database};
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params};
+
+use super::heads::{self, DatasetName};
+use super::patterns;
+use crate::catalog::query::{CatalogSource, Deadline, lock};
+
+/// Names are in ASCII lower case, as `LIKE` compares them. A head without a block could not be indexed. Ids are never
+/// used again, so a row that outlives its block is harmless.
+pub(super) const SCHEMA: &str = "
+    CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE);
+    CREATE TABLE edges (child INTEGER, parent INTEGER, PRIMARY KEY (child, parent)) WITHOUT ROWID;
+    CREATE INDEX edges_by_parent ON edges (parent);
+    CREATE TABLE names (key TEXT, block INTEGER, PRIMARY KEY (key, block)) WITHOUT ROWID;
+    CREATE TABLE digests (key INTEGER, block INTEGER, PRIMARY KEY (key, block)) WITHOUT ROWID;
+    CREATE TABLE heads (namespace TEXT, dataset TEXT, block INTEGER, PRIMARY KEY (namespace, dataset)) WITHOUT ROWID;
+    CREATE INDEX heads_by_block ON heads (block);";
+/// An index of another format is rebuilt.
+pub(super) const FORMAT: i64 = 1;
+pub(super) const BUSY: Duration = Duration::from_secs(1);
+/// With more matches than this, the index would spare a search little.
+const MAX_MATCHES: usize = 100_000;
+/// SQLite VM steps between deadline checks.
+const STEPS: i32 = 10_000;
+
+type BlockGetter = Box<dyn Fn(&BlockHash) -> Option<Bytes> + Send + Sync>;
+
+/// A hub's manifest blocks, and the index of the files in them.
+pub struct FileIndex {
+    pub(super) path: PathBuf,
+    pub(super) source: Arc<dyn CatalogSource>,
+    pub(super) block: BlockGetter,
+    /// The catalog file and the revision that the index has caught up with.
+    pub(super) position: Mutex<Option<(PathBuf, Revision)>>,
+    /// Tells the indexer to start again.
+    pub(super) is_damaged: AtomicBool,
+}
+
+impl FileIndex {
+    /// An index in the file `path` for the datasets of `source`. `block` may block.
+    pub fn new(
+        path: PathBuf,
+        source: Arc<dyn CatalogSource>,
+        block: impl Fn(&BlockHash) -> Option<Bytes> + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self { path, source, block: Box::new(block), position: Mutex::default(), is_damaged: false.into() })
+    }
+
+    pub(super) fn revision_in(&self, catalog: &Path) -> Option<Revision> {
+        lock(&self.position).as_ref().filter(|(path, _)| path == catalog).map(|(_, revision)| *revision)
+    }
+
+    /// Whether every current version is indexed. Blocking.
+    pub(in crate::catalog) fn is_ready(&self) -> bool {
+        let path = self.source.path();
+        let check = || {
+            let (revision, catalog) = (self.revision_in(&path)?, CatalogReader::open(&path).ok()?);
+            let index = database::open_reader(&self.path, BUSY).ok()?;
+            for name in heads::changed(&catalog, revision).ok()?? {
+                if let Some(root) = heads::get(&catalog, &name).ok()?.and_then(|head| head.root) {
+                    block_id(&index, &root.parse().ok()?).ok()??;
+                }
+            }
+            Some(datasets_at(&index, None).ok()?.is_empty())
+        };
+        check().unwrap_or(false)
+    }
+}
+
+pub(super) fn is_damage(error: &rusqlite::Error) -> bool {
+    matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
+}
+
+/// Six bytes of a digest. A false match costs one block read.
+pub(super) fn digest_key(digest: &Digest) -> i64 {
+    digest.as_bytes()[..6].iter().fold(0, |key, byte| key << 8 | i64::from(*byte)) >> 1
+}
+
+pub(super) fn block_id(db: &Connection, hash: &BlockHash) -> rusqlite::Result<Option<i64>> {
+    db.prepare_cached("SELECT id FROM blocks WHERE hash = ?1")?
+        .query_row([hash.as_bytes()], |row| row.get(0))
+        .optional()
+}
+
+pub(super) fn block_hash(db: &Connection, id: i64) -> rusqlite::Result<Option<BlockHash>> {
+    let mut select = db.prepare_cached("SELECT hash FROM blocks WHERE id = ?1")?;
+    select.query_row([id], |row| row.get(0).map(BlockHash::from_bytes)).optional()
+}
+
+/// The datasets whose current version has this top block.
+pub(super) fn datasets_at(db: &Connection, block: Option<i64>) -> rusqlite::Result<Vec<DatasetName>> {
+    let mut select = db.prepare_cached("SELECT namespace, dataset FROM heads WHERE block IS ?1")?;
+    select.query_map([block], |row| row.try_into())?.collect()
+}
+
+/// What the index can look for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Key {
+    Name(String),
+    Digest(Digest),
+    /// Names that match one of these `LIKE` patterns.
+    Patterns(Vec<String>),
+}
+
+/// Where the index allows a match.
+#[derive(Default)]
+pub(super) struct Candidates {
+    /// The pages that have the key, and all blocks above them.
+    pub blocks: HashSet<BlockHash>,
+    /// The datasets whose current version has one of these, or could not be indexed.
+    pub datasets: Vec<DatasetName>,
+}
+
+/// One state of the index.
+pub(super) struct IndexReader(Connection);
+
+impl IndexReader {
+    pub fn open(index: &FileIndex, deadline: Deadline) -> rusqlite::Result<Option<Self>> {
+        let mut db = database::open_reader(&index.path, BUSY)?;
+        db.progress_handler(STEPS, Some(move || deadline.has_passed()))?;
+        db.execute_batch("BEGIN")?;
+        let format: i64 = db.query_row("PRAGMA user_version", [], |row| row.get(0))?;
+        Ok((format == FORMAT).then_some(Self(db)))
+    }
+
+    pub fn has(&self, block: &BlockHash) -> rusqlite::Result<bool> {
+        Ok(block_id(&self.0, block)?.is_some())
+    }
+
+    /// `None` if the key is too common.
+    pub fn candidates(&self, key: &Key) -> rusqlite::Result<Option<Candidates>> {
+        let pages = match key {
+            Key::Name(name) => self.ids("SELECT block FROM names WHERE key = ?1", [name.to_ascii_lowercase()])?,
+            Key::Digest(digest) => self.ids("SELECT block FROM digests WHERE key = ?1", [digest_key(digest)])?,
+            Key::Patterns(patterns) => self.matching(patterns)?,
+        };
+        let Some(mut waiting) = pages else { return Ok(None) };
+        let mut found = Candidates { datasets: datasets_at(&self.0, None)?, ..Candidates::default() };
+        let mut seen = HashSet::new();
+        while let Some(id) = waiting.pop() {
+            if seen.insert(id) {
+                found.blocks.extend(block_hash(&self.0, id)?);
+                found.datasets.extend(datasets_at(&self.0, Some(id))?);
+                match self.ids("SELECT parent FROM edges WHERE child = ?1", [id])? {
+                    Some(parents) if seen.len() + found.datasets.len() <= MAX_MATCHES => waiting.extend(parents),
+                    _ => return Ok(None),
+                }
+            }
+        }
+        Ok(Some(found))
+    }
+
+    fn ids(&self, sql: &str, parameters: impl Params) -> rusqlite::Result<Option<Vec<i64>>> {
+        let mut select = self.0.prepare_cached(sql)?;
+        let ids: Vec<i64> =
+            select.query_map(parameters, |row| row.get(0))?.take(MAX_MATCHES).collect::<Result<_, _>>()?;
+        Ok((ids.len() < MAX_MATCHES).then_some(ids))
+    }
+
+    /// The pages with a name that matches. `img_0001.jpg` is a pattern too, so a `_` is replaced by each character that
+    /// names have there, and only a `%` needs a scan.
+    fn matching(&self, patterns: &[String]) -> rusqlite::Result<Option<Vec<i64>>> {
+        // No UTF-8 text has the byte FF.
+        const SCAN: &str = "SELECT block FROM names WHERE key >= ?1 AND key < ?1 || x'ff' AND key LIKE ?2";
+        let (mut pages, mut seeks) = (Vec::new(), 0);
+        for pattern in patterns.iter().map(|pattern| pattern.to_ascii_lowercase()) {
+            let mut waiting = vec![(String::new(), pattern.as_str())];
+            while let Some((start, rest)) = waiting.pop() {
+                let (literal, rest) = rest.split_at(patterns::prefix(rest).len());
+                let start = start + literal;
+                let found = if let Some(rest) = rest.strip_prefix('_') {
+                    waiting.extend(self.continuations(&start)?.into_iter().map(|longer| (longer, rest)));
+                    Some(Vec::new())
+                } else if rest.is_empty() {
+                    self.ids("SELECT block FROM names WHERE key = ?1", [&start])?
+                } else {
+                    self.ids(SCAN, [&start, &pattern])?
+                };
+                seeks += 1;
+                let Some(found) = found.filter(|_| pages.len() + seeks < MAX_MATCHES) else { return Ok(None) };
+                pages.extend(found);
+            }
+        }
+        Ok(Some(pages))
+    }
+
+    /// The beginnings of names that are one character longer than `start`.
+    fn continuations(&self, start: &str) -> rusqlite::Result<Vec<String>> {
+        let mut select = self.0.prepare_cached(
+            "SELECT substr(key, 1, length(?1) + 1) FROM names \
+             WHERE key > coalesce(?2 || x'ff', ?1) AND key < ?1 || x'ff' ORDER BY key LIMIT 1",
+        )?;
+        let mut found: Vec<String> = Vec::new();
+        while let Some(next) = select.query_row((start, found.last()), |row| row.get(0)).optional()? {
+            found.push(next);
+        }
+        Ok(found)
+    }
+}

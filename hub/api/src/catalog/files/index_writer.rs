@@ -1,0 +1,174 @@
+//! ② Changes the file index: adds the blocks of a new current version, and removes those that no dataset has any more.
+//!
+//! Blocks are added from the bottom and removed from the top, so that a commit at any point leaves a valid index.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fluvial_base::manifest::{BlockHash, Item, Node, decode};
+use fluvial_raft::database;
+use rusqlite::{Connection, OptionalExtension as _, ToSql};
+use thiserror::Error;
+
+use super::heads::DatasetName;
+use super::index::{BUSY, FORMAT, FileIndex, SCHEMA, block_hash, block_id, digest_key};
+
+/// Names per transaction, about 50 MB. They are written in order, which touches each page of the index once.
+const BATCH: usize = 500_000;
+const MAX_IDLE_LOG_BYTES: i64 = 16 * 1024 * 1024;
+const IS_UNUSED: &str =
+    "NOT EXISTS (SELECT 1 FROM edges WHERE child = id) AND NOT EXISTS (SELECT 1 FROM heads WHERE block = id)";
+
+#[derive(Debug, Error)]
+pub(super) enum IndexError {
+    #[error(transparent)]
+    Database(#[from] rusqlite::Error),
+    #[error("removing the old index")]
+    Remove(#[from] std::io::Error),
+    #[error("it has format {0}, and this release writes format {FORMAT}")]
+    Format(i64),
+    #[error("the hub is stopping")]
+    Stopped,
+}
+
+/// Opens or creates the index.
+pub(super) fn open(index: &FileIndex) -> Result<Connection, IndexError> {
+    let db = database::open(&index.path, BUSY)?;
+    db.pragma_update(None, "synchronous", "NORMAL")?;
+    db.pragma_update(None, "journal_size_limit", MAX_IDLE_LOG_BYTES)?;
+    db.set_prepared_statement_cache_capacity(32);
+    match db.query_row("PRAGMA user_version", [], |row| row.get(0))? {
+        0 => db.execute_batch(&format!("BEGIN; {SCHEMA} PRAGMA user_version = {FORMAT}; COMMIT"))?,
+        FORMAT => {}
+        other => return Err(IndexError::Format(other)),
+    }
+    Ok(db)
+}
+
+/// Within one key and block, an insertion sorts first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Edit {
+    Insert,
+    Delete,
+}
+
+/// A series of transactions. After an error, the connection must be closed.
+pub(super) struct IndexWriter<'a> {
+    db: &'a Connection,
+    index: &'a FileIndex,
+    stopped: &'a AtomicBool,
+    names: Vec<(String, i64, Edit)>,
+    digests: Vec<(i64, i64, Edit)>,
+}
+
+impl<'a> IndexWriter<'a> {
+    pub fn begin(db: &'a Connection, index: &'a FileIndex, stopped: &'a AtomicBool) -> Result<Self, IndexError> {
+        db.execute_batch("BEGIN")?;
+        Ok(Self { db, index, stopped, names: Vec::new(), digests: Vec::new() })
+    }
+
+    pub fn commit(&mut self) -> Result<(), IndexError> {
+        let (names, digests) = (std::mem::take(&mut self.names), std::mem::take(&mut self.digests));
+        self.write("names", names)?;
+        self.write("digests", digests)?;
+        Ok(self.db.execute_batch("COMMIT")?)
+    }
+
+    fn write<K: Ord + ToSql>(&self, table: &str, mut edits: Vec<(K, i64, Edit)>) -> Result<(), IndexError> {
+        edits.sort_unstable();
+        let mut insert = self.db.prepare_cached(&format!("INSERT OR IGNORE INTO {table} VALUES (?1, ?2)"))?;
+        let mut delete = self.db.prepare_cached(&format!("DELETE FROM {table} WHERE key = ?1 AND block = ?2"))?;
+        for (key, block, edit) in edits {
+            self.check_running()?;
+            let statement = if edit == Edit::Insert { &mut insert } else { &mut delete };
+            statement.execute((key, block))?;
+        }
+        Ok(())
+    }
+
+    fn check_running(&self) -> Result<(), IndexError> {
+        if self.stopped.load(Ordering::Relaxed) { Err(IndexError::Stopped) } else { Ok(()) }
+    }
+
+    /// Records a dataset's current version; `None` if it has none or is gone.
+    pub fn set_head(&mut self, (namespace, name): &DatasetName, root: Option<&str>) -> Result<(), IndexError> {
+        self.check_running()?;
+        let db = self.db;
+        let mut select = db.prepare_cached("SELECT block FROM heads WHERE namespace = ?1 AND dataset = ?2")?;
+        let old: Option<Option<i64>> = select.query_row([namespace, name], |row| row.get(0)).optional()?;
+        let new = root.map(|root| root.parse().map_or(Ok(None), |top| self.add(top))).transpose()?;
+        if new == old {
+            return Ok(());
+        }
+        db.prepare_cached("DELETE FROM heads WHERE namespace = ?1 AND dataset = ?2")?.execute([namespace, name])?;
+        if let Some(block) = new {
+            db.prepare_cached("INSERT INTO heads VALUES (?1, ?2, ?3)")?.execute((namespace, name, block))?;
+        }
+        self.release(old.flatten().into_iter().collect())
+    }
+
+    /// Removes what an interrupted run has left.
+    pub fn remove_unused(&mut self) -> Result<(), IndexError> {
+        let sql = format!("SELECT id FROM blocks WHERE {IS_UNUSED}");
+        let unused = self.db.prepare(&sql)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        self.release(unused)
+    }
+
+    fn node(&self, hash: &BlockHash) -> Option<Node> {
+        decode(&(self.index.block)(hash)?).ok()
+    }
+
+    /// Adds the blocks of a tree that are new. Returns the id of the top one, or `None` if a block cannot be read.
+    fn add(&mut self, top: BlockHash) -> Result<Option<i64>, IndexError> {
+        // A block comes up twice: to be read, and with its content when those below it are done.
+        let mut waiting = vec![(top, None::<Node>)];
+        while let Some((hash, node)) = waiting.pop() {
+            if let Some(node) = node {
+                let id = self.db.prepare_cached("INSERT INTO blocks (hash) VALUES (?1)")?.insert([hash.as_bytes()])?;
+                for child in node.below() {
+                    let edge = (block_id(self.db, &child)?, id);
+                    self.db.prepare_cached("INSERT OR IGNORE INTO edges VALUES (?1, ?2)")?.execute(edge)?;
+                }
+                self.edit_keys(id, node, Edit::Insert)?;
+            } else if block_id(self.db, &hash)?.is_none() {
+                let Some(node) = self.node(&hash) else { return Ok(None) };
+                let below = node.below();
+                waiting.push((hash, Some(node)));
+                waiting.extend(below.into_iter().rev().map(|child| (child, None)));
+            }
+        }
+        Ok(block_id(self.db, &top)?)
+    }
+
+    /// Removes these blocks and those below them, as far as nothing else uses them.
+    fn release(&mut self, mut waiting: Vec<i64>) -> Result<(), IndexError> {
+        let db = self.db;
+        let mut delete = db.prepare_cached(&format!("DELETE FROM blocks WHERE id = ?1 AND {IS_UNUSED}"))?;
+        let mut unlink = db.prepare_cached("DELETE FROM edges WHERE parent = ?1 RETURNING child")?;
+        while let Some(id) = waiting.pop() {
+            let Some(hash) = block_hash(db, id)? else { continue };
+            if delete.execute([id])? > 0 {
+                waiting.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
+                // The block store keeps an unused block for days.
+                if let Some(node) = self.node(&hash) {
+                    self.edit_keys(id, node, Edit::Delete)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn edit_keys(&mut self, id: i64, node: Node, edit: Edit) -> Result<(), IndexError> {
+        self.check_running()?;
+        let Node::Page(entries) = node else { return Ok(()) };
+        for mut entry in entries.into_iter().filter(|entry| !matches!(entry.item, Item::Directory { .. })) {
+            self.digests.extend(entry.item.entry().digest().map(|digest| (digest_key(&digest), id, edit)));
+            entry.name.make_ascii_lowercase();
+            self.names.push((entry.name, id, edit));
+        }
+        if self.names.len() >= BATCH {
+            self.commit()?;
+            self.db.execute_batch("BEGIN")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! ② Chooses the conditions that a scan of files takes over from SQLite, and tells its planner what the scan costs.
+//!
+//! SQLite checks every condition again, except `=` on a version, where the value may be a tag.
+
+use fluvial_api::catalog::Table;
+use rusqlite::types::ValueRef;
+use rusqlite::vtab::{Filters, IndexConstraintOp as Op, IndexInfo};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Test {
+    Equal,
+    NotEqual,
+    Less,
+    AtMost,
+    AtLeast,
+    Greater,
+    Like,
+    Glob,
+    /// A join will compare the version with a value that is not known yet.
+    Later,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Condition {
+    pub column: &'static str,
+    pub test: Test,
+    /// Whether the value is written in the statement, and so does not come from a join.
+    pub is_literal: bool,
+    /// As text; empty for [`Test::Later`].
+    pub value: String,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Conditions(pub Vec<Condition>);
+
+impl Conditions {
+    pub fn on(&self, column: &str) -> impl Iterator<Item = &Condition> {
+        self.0.iter().filter(move |condition| condition.column == column)
+    }
+
+    pub fn value(&self, column: &str, test: Test) -> Option<&str> {
+        self.0.iter().find(|it| it.column == column && it.test == test).map(|it| it.value.as_str())
+    }
+}
+
+pub(super) fn is_version(column: &str) -> bool {
+    column.ends_with("version")
+}
+
+/// A condition before its value is known: the column's position, the test, and whether the value is literal.
+type Term = (usize, Test, bool);
+
+fn test(column: &str, operator: &Op) -> Option<Test> {
+    let test = match operator {
+        Op::SQLITE_INDEX_CONSTRAINT_EQ => Test::Equal,
+        Op::SQLITE_INDEX_CONSTRAINT_IS if is_version(column) => Test::Equal,
+        Op::SQLITE_INDEX_CONSTRAINT_NE => Test::NotEqual,
+        Op::SQLITE_INDEX_CONSTRAINT_LT => Test::Less,
+        Op::SQLITE_INDEX_CONSTRAINT_LE => Test::AtMost,
+        Op::SQLITE_INDEX_CONSTRAINT_GE => Test::AtLeast,
+        Op::SQLITE_INDEX_CONSTRAINT_GT => Test::Greater,
+        Op::SQLITE_INDEX_CONSTRAINT_LIKE => Test::Like,
+        Op::SQLITE_INDEX_CONSTRAINT_GLOB => Test::Glob,
+        _ => return None,
+    };
+    let narrows = match test {
+        Test::Like | Test::Glob => ["path", "name"].contains(&column),
+        _ if is_version(column) => true,
+        Test::Equal => ["namespace", "dataset", "path", "name", "digest"].contains(&column),
+        _ => test == Test::NotEqual && ["namespace", "dataset"].contains(&column),
+    };
+    narrows.then_some(test)
+}
+
+/// Answers one of the planner's proposals.
+pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()> {
+    let name = |column: usize| table.columns[column].name;
+    let mut chosen: Vec<(usize, Term)> = Vec::new();
+    for (at, constraint) in info.constraints().enumerate() {
+        let Ok(column) = usize::try_from(constraint.column()) else { continue };
+        let Some(test) = test(name(column), &constraint.operator()) else { continue };
+        if constraint.is_usable() && (is_version(name(column)) || info.collation(at)? == "BINARY") {
+            chosen.push((at, (column, test, info.rhs_value(at)?.is_some())));
+        } else if is_version(name(column)) {
+            chosen.push((at, (column, Test::Later, false)));
+        }
+    }
+    // SQLite leaves out the check of the first 16 arguments at most.
+    chosen.sort_by_key(|(_, (column, test, _))| (*test == Test::Later, !is_version(name(*column))));
+    for (argument, (at, (column, test, _))) in (1..).zip(&chosen).filter(|(_, (_, term))| term.1 != Test::Later) {
+        let mut usage = info.constraint_usage(*at);
+        usage.set_argv_index(argument);
+        usage.set_omit(is_version(name(*column)) && *test == Test::Equal);
+    }
+    let terms: Vec<Term> = chosen.into_iter().map(|(_, term)| term).collect();
+    let (cost, rows) = estimate(&terms.iter().map(|(column, test, _)| (name(*column), *test)).collect::<Vec<_>>());
+    info.set_estimated_cost(cost);
+    info.set_estimated_rows(rows);
+    info.set_idx_str(&serde_json::to_string(&terms).map_err(|error| rusqlite::Error::ModuleError(error.to_string()))?);
+    Ok(())
+}
+
+/// The cost and the number of rows. Only their order matters.
+///
+/// A condition on the version decides which rows there are, so a plan that passes it to the scan must always win. Such
+/// plans are the cheapest. They also differ by less than a factor of two, or SQLite would split an `OR` into several
+/// scans and then compare a tag with the version's number itself.
+fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
+    let is_fixed = |column: &str| terms.contains(&(column, Test::Equal));
+    let is_lookup = ["path", "name", "digest"].into_iter().any(is_fixed);
+    let has_pattern = terms.iter().any(|(_, test)| matches!(test, Test::Like | Test::Glob));
+    if terms.iter().any(|(column, test)| *test == Test::Later && !is_fixed(column)) {
+        return (if is_lookup { 1e40 } else { 1e45 }, 1_000_000);
+    }
+    if terms.iter().any(|(column, _)| is_version(column)) {
+        let savings = [(is_lookup, 2), (is_fixed("dataset"), 2), (is_fixed("namespace"), 2)];
+        let size = 15 - savings.iter().filter(|(applies, _)| *applies).map(|(_, saving)| saving).sum::<i32>();
+        // SQLite keeps four bits of a cost below 2e9, and one bit above.
+        return (f64::from(size << 26), i64::from(size << 6));
+    }
+    let (cost, rows) = match (is_fixed("dataset"), is_lookup, has_pattern) {
+        (true, true, _) => (1e11, 2),
+        (false, true, _) => (1e12, 10),
+        (true, false, true) => (1e13, 100),
+        (true, false, false) => (1e14, 10_000),
+        (false, false, true) => (1e16, 1000),
+        (false, false, false) => (1e22, 10_000_000),
+    };
+    (if is_fixed("namespace") { cost / 2.0 } else { cost }, rows)
+}
+
+/// The conditions of a plan with their values; `None` if no row can meet them.
+pub(super) fn bind(table: &Table, plan: &str, values: &Filters<'_>) -> rusqlite::Result<Option<Conditions>> {
+    let terms: Vec<Term> =
+        serde_json::from_str(plan).map_err(|error| rusqlite::Error::ModuleError(error.to_string()))?;
+    let (mut conditions, mut values) = (Vec::new(), values.iter());
+    for (column, test, is_literal) in terms {
+        let column = table.columns[column].name;
+        let value = match values.next() {
+            None => String::new(),
+            Some(ValueRef::Null) => return Ok(None),
+            Some(ValueRef::Text(text)) => String::from_utf8_lossy(text).into_owned(),
+            // How a text column compares with another type is left to SQLite.
+            Some(_) if !is_version(column) => continue,
+            Some(ValueRef::Blob(_)) => return Ok(None),
+            Some(ValueRef::Integer(number)) => number.to_string(),
+            Some(ValueRef::Real(number)) => number.to_string(),
+        };
+        conditions.push(Condition { column, test, is_literal, value });
+    }
+    Ok(Some(Conditions(conditions)))
+}

@@ -1,0 +1,196 @@
+//! ② What one statement reads files from: a state of the catalog, a state of the index, and the blocks.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use bytes::Bytes;
+use fluvial_api::catalog::files::VersionName;
+use fluvial_api::kinds::{Dataset, DatasetStatus};
+use fluvial_api::resource::Resource as _;
+use fluvial_base::manifest::{BlockHash, Entry, Item, Node, ReadError, decode};
+use fluvial_base::store::Revision;
+use fluvial_raft::CatalogReader;
+use rusqlite::ffi;
+
+use super::heads::{self, DatasetName};
+use super::index::{Candidates, FileIndex, IndexReader, Key, is_damage};
+use crate::catalog::query::{Deadline, Failure, QueryError, lock};
+use crate::catalog::row_filter::RowFilter;
+
+/// Decoded blocks that a statement keeps, because a join looks up neighbouring paths. A few megabytes.
+const CACHED_BLOCKS: usize = 64;
+
+/// The state of the file tables of one connection.
+pub struct FileAccess {
+    index: Arc<FileIndex>,
+    filter: Arc<RowFilter>,
+    deadline: Arc<Mutex<Deadline>>,
+    reading: Mutex<Option<Arc<Reading>>>,
+    /// SQLite passes on only the text of an error.
+    pub(super) failure: Mutex<Option<QueryError>>,
+}
+
+impl FileAccess {
+    pub fn new(index: Arc<FileIndex>, filter: RowFilter, deadline: Arc<Mutex<Deadline>>) -> Arc<Self> {
+        Arc::new(Self {
+            index,
+            filter: Arc::new(filter),
+            deadline,
+            reading: Mutex::default(),
+            failure: Mutex::default(),
+        })
+    }
+
+    /// Releases what the statement has read, and returns the error that ended it here, if any.
+    pub fn end(&self) -> Option<QueryError> {
+        *lock(&self.reading) = None;
+        lock(&self.failure).take()
+    }
+
+    pub(super) fn reading(&self) -> Result<Arc<Reading>, Failure> {
+        let mut reading = lock(&self.reading);
+        if let Some(open) = &*reading {
+            return Ok(Arc::clone(open));
+        }
+        // In this order, the index is no older than its position and no newer than the catalog.
+        let (deadline, path) = (lock(&self.deadline).clone(), self.index.source.path());
+        let position = self.index.revision_in(&path);
+        let reader = IndexReader::open(&self.index, deadline.clone()).ok().flatten();
+        let catalog = CatalogReader::open_snapshot(&path)?;
+        Ok(Arc::clone(reading.insert(Arc::new(Reading {
+            // A rebuild may have begun in between.
+            position: position.filter(|_| self.index.revision_in(&path).is_some()),
+            index: Arc::clone(&self.index),
+            filter: Arc::clone(&self.filter),
+            deadline,
+            catalog: Mutex::new(catalog),
+            reader: Mutex::new(reader),
+            changed: OnceLock::new(),
+            known_references: Mutex::default(),
+            cache: Mutex::default(),
+        }))))
+    }
+}
+
+/// What the inner table of a join asks for again and again.
+#[derive(Default)]
+struct Cache {
+    nodes: HashMap<BlockHash, Arc<Node>>,
+    status: Option<(DatasetName, Arc<DatasetStatus>)>,
+    candidates: Option<(Key, Option<Arc<Candidates>>)>,
+}
+
+pub(super) struct Reading {
+    pub filter: Arc<RowFilter>,
+    pub catalog: Mutex<CatalogReader>,
+    /// The statement's literal references that some dataset is known to have.
+    pub known_references: Mutex<HashSet<String>>,
+    index: Arc<FileIndex>,
+    deadline: Deadline,
+    reader: Mutex<Option<IndexReader>>,
+    position: Option<Revision>,
+    /// The datasets that were written after `position`.
+    changed: OnceLock<Option<Vec<DatasetName>>>,
+    cache: Mutex<Cache>,
+}
+
+impl Reading {
+    /// SQLite checks the deadline only between rows.
+    pub fn check_deadline(&self) -> Result<(), Failure> {
+        if self.deadline.has_passed() {
+            return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None).into());
+        }
+        Ok(())
+    }
+
+    /// The error for a manifest that cannot be read.
+    pub fn unreadable(&self, version: &VersionName, why: &dyn std::error::Error) -> Failure {
+        let VersionName { namespace, dataset, number } = version;
+        let version = format!("{namespace}/{dataset}{}", number.map(|it| format!("@{it}")).unwrap_or_default());
+        let error = QueryError::Manifest { version, dataset: dataset.clone(), why: why.to_string() };
+        self.check_deadline().err().unwrap_or(Failure::Query(error))
+    }
+
+    /// `None` after the deadline too.
+    pub fn block(&self, hash: &BlockHash) -> Option<Bytes> {
+        self.check_deadline().ok().and_then(|()| (self.index.block)(hash))
+    }
+
+    pub fn node(&self, block: BlockHash) -> Result<Arc<Node>, ReadError> {
+        let nodes = &mut lock(&self.cache).nodes;
+        if let Some(node) = nodes.get(&block).filter(|_| !self.deadline.has_passed()) {
+            return Ok(Arc::clone(node));
+        }
+        let bytes = self.block(&block).ok_or(ReadError::Missing { block })?;
+        let node = Arc::new(decode(&bytes).map_err(|source| ReadError::Decode { block, source })?);
+        if nodes.len() >= CACHED_BLOCKS {
+            nodes.clear();
+        }
+        nodes.insert(block, Arc::clone(&node));
+        Ok(node)
+    }
+
+    /// The file or link at `path` below `block`.
+    pub fn find(&self, mut block: BlockHash, mut path: &str) -> Result<Option<Entry>, ReadError> {
+        loop {
+            let (name, rest) = path.split_once('/').map_or((path, None), |(name, rest)| (name, Some(rest)));
+            match &*self.node(block)? {
+                Node::Index { children, .. } => {
+                    let before = &children[..children.partition_point(|child| child.first.as_str() <= name)];
+                    let Some(child) = before.last() else { return Ok(None) };
+                    block = child.block.hash;
+                }
+                Node::Page(entries) => {
+                    let Ok(at) = entries.binary_search_by(|it| it.name.as_str().cmp(name)) else { return Ok(None) };
+                    match (&entries[at].item, rest) {
+                        (Item::Directory { block: below, .. }, Some(rest)) => (block, path) = (below.hash, rest),
+                        (Item::Directory { .. }, None) | (_, Some(_)) => return Ok(None),
+                        (item, None) => return Ok(Some(item.entry())),
+                    }
+                }
+            }
+        }
+    }
+
+    pub fn status(&self, name: &DatasetName) -> Result<Arc<DatasetStatus>, Failure> {
+        let cached = &mut lock(&self.cache).status;
+        if let Some((_, status)) = cached.as_ref().filter(|(of, _)| of == name) {
+            return Ok(Arc::clone(status));
+        }
+        let value = lock(&self.catalog).value(&Dataset::INFO.key(&name.0, &name.1))?;
+        let status = Arc::new(value.and_then(|value| Dataset::from_bytes(&value).ok()?.status).unwrap_or_default());
+        *cached = Some((name.clone(), Arc::clone(&status)));
+        Ok(status)
+    }
+
+    /// `None` without an index. After an error the statement goes on without it.
+    fn ask_index<T>(&self, ask: impl FnOnce(&IndexReader) -> rusqlite::Result<T>) -> Option<T> {
+        let mut reader = lock(&self.reader);
+        let answer = ask(reader.as_ref()?);
+        if let Err(error) = &answer {
+            tracing::debug!(%error, "cannot read the file index");
+            self.index.is_damaged.fetch_or(is_damage(error), Ordering::Relaxed);
+            *reader = None;
+        }
+        answer.ok()
+    }
+
+    pub fn is_indexed(&self, block: &BlockHash) -> bool {
+        self.ask_index(|index| index.has(block)).unwrap_or(false)
+    }
+
+    /// `None` if the index cannot narrow the search.
+    pub fn candidates(&self, key: &Key) -> Option<Arc<Candidates>> {
+        let cached = &mut lock(&self.cache).candidates;
+        cached.take_if(|(of, _)| of != key);
+        let ask = || (key.clone(), self.ask_index(|index| index.candidates(key)).flatten().map(Arc::new));
+        cached.get_or_insert_with(ask).1.clone()
+    }
+
+    /// The datasets whose current version can have a match; `None` if any can.
+    pub fn datasets_with(&self, candidates: &Candidates) -> Option<BTreeSet<DatasetName>> {
+        let changed = self.changed.get_or_init(|| heads::changed(&lock(&self.catalog), self.position?).ok()?);
+        Some(changed.as_ref()?.iter().chain(&candidates.datasets).cloned().collect())
+    }
+}

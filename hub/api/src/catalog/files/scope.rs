@@ -1,0 +1,166 @@
+//! ② The datasets and versions that a scan covers.
+//!
+//! A reference selects the datasets that have it. It is an error if none of those asked for has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use fluvial_api::kinds::DatasetStatus;
+use fluvial_api::kinds::dataset::history::{UnknownVersion, Version};
+use fluvial_api::names::printable;
+
+use super::heads::{self, DatasetName, Head};
+use super::plan::{Condition, Conditions, Test};
+use super::reading::Reading;
+use crate::catalog::query::{Failure, QueryError, lock};
+
+pub(super) struct Scope {
+    reading: Arc<Reading>,
+    conditions: Conditions,
+    page: std::vec::IntoIter<Head>,
+    /// Where the next page begins, if there is one.
+    after: Option<DatasetName>,
+    /// For each reference, the first error, or `None` once a dataset had it.
+    references: BTreeMap<String, Option<String>>,
+}
+
+fn invalid(message: String) -> Failure {
+    Failure::Query(QueryError::Sql { message })
+}
+
+impl Scope {
+    /// The datasets that the caller may see and the conditions allow, of `among` or of all.
+    pub fn new(
+        reading: &Arc<Reading>,
+        conditions: Conditions,
+        among: Option<BTreeSet<DatasetName>>,
+    ) -> Result<Self, Failure> {
+        let catalog = lock(&reading.catalog);
+        let (mut page, mut after) = (Vec::new(), None);
+        match (conditions.value("namespace", Test::Equal), conditions.value("dataset", Test::Equal), among) {
+            (Some(namespace), Some(name), _) => page.extend(heads::get(&catalog, &(namespace.into(), name.into()))?),
+            (None, Some(name), _) => page = heads::named(&catalog, name)?,
+            (_, None, Some(names)) => {
+                for name in &names {
+                    page.extend(heads::get(&catalog, name)?);
+                }
+            }
+            (namespace, None, None) => after = Some((namespace.unwrap_or_default().to_owned(), String::new())),
+        }
+        Ok(Self {
+            reading: Arc::clone(reading),
+            conditions,
+            page: page.into_iter(),
+            after,
+            references: BTreeMap::new(),
+        })
+    }
+
+    pub fn next_dataset(&mut self) -> Result<Option<Head>, Failure> {
+        loop {
+            self.reading.check_deadline()?;
+            if let Some(head) = self.page.next() {
+                let (namespace, name) = &head.name;
+                if self.reading.filter.shows_files(namespace, name)
+                    && self.allows("namespace", namespace)
+                    && self.allows("dataset", name)
+                {
+                    return Ok(Some(head));
+                }
+            } else if let Some(after) = self.after.take() {
+                let page = heads::after(&lock(&self.reading.catalog), &after)?;
+                let namespace = self.conditions.value("namespace", Test::Equal);
+                let last = page.last().filter(|last| namespace.is_none_or(|it| it == last.name.0));
+                self.after = last.map(|last| last.name.clone());
+                self.page = page.into_iter();
+            } else {
+                return self.check_references().map(|()| None);
+            }
+        }
+    }
+
+    fn allows(&self, column: &str, value: &str) -> bool {
+        self.conditions.on(column).all(|condition| (condition.value == value) == (condition.test == Test::Equal))
+    }
+
+    pub fn asks_for(&self, column: &str) -> bool {
+        self.conditions.on(column).next().is_some()
+    }
+
+    /// The versions of a dataset that meet the conditions on `column`.
+    pub fn versions<'a>(
+        &mut self,
+        column: &str,
+        head: &Head,
+        status: &'a DatasetStatus,
+    ) -> Result<Vec<&'a Version>, Failure> {
+        let mut versions: Vec<&Version> = status.versions.iter().collect();
+        for Condition { test, value, .. } in self.conditions.on(column).filter(|it| it.test != Test::Later) {
+            if *test != Test::Equal {
+                let bound: f64 = value.parse().map_err(|_| {
+                    invalid(format!(
+                        "{column} is compared with \"{}\": a tag or a root needs = or IN",
+                        printable(value)
+                    ))
+                })?;
+                versions.retain(|version| is_within(version.number, *test, bound));
+                continue;
+            }
+            let message = |error| format!("dataset {}/{} {error}", head.name.0, head.name.1);
+            match status.resolve(value) {
+                Ok(found) => {
+                    self.references.insert(value.clone(), None);
+                    versions.retain(|version| version.number == found.number);
+                }
+                Err(error @ UnknownVersion::Ambiguous(_)) => return Err(invalid(message(error))),
+                Err(error) => {
+                    self.references.entry(value.clone()).or_insert_with(|| Some(message(error)));
+                    versions.clear();
+                }
+            }
+        }
+        Ok(versions)
+    }
+
+    fn check_references(&mut self) -> Result<(), Failure> {
+        let conditions = &self.conditions;
+        let is_joined = conditions.on("namespace").chain(conditions.on("dataset")).any(|it| !it.is_literal);
+        for (reference, error) in std::mem::take(&mut self.references) {
+            let Some(error) = error else { continue };
+            // A join makes a scan for each dataset, and a tag in the statement need not be on all of them.
+            let is_literal = conditions.0.iter().any(|it| it.is_literal && it.value == reference);
+            if !(is_joined && is_literal && self.is_known_elsewhere(reference)?) {
+                return Err(invalid(error));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether any dataset that the join can reach has this version.
+    fn is_known_elsewhere(&self, reference: String) -> Result<bool, Failure> {
+        if lock(&self.reading.known_references).contains(&reference) {
+            return Ok(true);
+        }
+        let literal = self.conditions.0.iter().filter(|condition| condition.is_literal).cloned().collect();
+        let mut all = Self::new(&self.reading, Conditions(literal), None)?;
+        while let Some(head) = all.next_dataset()? {
+            if self.reading.status(&head.name)?.resolve(&reference).is_ok() {
+                lock(&self.reading.known_references).insert(reference);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn is_within(number: u64, test: Test, bound: f64) -> bool {
+    let order = (number as f64).total_cmp(&bound);
+    match test {
+        Test::Less => order.is_lt(),
+        Test::AtMost => order.is_le(),
+        Test::AtLeast => order.is_ge(),
+        Test::Greater => order.is_gt(),
+        Test::NotEqual => order.is_ne(),
+        Test::Equal | Test::Like | Test::Glob | Test::Later => true,
+    }
+}

@@ -1,0 +1,215 @@
+//! ② The scan of `files`: walks manifests from the top, and skips the blocks that cannot hold a match.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use fluvial_api::catalog::Table;
+use fluvial_api::catalog::files::{FILES, FileRow, VersionName};
+use fluvial_base::manifest::{BlockHash, Digest, Entry, Item, Node, PageEntry, ReadError};
+use regex::Regex;
+
+use super::heads::Head;
+use super::index::{Candidates, Key};
+use super::patterns;
+use super::plan::{Conditions, Test};
+use super::reading::Reading;
+use super::scope::Scope;
+use super::virtual_table::Scan;
+use crate::catalog::query::Failure;
+
+/// How many blocks without a match a scan remembers: about 8 MB.
+const MAX_FRUITLESS: usize = 200_000;
+/// SQLite refuses a longer pattern.
+const MAX_PATTERN_BYTES: usize = 256;
+
+/// What the conditions say about the files.
+struct Wanted {
+    path: Option<String>,
+    /// What every path begins with, in either case.
+    prefix: String,
+    key: Option<Key>,
+    /// For [`Key::Patterns`].
+    matcher: Option<Regex>,
+}
+
+impl Wanted {
+    fn new(conditions: &Conditions) -> Self {
+        let equal = |column| conditions.value(column, Test::Equal);
+        let pattern = |column| {
+            let like = conditions.value(column, Test::Like).map(str::to_owned);
+            let pattern = like.or_else(|| conditions.value(column, Test::Glob).map(patterns::from_glob));
+            pattern.filter(|it| it.len() <= MAX_PATTERN_BYTES && !it.contains('\0'))
+        };
+        // No file has a malformed digest, so any other will do for it.
+        let digest = equal("digest").map(|text| Key::Digest(text.parse().unwrap_or(Digest::from_bytes([0; 32]))));
+        let name = equal("name").or_else(|| equal("path")?.rsplit('/').next()).map(|name| Key::Name(name.to_owned()));
+        let names = pattern("name").map(|it| vec![it]).or_else(|| pattern("path").map(|it| patterns::of_name(&it)));
+        let key = digest.or(name).or(names.filter(|names| names[0] != "%").map(Key::Patterns));
+        Self {
+            path: equal("path").map(str::to_owned),
+            prefix: patterns::prefix(&pattern("path").unwrap_or_default()).to_owned(),
+            matcher: if let Some(Key::Patterns(names)) = &key { patterns::matcher(names) } else { None },
+            key,
+        }
+    }
+
+    /// Whether one dataset's manifest answers faster than the index of all.
+    fn is_found_by_walking(&self) -> bool {
+        self.path.is_some() || matches!(&self.key, Some(Key::Patterns(names)) if names[0].starts_with('%'))
+    }
+
+    fn may_be(&self, PageEntry { name, item }: &PageEntry) -> bool {
+        match &self.key {
+            Some(Key::Name(wanted)) => name == wanted,
+            Some(Key::Digest(wanted)) => matches!(item, Item::File(file) if file.digest == Some(*wanted)),
+            Some(Key::Patterns(_)) | None => self.matcher.as_ref().is_none_or(|matcher| matcher.is_match(name)),
+        }
+    }
+
+    fn may_be_in(&self, directory: &str) -> bool {
+        self.prefix.bytes().zip(directory.bytes()).all(|(a, b)| a.eq_ignore_ascii_case(&b))
+    }
+}
+
+/// A block that is being read.
+struct Frame {
+    hash: BlockHash,
+    node: Arc<Node>,
+    next: usize,
+    /// Empty, or with a slash at the end.
+    directory: String,
+    is_indexed: bool,
+    /// The value of [`Search::leads`] when it was opened.
+    leads_before: u64,
+}
+
+pub(super) struct Search {
+    reading: Arc<Reading>,
+    scope: Scope,
+    wanted: Wanted,
+    candidates: Option<Arc<Candidates>>,
+    /// The versions of the present dataset that are still to be read, with their roots; the next is the last.
+    versions: Vec<(Arc<VersionName>, String)>,
+    version: Option<Arc<VersionName>>,
+    stack: Vec<Frame>,
+    /// Counts the matches, and the directories that were skipped for their path alone.
+    leads: u64,
+    /// Blocks without a match below them. Older versions are not indexed, but share most blocks with each other.
+    fruitless: HashSet<BlockHash>,
+}
+
+impl Scan for Search {
+    const TABLE: Table = FILES;
+    type Row = FileRow;
+
+    fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure> {
+        let wanted = Wanted::new(&conditions);
+        let is_one_dataset = conditions.value("dataset", Test::Equal).is_some();
+        let key = wanted.key.as_ref().filter(|_| !(is_one_dataset && wanted.is_found_by_walking()));
+        let candidates = key.and_then(|key| reading.candidates(key));
+        let is_current = conditions.on("version").next().is_none();
+        let among =
+            candidates.as_ref().filter(|_| is_current && !is_one_dataset).and_then(|it| reading.datasets_with(it));
+        Ok(Self {
+            scope: Scope::new(&reading, conditions, among)?,
+            reading,
+            wanted,
+            candidates,
+            versions: Vec::new(),
+            version: None,
+            stack: Vec::new(),
+            leads: 0,
+            fruitless: HashSet::new(),
+        })
+    }
+
+    fn next_row(&mut self) -> Result<Option<FileRow>, Failure> {
+        loop {
+            let (version, found) = if let Some(version) = self.version.take() {
+                (version, self.walk())
+            } else if let Some((version, root)) = self.versions.pop() {
+                let top = root.parse::<BlockHash>().map_err(|error| self.reading.unreadable(&version, &error))?;
+                (version, self.first_below(top))
+            } else if let Some(head) = self.scope.next_dataset()? {
+                self.versions = self.versions_of(&head)?;
+                continue;
+            } else {
+                return Ok(None);
+            };
+            if let Some((path, entry)) = found.map_err(|error| self.reading.unreadable(&version, &error))? {
+                self.version = Some(Arc::clone(&version));
+                return Ok(Some(FileRow { version, path, entry }));
+            }
+        }
+    }
+}
+
+impl Search {
+    fn versions_of(&mut self, head: &Head) -> Result<Vec<(Arc<VersionName>, String)>, Failure> {
+        if !self.scope.asks_for("version") {
+            return Ok(head.root.iter().map(|root| (head.version(head.number), root.clone())).collect());
+        }
+        let status = self.reading.status(&head.name)?;
+        let versions = self.scope.versions("version", head, &status)?;
+        Ok(versions.iter().rev().map(|it| (head.version(Some(it.number)), it.root.clone())).collect())
+    }
+
+    fn first_below(&mut self, top: BlockHash) -> Result<Option<(String, Entry)>, ReadError> {
+        if self.can_skip(&top, false) {
+            return Ok(None);
+        }
+        if let Some(path) = &self.wanted.path {
+            return Ok(self.reading.find(top, path)?.map(|entry| (path.clone(), entry)));
+        }
+        self.open(top, String::new())?;
+        self.walk()
+    }
+
+    fn can_skip(&self, block: &BlockHash, is_below_indexed: bool) -> bool {
+        let is_no_candidate = self.candidates.as_ref().is_some_and(|it| !it.blocks.contains(block));
+        self.fruitless.contains(block) || (is_no_candidate && (is_below_indexed || self.reading.is_indexed(block)))
+    }
+
+    fn open(&mut self, hash: BlockHash, directory: String) -> Result<(), ReadError> {
+        let is_indexed = self.candidates.as_ref().is_some_and(|it| it.blocks.contains(&hash));
+        let node = self.reading.node(hash)?;
+        self.stack.push(Frame { hash, node, next: 0, directory, is_indexed, leads_before: self.leads });
+        Ok(())
+    }
+
+    /// The next match in the present version.
+    fn walk(&mut self) -> Result<Option<(String, Entry)>, ReadError> {
+        while let Some(frame) = self.stack.last_mut() {
+            let (at, is_indexed) = (frame.next, frame.is_indexed);
+            frame.next += 1;
+            let (below, directory) = match &*frame.node {
+                Node::Index { children, .. } if at < children.len() => {
+                    (children[at].block.hash, frame.directory.clone())
+                }
+                Node::Page(entries) if at < entries.len() => match &entries[at] {
+                    PageEntry { name, item: Item::Directory { block, .. } } => {
+                        (block.hash, [frame.directory.as_str(), name, "/"].concat())
+                    }
+                    entry if self.wanted.may_be(entry) => {
+                        self.leads += 1;
+                        return Ok(Some(([frame.directory.as_str(), &entry.name].concat(), entry.item.entry())));
+                    }
+                    _ => continue,
+                },
+                _ => {
+                    if frame.leads_before == self.leads && self.fruitless.len() < MAX_FRUITLESS {
+                        self.fruitless.insert(frame.hash);
+                    }
+                    self.stack.pop();
+                    continue;
+                }
+            };
+            if !self.wanted.may_be_in(&directory) {
+                self.leads += 1;
+            } else if !self.can_skip(&below, is_indexed) {
+                self.open(below, directory)?;
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,291 @@
+//! The file tables over a real store. Work is measured in blocks read.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use fluvial_api::catalog::PROJECTION;
+use fluvial_api::kinds::Dataset;
+use fluvial_api::resource::Resource as _;
+use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, TreeBuilder};
+use fluvial_base::store::{Op, Txn};
+use fluvial_raft::{RaftStore, Store as _, database, single_node};
+use serde_json::{Value, json};
+
+use super::index::{BUSY, FileIndex};
+use super::indexer::Indexer;
+use crate::catalog::{Format, Limits, QueryEngine, QueryError, RowFilter};
+use crate::tests::harness::{Catalog, TIMEOUT};
+
+/// Paths and sizes. Files of one size have one digest.
+type Files = Vec<(String, u64)>;
+
+fn digest(size: u64) -> Digest {
+    Digest::of(&size.to_le_bytes())
+}
+
+fn files(list: &[(&str, u64)]) -> Files {
+    list.iter().map(|(path, size)| ((*path).to_owned(), *size)).collect()
+}
+
+/// Half in one directory of several pages, half in a hundred directories.
+fn many() -> Files {
+    (0..10_000).map(|n| (format!("{}/img_{n:05}.jpg", if n < 5000 { 0 } else { n / 50 }), n)).collect()
+}
+
+struct Fleet {
+    store: RaftStore,
+    blocks: Arc<Mutex<HashMap<BlockHash, Bytes>>>,
+    reads: Arc<AtomicUsize>,
+    index: Arc<FileIndex>,
+    indexer: Indexer,
+    engine: QueryEngine,
+    histories: HashMap<String, Vec<Value>>,
+    _folder: tempfile::TempDir,
+}
+
+impl Fleet {
+    async fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let store = single_node::start(folder.path(), PROJECTION).await;
+        let (blocks, reads) = (Arc::new(Mutex::new(HashMap::<BlockHash, Bytes>::new())), Arc::new(AtomicUsize::new(0)));
+        let (stored, counted, source) = (blocks.clone(), reads.clone(), Arc::new(Catalog(store.clone())));
+        let index = FileIndex::new(folder.path().join("files.db"), source.clone(), move |hash| {
+            counted.fetch_add(1, Ordering::SeqCst);
+            stored.lock().unwrap().get(hash).cloned()
+        });
+        let engine = QueryEngine::open(source, Limits { time: TIMEOUT, ..Limits::default() }).with_files(index.clone());
+        let indexer = Indexer::new(index.clone());
+        Self { store, blocks, reads, index, indexer, engine, histories: HashMap::new(), _folder: folder }
+    }
+
+    fn manifest(&self, files: &Files, digested: bool) -> String {
+        let mut builder = TreeBuilder::new(|hash, bytes: Vec<u8>| {
+            self.blocks.lock().unwrap().insert(hash, bytes.into());
+            Ok::<_, Infallible>(())
+        });
+        let sorted: BTreeMap<_, _> =
+            files.iter().map(|(path, size)| (RelativePath::parse(path).unwrap(), *size)).collect();
+        for (path, size) in sorted {
+            let file = File { size, mtime_ns: 1_500_000_000, mode: 0o644, digest: digested.then(|| digest(size)) };
+            builder.push(&path, Entry::File(file)).unwrap();
+        }
+        builder.finish().unwrap().root.to_string()
+    }
+
+    /// Adds a version with the tag `vNUMBER`, and returns its root.
+    async fn push(&mut self, dataset: &str, files: &Files, digested: bool) -> String {
+        let (root, aliases) =
+            (self.manifest(files, digested), Vec::from_iter(digested.then(|| self.manifest(files, false))));
+        let versions = self.histories.entry(dataset.to_owned()).or_default();
+        let (number, tag) = (versions.len() + 1, format!("v{}", versions.len() + 1));
+        versions
+            .push(json!({ "number": number, "root": root, "aliases": aliases, "digested": digested, "tags": [tag] }));
+        let status = json!({ "root": root, "version": number, "versions": versions });
+        let value = json!({ "metadata": { "namespace": "n", "name": dataset }, "status": status }).to_string().into();
+        self.write(Op::Put { key: Dataset::INFO.key("n", dataset), value }).await;
+        root
+    }
+
+    async fn write(&mut self, op: Op) {
+        self.store.txn(Txn { ops: vec![op], ..Txn::default() }).await.unwrap();
+    }
+
+    /// The blocks read since the last call.
+    fn reads(&self) -> usize {
+        self.reads.swap(0, Ordering::SeqCst)
+    }
+
+    /// Updates the index, and returns the blocks read for that.
+    fn catch_up(&mut self) -> usize {
+        self.reads();
+        self.indexer.pass(&AtomicBool::new(false)).unwrap();
+        self.reads()
+    }
+
+    fn index_rows(&self) -> [i64; 5] {
+        let db = database::open_reader(&self.index.path, BUSY).unwrap();
+        ["names", "digests", "blocks", "edges", "heads"]
+            .map(|table| db.query_row(&format!("SELECT count(*) FROM {table}"), [], |row| row.get(0)).unwrap())
+    }
+
+    /// The sorted rows as CSV, separated by spaces.
+    async fn ask(&self, sql: &str) -> Result<String, QueryError> {
+        let text = String::from_utf8(self.engine.query(sql, Format::Csv, &RowFilter::All).await?.bytes).unwrap();
+        let mut rows: Vec<&str> = text.lines().skip(1).collect();
+        rows.sort_unstable();
+        Ok(rows.join(" "))
+    }
+
+    async fn expect(&self, cases: &[(&str, &str)]) {
+        let mut wrong = Vec::new();
+        for (sql, expected) in cases {
+            let answer = self.ask(sql).await.unwrap_or_else(|error| error.to_string());
+            wrong.extend((answer != *expected).then(|| format!("{sql}: {answer}")));
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+}
+
+#[tokio::test]
+async fn versions_are_chosen_by_number_tag_root_range_and_join() {
+    let mut fleet = Fleet::start().await;
+    let root = fleet.push("a", &files(&[("x", 1), ("gone", 4)]), true).await;
+    fleet.push("a", &files(&[("x", 2)]), true).await;
+    fleet.push("a", &files(&[("x", 3)]), true).await;
+    fleet.push("b", &files(&[("d/x", 9)]), true).await;
+    fleet.catch_up();
+    let by_root = format!("WHERE version = '{}'", &root[..12]);
+    let cases = [
+        ("", "3 9"),
+        ("WHERE modified_at > '1970-01-01 00:00:01' AND modified_at < '1970-01-01 00:00:02'", "3 9"),
+        ("WHERE version = 1", "1 4 9"),
+        ("WHERE version = 'v2'", "2"),
+        (by_root.as_str(), "1 4"),
+        ("WHERE version IN ('v2', 3)", "2 3"),
+        ("WHERE version = 'v2' OR version = 'v3'", "2 3"),
+        ("WHERE version > 0 AND name = 'x'", "1 2 3 9"),
+        ("WHERE version BETWEEN 2 AND 3", "2 3"),
+        ("WHERE version = (SELECT max(version) - 1 FROM versions)", "2"),
+        ("WHERE version = 'v1' AND (name = 'gone' OR path = 'd/x') ORDER BY 1", "4 9"),
+        ("WHERE name = 'x' AND (dataset = 'a' AND version = 'v2' OR dataset = 'b' AND version = 1) ORDER BY 1", "2 9"),
+        ("JOIN versions USING (namespace, dataset, version) WHERE name = 'x'", "1 2 3 9"),
+        ("JOIN versions v USING (namespace, dataset, version) WHERE f.version = 'v2'", "2"),
+        ("JOIN versions v ON v.version = f.version AND v.dataset = f.dataset WHERE f.version = 'v2'", "2"),
+        ("JOIN versions v USING (namespace, dataset, version) WHERE v.version = 2", "2"),
+        ("JOIN (SELECT 'v2' AS tag UNION SELECT 'v3') ON f.version = tag", "2 3"),
+        ("JOIN datasets d ON d.name = f.dataset WHERE f.version = 'v2'", "2"),
+        ("JOIN files g USING (dataset, path) WHERE f.version = 'v1' AND g.version = 'v3'", "1"),
+        ("LEFT JOIN files g ON g.path = f.path AND g.version = 3 WHERE f.version = 1 AND g.path IS NULL", "4 9"),
+    ];
+    let statements = cases.map(|(rest, expected)| (format!("SELECT f.size FROM files f {rest}"), expected));
+    fleet.expect(&statements.each_ref().map(|(sql, expected)| (sql.as_str(), *expected))).await;
+    let sql = "SELECT d.name, size FROM datasets d LEFT JOIN files f ON f.dataset = d.name AND f.version = 'v2'";
+    fleet.expect(&[(sql, "a,2 b,")]).await;
+    for (rest, named) in [
+        ("files WHERE dataset = 'b' AND version = 'v2'", "n/b has no version \"v2\""),
+        ("files WHERE version = 7 AND name = 'nothing'", "no version \"7\""),
+        ("datasets d LEFT JOIN files f ON f.dataset = d.name AND f.version = 'typo'", "no version \"typo\""),
+        ("files WHERE version > 'v1'", "needs = or IN"),
+        ("file_changes WHERE from_version = 'typo'", "no version \"typo\""),
+    ] {
+        let error = fleet.ask(&format!("SELECT * FROM {rest}")).await.unwrap_err().to_string();
+        assert!(error.contains(named), "{rest}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn searches_equal_a_full_scan_in_every_state_of_the_index() {
+    let by_digest = format!("digest = '{}'", digest(1));
+    let conditions = [
+        by_digest.as_str(),
+        "name = 'img_1.jpg'",
+        "name = 'IMG_1.JPG' COLLATE NOCASE",
+        "name = 7",
+        "name IN ('7', 'late') OR path = 'a/7'",
+        "name LIKE 'IMG_1.%'",
+        "name LIKE '_'",
+        "name GLOB 'i?g[_é]*'",
+        "path = 'a/img_1.jpg'",
+        "path LIKE '%/img_1.jpg'",
+        "path LIKE '%1.jpg'",
+        "path LIKE 'TWIN/%'",
+        "path LIKE 'twin/%/x'",
+        "path LIKE 'c/%.jpg' AND dataset = 'a'",
+        "path LIKE '%img%' AND dataset != 'b'",
+    ];
+    let check = async |fleet: &Fleet, state: &str| {
+        for (condition, versions) in conditions.iter().flat_map(|it| [(it, "1"), (it, "version > 0")]) {
+            let all = format!("WITH f AS MATERIALIZED (SELECT * FROM files WHERE {versions}) SELECT * FROM f");
+            let expected = fleet.ask(&format!("{all} WHERE {condition}")).await.unwrap();
+            let found = fleet.ask(&format!("SELECT * FROM files WHERE {versions} AND ({condition})")).await.unwrap();
+            assert!(found == expected && !found.is_empty(), "{state}: {condition}: {found} instead of {expected}");
+        }
+    };
+    let mut fleet = Fleet::start().await;
+    let mut tree = files(&[("a/img_1.jpg", 1), ("a/7", 2), ("b/Img-1.JPG", 3), ("c/img/1.jpg", 4), ("d/imgé1.jpg", 5)]);
+    tree.extend(files(&[("same/sub/x", 1), ("twin/sub/x", 1)]));
+    fleet.push("a", &tree, true).await;
+    fleet.push("b", &files(&[("other", 6)]), false).await;
+    check(&fleet, "missing").await;
+    fleet.catch_up();
+    check(&fleet, "built").await;
+    tree.push(("e/late".into(), 1));
+    for dataset in ["a", "b", "c"] {
+        fleet.push(dataset, &tree, true).await;
+    }
+    assert!(!fleet.index.is_ready());
+    check(&fleet, "behind").await;
+    fleet.catch_up();
+    check(&fleet, "caught up").await;
+
+    let rows = fleet.index_rows();
+    fleet.indexer = Indexer::new(fleet.index.clone());
+    std::fs::write(&fleet.index.path, [7; 8192]).unwrap();
+    check(&fleet, "damaged").await;
+    fleet.catch_up();
+    assert!(fleet.index.is_ready() && fleet.index_rows() == rows);
+}
+
+#[tokio::test]
+async fn work_follows_the_change_and_the_index_stays_bounded() {
+    let (mut fleet, mut tree) = (Fleet::start().await, many());
+    fleet.push("a", &tree, true).await;
+    assert!(fleet.catch_up() > 100);
+    let rows = fleet.index_rows();
+    for round in 0..3 {
+        tree[round * 3000].1 += 100_000;
+        fleet.push("a", &tree, true).await;
+        assert!(fleet.catch_up() <= 8);
+        assert_eq!(fleet.index_rows(), rows);
+    }
+    let by_digest = format!("digest = '{}'", digest(1234));
+    for condition in
+        [by_digest.as_str(), "name = 'img_01234.jpg'", "path = '0/img_01234.jpg'", "path LIKE '%/img_01234.jpg'"]
+    {
+        for (version, most) in [("1", 4), ("version = 1", 8)] {
+            fleet.expect(&[(&format!("SELECT size FROM files WHERE {condition} AND {version}"), "1234")]).await;
+            assert!(fleet.reads() <= most, "{condition} AND {version}");
+        }
+    }
+
+    // A scan's version, without digests, after a copied one.
+    tree[7].1 = 8;
+    fleet.push("a", &tree, false).await;
+    let expected = format!("0/img_00007.jpg,{}", digest(7));
+    fleet.expect(&[("SELECT path, old_digest FROM file_changes", &expected)]).await;
+    assert!(fleet.reads() <= 14);
+
+    fleet.write(Op::Delete { key: Dataset::INFO.key("n", "a") }).await;
+    fleet.catch_up();
+    assert_eq!(fleet.index_rows(), [0; 5]);
+}
+
+#[tokio::test]
+async fn changes_are_listed_between_any_two_versions() {
+    let mut fleet = Fleet::start().await;
+    fleet.push("a", &files(&[("same", 1), ("x", 2), ("y", 3)]), true).await;
+    fleet.push("a", &files(&[("same", 1), ("x", 4), ("y", 3)]), true).await;
+    fleet.push("a", &files(&[("same", 1), ("x", 4), ("y/z", 3)]), true).await;
+    let cases = [
+        ("SELECT path, change FROM file_changes", "y,removed y/z,added"),
+        ("SELECT path, old_size, size FROM file_changes WHERE from_version = 'v1'", "x,2,4 y,3, y/z,,3"),
+        ("SELECT change, size FROM file_changes WHERE from_version = 2 AND to_version = 'v1'", "changed,2"),
+        ("SELECT to_version, count(*) FROM file_changes WHERE to_version > 0 GROUP BY 1", "2,1 3,2"),
+    ];
+    fleet.expect(&cases).await;
+}
+
+#[tokio::test]
+async fn a_missing_manifest_is_an_error_that_names_the_dataset() {
+    let mut fleet = Fleet::start().await;
+    fleet.push("lost", &files(&[("x", 1)]), true).await;
+    fleet.blocks.lock().unwrap().clear();
+    fleet.push("a", &files(&[("x", 2)]), true).await;
+    fleet.catch_up();
+    let error = fleet.ask("SELECT size FROM files WHERE name = 'x'").await.unwrap_err().to_string();
+    assert!(error.contains("n/lost@1") && error.contains("dataset != 'lost'"), "{error}");
+    fleet.expect(&[("SELECT size FROM files WHERE name = 'x' AND dataset != 'lost'", "2")]).await;
+}

@@ -1,0 +1,125 @@
+//! ② Presents a scan as an SQLite virtual table.
+#![allow(unsafe_code, reason = "rusqlite's traits require a memory layout; there is no unsafe operation")]
+
+use std::borrow::Cow;
+use std::ffi::{CStr, CString, c_int};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use fluvial_api::catalog::{Cell, Column, ComputedRow, Table};
+use rusqlite::Connection;
+use rusqlite::types::Null;
+use rusqlite::vtab::{
+    Context, Filters, IndexInfo, Module, VTab, VTabConnection, VTabCursor, sqlite3_vtab, sqlite3_vtab_cursor,
+};
+
+use super::plan::{self, Conditions};
+use super::reading::{FileAccess, Reading};
+use crate::catalog::query::{Failure, lock};
+
+/// Produces a table's rows: at least those that meet the conditions.
+pub(super) trait Scan: Sized + 'static {
+    const TABLE: Table;
+    type Row: ComputedRow + Hash;
+
+    fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure>;
+    fn next_row(&mut self) -> Result<Option<Self::Row>, Failure>;
+}
+
+pub(super) fn register<S: Scan>(connection: &Connection, access: &Arc<FileAccess>) -> rusqlite::Result<()> {
+    let module = const { &Module::<VirtualTable<S>>::eponymous_only_module() };
+    connection.create_module(S::TABLE.name, module, Some(Arc::clone(access)))?;
+    // The first use declares the table, which the authorizer would take for a change of the schema.
+    connection.prepare(&format!("SELECT 1 FROM {}", S::TABLE.name)).map(drop)
+}
+
+#[repr(C)]
+struct VirtualTable<S> {
+    base: sqlite3_vtab,
+    access: Arc<FileAccess>,
+    scan: PhantomData<S>,
+}
+
+// SAFETY: the struct is `repr(C)` and begins with `sqlite3_vtab`.
+unsafe impl<S: Scan> VTab<'_> for VirtualTable<S> {
+    type Aux = Arc<FileAccess>;
+    type Cursor = Cursor<S>;
+
+    fn connect(
+        _connection: &mut VTabConnection,
+        access: Option<&Self::Aux>,
+        _module: &[u8],
+        _database: &[u8],
+        _table: &[u8],
+        _arguments: &[&[u8]],
+    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
+        let declare = |Column { name, kind, .. }: &Column| {
+            // With the default collation, SQLite would conclude `v.version = 'tag'` from `f.version = 'tag'` in a join.
+            let collation = if plan::is_version(name) { "RTRIM" } else { "BINARY" };
+            format!("\"{name}\" {} COLLATE {collation}", kind.declared())
+        };
+        let columns: Vec<String> = S::TABLE.columns.iter().map(declare).collect();
+        let schema = CString::new(format!("CREATE TABLE x ({})", columns.join(", ")))?;
+        let access = access.cloned().ok_or(rusqlite::Error::InvalidQuery)?;
+        Ok((schema.into(), Self { base: sqlite3_vtab::default(), access, scan: PhantomData }))
+    }
+
+    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+        plan::choose(&S::TABLE, info).map(|()| true)
+    }
+
+    fn open(&mut self) -> rusqlite::Result<Cursor<S>> {
+        Ok(Cursor { base: sqlite3_vtab_cursor::default(), access: Arc::clone(&self.access), scan: None, row: None })
+    }
+}
+
+#[repr(C)]
+struct Cursor<S: Scan> {
+    base: sqlite3_vtab_cursor,
+    access: Arc<FileAccess>,
+    scan: Option<S>,
+    row: Option<S::Row>,
+}
+
+impl<S: Scan> Cursor<S> {
+    fn report(&self, failure: Failure) -> rusqlite::Error {
+        match failure {
+            Failure::Sql(error) => error,
+            Failure::Query(error) => rusqlite::Error::ModuleError(lock(&self.access.failure).insert(error).to_string()),
+        }
+    }
+}
+
+// SAFETY: the struct is `repr(C)` and begins with `sqlite3_vtab_cursor`.
+unsafe impl<S: Scan> VTabCursor for Cursor<S> {
+    fn filter(&mut self, _number: c_int, plan: Option<&str>, values: &Filters<'_>) -> rusqlite::Result<()> {
+        let conditions = plan::bind(&S::TABLE, plan.unwrap_or_default(), values)?;
+        let scan = conditions.map(|conditions| S::start(self.access.reading()?, conditions));
+        self.scan = scan.transpose().map_err(|failure| self.report(failure))?;
+        self.next()
+    }
+
+    fn next(&mut self) -> rusqlite::Result<()> {
+        self.row = self.scan.as_mut().map_or(Ok(None), S::next_row).map_err(|failure| self.report(failure))?;
+        Ok(())
+    }
+
+    fn eof(&self) -> bool {
+        self.row.is_none()
+    }
+
+    fn column(&self, context: &mut Context, column: c_int) -> rusqlite::Result<()> {
+        match self.row.as_ref().zip(usize::try_from(column).ok()).map_or(Cell::Null, |(row, at)| row.cell(at)) {
+            Cell::Null => context.set_result(Null),
+            Cell::Text(text) => context.set_result(text),
+            Cell::Integer(number) => context.set_result(number),
+            Cell::Real(bits) => context.set_result(f64::from_bits(bits)),
+        }
+    }
+
+    /// SQLite recognises by it a row that two branches of an `OR` have found.
+    fn rowid(&self) -> rusqlite::Result<i64> {
+        Ok(BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.row).cast_signed())
+    }
+}
