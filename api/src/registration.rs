@@ -22,7 +22,7 @@ pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
 /// Dataset, and clusters on the hub's Storages and BackupRepositories.
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
 /// The annotations of a cluster's Dataset that the hub acts on.
-const FORWARDED: [&str; 3] = [EVERY, REQUESTED, FREE_REQUESTED];
+const FORWARDED: [&str; 4] = [crate::meta::DESCRIPTION, EVERY, REQUESTED, FREE_REQUESTED];
 /// Lists the annotations copied from the cluster, so that they are removed when the cluster removes them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
 /// The key prefix of dataset registration records.

@@ -97,7 +97,8 @@ fn log_filter(asked: Option<&str>, default: &str) -> EnvFilter {
 }
 
 fn main() -> ExitCode {
-    let arguments = parse(&command().get_matches()).unwrap_or_else(|error| error.exit());
+    let matches = command().get_matches_from(fluvial_client::args::command_line());
+    let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
     fluvial_mount::limit_malloc_arenas();
     // The client library logs errors that it also returns, and a failure should print one line. Late heartbeats are not
     // actionable.

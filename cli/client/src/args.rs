@@ -1,11 +1,26 @@
 //! Arguments that several commands read: durations, sizes, pairs and namespaces.
 
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use clap::Args;
 use kube::Client;
+
+/// The program's arguments. A statement for `query` that begins with a `--` comment gets a leading space, because the
+/// parser would take it for an option. Allowing hyphens in the statement instead would break `-ocsv`.
+pub fn command_line() -> Vec<OsString> {
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    for word in words.iter_mut().take_while(|word| **word != "--").skip_while(|word| **word != "query") {
+        let text = word.to_str().unwrap_or_default();
+        let option = text.strip_prefix("--").and_then(|rest| rest.split('=').next());
+        if option.is_some_and(|name| name.is_empty() || name.contains(char::is_whitespace)) {
+            *word = format!(" {text}").into();
+        }
+    }
+    words
+}
 
 /// The `--namespace` argument.
 #[derive(Debug, Clone, Args)]

@@ -8,7 +8,8 @@ use futures::future::LocalBoxFuture;
 
 use crate::commands::{
     apply, audit, backup, cluster, completion, dataset, delete, describe, edit, flow, get, hook, kubeconfig, load,
-    migrate, mount, namespace, op, placement, process, query, repository, status, storage, sync, token, user, watch,
+    migrate, mount, namespace, op, placement, process, query, repository, search, status, storage, sync, token, user,
+    watch,
 };
 use crate::nouns;
 
@@ -73,6 +74,8 @@ pub enum Command {
     Op(op::Command),
     /// Query the catalog with SQL.
     Query(query::Arguments),
+    /// Find datasets and files.
+    Search(search::Arguments),
     /// Show or verify the audit log.
     Audit(audit::Arguments),
     /// List objects, or show one.
@@ -150,6 +153,7 @@ impl Command {
                 Self::Flow(command) => flow::run(kubeconfig, command).await,
                 Self::Op(command) => op::run(kubeconfig, command).await,
                 Self::Query(arguments) => query::run(kubeconfig, arguments).await,
+                Self::Search(arguments) => search::run(kubeconfig, arguments).await,
                 Self::Audit(arguments) => audit::run(kubeconfig, arguments).await,
                 Self::Get(arguments) => get::run(kubeconfig, arguments).await,
                 Self::Describe(arguments) => describe::run(kubeconfig, arguments).await,

@@ -28,6 +28,7 @@ pub(crate) mod progress;
 pub(crate) mod query;
 pub(crate) mod report;
 pub(crate) mod repository;
+pub(crate) mod search;
 pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod sync;

@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_api::kinds::dataset::annotations;
 use fluvial_api::kinds::{Dataset, DatasetSpec, Mount};
+use fluvial_api::meta::DESCRIPTION;
 use fluvial_api::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -102,6 +103,9 @@ pub struct Create {
     /// How it may be mounted. Default: ReadOnlyMany.
     #[arg(long = "access-mode", value_name = "MODE", value_parser = ["ReadOnlyMany", "ReadWriteOnce", "ReadWriteMany"])]
     access_modes: Vec<String>,
+    /// What the dataset holds, for `fluvial search` and SQL.
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
     /// A label of the dataset.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -128,6 +132,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let request = CreateParams {
                 name: arguments.name,
                 mounts,
+                description: arguments.description,
                 labels: arguments.labels.into_iter().collect(),
                 rescan_every: arguments.rescan_every,
                 access_modes: arguments.access_modes,
@@ -201,6 +206,7 @@ pub(crate) struct CreateParams {
     pub name: String,
     /// The sources and their paths in the dataset.
     pub mounts: Vec<Mount>,
+    pub description: Option<String>,
     pub labels: BTreeMap<String, String>,
     /// The interval for periodic scans.
     pub rescan_every: Option<String>,
@@ -215,7 +221,7 @@ pub(crate) struct CreateParams {
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, namespace: &str, request: CreateParams) -> Result<Dataset> {
-    let CreateParams { name, mut mounts, labels, rescan_every, access_modes, options } = request;
+    let CreateParams { name, mut mounts, description, labels, rescan_every, access_modes, options } = request;
     let secret = options_secret(namespace, &name, options.secret);
     let local = |mount: &Mount| mount.mount_point.starts_with("file://");
     let all = mounts.iter().all(local);
@@ -225,6 +231,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     }
     let mut dataset = Dataset::new(namespace, &name, DatasetSpec { mounts, access_modes, ..DatasetSpec::default() });
     dataset.metadata.labels = labels;
+    dataset.metadata.annotations.extend(description.map(|text| (DESCRIPTION.to_owned(), text)));
     dataset.metadata.annotations.extend(rescan_every.map(|every| (annotations::EVERY.to_owned(), every)));
     let object = dataset.to_value().context("writing the dataset as JSON")?;
     in_path("namespace", namespace)?;

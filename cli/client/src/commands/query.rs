@@ -1,9 +1,11 @@
 //! `fluvial query`: SQL over the catalog, in the requested output format.
 
-use std::io::{IsTerminal as _, stdout};
+use std::fs::File;
+use std::io::{IsTerminal as _, Read, stdin, stdout};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
+use clap::error::ErrorKind;
 use clap::{Args, ValueEnum};
 use http::Method;
 use kube::Client;
@@ -16,6 +18,8 @@ use crate::output;
 pub(crate) const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
 /// The endpoint that lists tables and columns.
 const SCHEMA: &str = "/apis/fluvial.io/v1alpha1/query/schema";
+/// The hub refuses a longer statement.
+const MAX_STATEMENT_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Form {
@@ -34,9 +38,12 @@ enum Consistency {
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// One SELECT.
-    #[arg(required_unless_present = "schema", conflicts_with = "schema")]
+    /// One SELECT, in SQLite's dialect. Without it, or with `-`, it is read from standard input.
+    #[arg(conflicts_with_all = ["schema", "file"])]
     sql: Option<String>,
+    /// Read the statement from a file.
+    #[arg(short, long, value_name = "FILE", conflicts_with = "schema")]
+    file: Option<PathBuf>,
     /// List the tables and their columns.
     #[arg(long)]
     schema: bool,
@@ -47,14 +54,44 @@ pub struct Arguments {
     consistency: Consistency,
 }
 
+fn read_statement(input: impl Read) -> Result<String> {
+    let text = std::io::read_to_string(input.take(MAX_STATEMENT_BYTES as u64 + 1))?;
+    if text.len() > MAX_STATEMENT_BYTES {
+        bail!("a statement has at most {MAX_STATEMENT_BYTES} bytes");
+    }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+impl Arguments {
+    /// The statement, wherever it was given. Exits with a usage error if there is none.
+    fn sql(&self) -> Result<String> {
+        let sql = match (&self.sql, &self.file) {
+            (Some(sql), _) if sql != "-" => return Ok(sql.clone()),
+            (_, Some(path)) if path.as_os_str() != "-" => {
+                let read = File::open(path).map_err(anyhow::Error::from).and_then(read_statement);
+                return read.with_context(|| format!("reading {}", path.display()));
+            }
+            (None, None) if stdin().is_terminal() => String::new(),
+            _ => read_statement(stdin()).context("reading standard input")?,
+        };
+        if sql.trim().is_empty() {
+            let message =
+                "give a statement as an argument, with --file or on standard input; --schema lists the tables\n";
+            clap::Error::raw(ErrorKind::MissingRequiredArgument, message).exit();
+        }
+        Ok(sql)
+    }
+}
+
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let terminal = stdout().is_terminal();
     let form = arguments.output.unwrap_or(if terminal { Form::Table } else { Form::Json });
     if form == Form::Arrow && terminal {
         bail!("-o arrow writes raw bytes and cannot print to a terminal: redirect to a file or pipe to a program");
     }
+    let sql = (!arguments.schema).then(|| arguments.sql()).transpose()?;
     let client = client::connect(kubeconfig).await?;
-    let Some(sql) = arguments.sql else { return schema(&client, form).await };
+    let Some(sql) = sql else { return schema(&client, form).await };
     let consistency = match arguments.consistency {
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
@@ -108,23 +145,29 @@ async fn schema(client: &Client, form: Form) -> Result<()> {
     let rows = columns(&schema);
     match form {
         Form::Json => output::value(&schema, output::Form::Json),
-        Form::Table => output::print(&output::table(&["TABLE", "COLUMN", "TYPE"].map(str::to_owned), rows, &[])),
+        Form::Table => output::print(&output::full_table(
+            &["TABLE", "COLUMN", "TYPE", "DESCRIPTION"].map(str::to_owned),
+            rows,
+            &[],
+        )),
         Form::Csv => {
             // Names of tables, columns and types hold nothing that needs quotes.
-            let lines: Vec<String> = rows.iter().map(|row| row.join(",") + "\n").collect();
+            let lines: Vec<String> = rows.iter().map(|row| row[..3].join(",") + "\n").collect();
             output::print(&format!("table,column,type\n{}", lines.concat()))
         }
         Form::Arrow => bail!("--schema supports only the table, json and csv formats"),
     }
 }
 
-/// Table, column and type of every column.
+/// Table, column, type and description of every column.
 fn columns(schema: &Value) -> Vec<Vec<String>> {
     let list = |value: &Value, field: &str| value.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
     let text = |value: &Value, field: &str| value.get(field).map(output::cell).unwrap_or_default();
     let tables = list(schema, "tables");
     let of = |table: &Value| -> Vec<Vec<String>> {
-        let row = |column: &Value| vec![text(table, "name"), text(column, "name"), text(column, "type")];
+        let row = |column: &Value| {
+            vec![text(table, "name"), text(column, "name"), text(column, "type"), text(column, "description")]
+        };
         list(table, "columns").iter().map(row).collect()
     };
     tables.iter().flat_map(of).collect()
@@ -147,8 +190,8 @@ mod tests {
     #[test]
     fn a_schema_is_a_row_per_column() {
         let schema = json!({ "tables": [{ "name": "t", "columns": [
-            { "name": "a", "type": "text" }, { "name": "b", "type": "real" },
+            { "name": "a", "type": "text", "description": "A." }, { "name": "b", "type": "real" },
         ] }] });
-        assert_eq!(columns(&schema), [["t", "a", "text"], ["t", "b", "real"]]);
+        assert_eq!(columns(&schema), [["t", "a", "text", "A."], ["t", "b", "real", ""]]);
     }
 }
