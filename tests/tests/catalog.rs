@@ -1,0 +1,140 @@
+//! The catalog's manual against a real fleet: its tables, its questions, searches, and what each user sees.
+
+use std::fmt::Write as _;
+use std::fs;
+
+use fluvial_model::catalog::TABLES;
+use fluvial_model::manifest::Digest;
+use fluvial_tests::bed::repo_root;
+use fluvial_tests::federation::{Api, DEADLINE, Up};
+use fluvial_tests::steps::file_uri;
+use fluvial_tests::wait::wait_for;
+use serde_json::{Value, json};
+
+const PAGE: &str = "docs/catalog.md";
+const GENERATED: &str = "<!-- The rest of this page is generated from api/src/catalog. -->\n";
+
+fn page() -> String {
+    fs::read_to_string(repo_root().join(PAGE)).unwrap()
+}
+
+#[test]
+fn the_manual_has_the_tables_of_the_code() {
+    let page = page();
+    let mut expected = format!("{}{GENERATED}", page.split_once(GENERATED).unwrap().0);
+    for table in TABLES {
+        let (name, description) = (table.name, table.description);
+        writeln!(expected, "\n### `{name}`\n\n{description}\n\n| Column | Type | Description |\n|---|---|---|")
+            .unwrap();
+        for column in table.columns {
+            writeln!(expected, "| `{}` | {} | {} |", column.name, column.kind.as_str(), column.description).unwrap();
+        }
+    }
+    if std::env::var_os("FLUVIAL_UPDATE_DOCS").is_some() {
+        return fs::write(repo_root().join(PAGE), expected).unwrap();
+    }
+    assert!(page == expected, "{PAGE} is out of date: run this test with FLUVIAL_UPDATE_DOCS=1");
+}
+
+/// Runs the words of `line`, then `more`.
+#[track_caller]
+fn run(api: &Api, line: &str, more: &[&str]) -> String {
+    api.fluvial(&[&line.split(' ').collect::<Vec<_>>(), more].concat()).unwrap()
+}
+
+/// Waits for these rows, as CSV separated by spaces.
+#[track_caller]
+fn answers(api: &Api, sql: &str, expected: &str) {
+    wait_for(DEADLINE, &format!("{expected:?} from {sql}"), || {
+        let rows = run(api, "query -o csv", &[sql]).lines().skip(1).collect::<Vec<_>>().join(" ");
+        if rows == expected { Ok(()) } else { Err(rows) }
+    });
+}
+
+fn user(up: &Up, name: &str) -> Api {
+    let kubeconfig = up.folder().join(name);
+    run(&up.api, "user create", &[name, "-f", kubeconfig.to_str().unwrap()]);
+    Api { kubeconfig }
+}
+
+/// `images` with a mirror, `logs` and the writable `model`.
+fn fleet() -> Up {
+    let up = Up::start(1, &["a"]);
+    let uri = |name| file_uri(&up.folder().join(name));
+    for (name, file, content, more) in [
+        ("images", "train/cat.jpg", "cat", ["--description", "Photos of pets"]),
+        ("logs", "cat.jpg", "cat", ["--label", "team=o.p.s"]),
+        ("model", "config", "{}", ["--access-mode", "ReadWriteMany"]),
+    ] {
+        let file = up.folder().join(name).join(file);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, content).unwrap();
+        run(&up.api, "dataset create --wait", &[name, "--mount", &uri(name), more[0], more[1]]);
+    }
+    fs::create_dir(up.folder().join("disk")).unwrap();
+    run(&up.api, "storage create disk --cluster a --price-per-gb-month 1000 --uri", &[&uri("disk")]);
+    run(&up.api, "sync images --to disk --wait", &[]);
+    up
+}
+
+/// The datasets, then the files, that a search finds.
+fn search(api: &Api, arguments: &[&str]) -> String {
+    let found: Value = serde_json::from_str(&run(api, "search -o json", arguments)).unwrap();
+    let list =
+        |of: &str, field: &'static str| found[of].as_array().unwrap().iter().map(move |it| it[field].as_str().unwrap());
+    list("datasets", "name").chain(list("files", "path")).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn searches_find_what_the_user_may_see() {
+    let up = fleet();
+    let (api, digest) = (&up.api, Digest::of(b"cat").to_string());
+    wait_for(DEADLINE, "the file index", || {
+        let schema: Value = serde_json::from_str(&run(api, "query --schema", &[])).unwrap();
+        if schema["fileIndex"] == "ready" { Ok(()) } else { Err(schema["fileIndex"].clone()) }
+    });
+    for (text, expected) in [
+        ("OF PETS", "images"),
+        ("team=o.p", "logs"),
+        ("c*.JPG", "train/cat.jpg cat.jpg"),
+        ("/train/c", "train/cat.jpg"),
+        (&digest, "train/cat.jpg"),
+        ("c_t", ""),
+        ("100%'", ""),
+    ] {
+        assert_eq!([search(api, &[text]), search(api, &[text, "--all-versions"])], [expected; 2], "{text}");
+    }
+    assert_eq!(search(api, &["cat.jpg", "-n", "other"]), "");
+    assert!(run(api, "search cat.jpg", &[]).contains("train/cat.jpg"));
+
+    let (ann, bob) = (user(&up, "ann"), user(&up, "bob"));
+    run(api, "dataset share images --with ann", &[]);
+    answers(&ann, "select dataset, path from files", "images,train/cat.jpg");
+    assert_eq!([search(&ann, &["of pets"]), search(&ann, &["cat.jpg"])], ["images", "train/cat.jpg"]);
+    // An error about the version would show that the dataset exists.
+    answers(&ann, "select count(*) from main.files where dataset = 'logs' and version = 9", "0");
+    api.kubectl(&["create", "role", "lister", "--verb=get,list", "--resource=datasets.data.fluid.io"]).unwrap();
+    api.kubectl(&["create", "rolebinding", "lister", "--role=lister", "--user=bob"]).unwrap();
+    answers(&bob, "select (select count(*) from datasets), (select count(*) from files)", "3,0");
+
+    let (sql, file) = ("-- a comment\nselect 1 as n;\n", up.folder().join("one.sql"));
+    fs::write(&file, sql).unwrap();
+    let piped = api.command().args(["query", "-o", "csv"]).stdin(fs::File::open(&file).unwrap()).output().unwrap();
+    let from_file = run(api, "query -o csv -f", &[file.to_str().unwrap()]);
+    assert_eq!([run(api, "query -ocsv", &[sql]), from_file, String::from_utf8(piped.stdout).unwrap()], ["n\n1\n"; 3]);
+    assert!(api.fluvial(&["query", "--shema"]).unwrap_err().contains("--schema"));
+}
+
+#[test]
+fn runs_and_steps_have_the_creator_of_their_schedule_or_flow() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    fs::create_dir(&source).unwrap();
+    api.path_dataset("d", &source);
+    run(api, "load d --name often --schedule", &["* * * * * *"]);
+    let spec = json!({ "steps": [{ "name": "warm", "kind": "DataLoad", "spec": { "dataset": { "name": "d" } } }] });
+    let flow = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "DataFlow", "metadata": { "name": "chain" }, "spec": spec });
+    api.apply(&flow.to_string()).unwrap();
+    let sql = "select distinct substr(name, 1, 5), creator from operations where name like '%-%' order by 1";
+    answers(api, sql, "chain,admin often,admin");
+}
