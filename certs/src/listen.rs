@@ -13,7 +13,7 @@ pub mod accept;
 mod connection;
 mod handler;
 pub mod reverse;
-mod unauthenticated;
+pub mod unauthenticated;
 
 pub use self::accept::{RunningServer, serve};
 pub use self::handler::{Answer, Guard, Limits, Peer, RequestHandler};

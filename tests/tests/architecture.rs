@@ -113,7 +113,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-hub-sql",
-        to: &["fluvial-seams"],
+        to: &["fluvial-base", "fluvial-certs", "fluvial-seams"],
         why: "it encodes rows for SQL tools, and reaches the catalog only through the hub's checks",
     },
     AllowedDependencies {

@@ -24,7 +24,7 @@ const HANDSHAKES_PER_ADDRESS: usize = 16;
 
 /// All unauthenticated connections of a server.
 #[derive(Debug, Default)]
-pub(super) struct UnauthenticatedConnections {
+pub struct UnauthenticatedConnections {
     inner: Mutex<Inner>,
 }
 
@@ -44,7 +44,7 @@ struct Address {
 
 /// The slot of one unauthenticated connection, released on drop.
 #[derive(Debug)]
-pub(super) struct UnauthenticatedSlot {
+pub struct UnauthenticatedSlot {
     all: Arc<UnauthenticatedConnections>,
     number: u64,
     address: IpAddr,
@@ -58,7 +58,7 @@ impl UnauthenticatedConnections {
     }
 
     /// Registers a connection; `None` if `address` is at its limit.
-    pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedSlot> {
+    pub fn enter(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedSlot> {
         let address = network(address);
         let mut inner = self.inner();
         let new = || Address { present: 0, permits: Arc::new(Semaphore::new(HANDSHAKES_PER_ADDRESS)) };
@@ -83,12 +83,12 @@ impl UnauthenticatedConnections {
 
 impl UnauthenticatedSlot {
     /// Waits until the connection is evicted.
-    pub(super) async fn displaced(&self) {
+    pub async fn displaced(&self) {
         self.displaced.cancelled().await;
     }
 
     /// Waits for a per-address handshake permit.
-    pub(super) async fn permit(&self) -> Option<SemaphorePermit<'_>> {
+    pub async fn permit(&self) -> Option<SemaphorePermit<'_>> {
         self.permits.acquire().await.ok()
     }
 }

@@ -1,0 +1,193 @@
+//! Tells a query from the commands that only change its session.
+
+use super::infer::Scope;
+use super::introspection::is_introspection;
+use super::syntax::{Node, Term, listed};
+use super::translate::{Context, Translator};
+use crate::error::{Result, SqlError, state};
+use crate::types::Type;
+
+const WRITES: &str = "insert update delete merge replace truncate create alter drop grant revoke comment vacuum analyze \
+                      reindex refresh lock";
+
+/// A translated query.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Select {
+    pub sql: String,
+    /// Whether it runs on the system tables.
+    pub is_introspection: bool,
+    /// The predicted type OID of each parameter.
+    pub parameters: Vec<u32>,
+    columns: Vec<Option<Type>>,
+    names: Vec<(String, Type)>,
+}
+
+impl Select {
+    fn of(terms: &[Term], context: &Context) -> Result<Self> {
+        let is_introspection = is_introspection(terms, context.tables);
+        let sql = Translator { context, is_introspection }.terms(terms)?;
+        let scope = Scope::of(terms, context.tables);
+        let (parameters, columns) = (scope.parameters(terms), scope.columns(terms));
+        Ok(Self { sql, is_introspection, parameters, columns, names: scope.into_names() })
+    }
+
+    /// Gives the columns that have no declared type their predicted one.
+    pub fn predict(&self, columns: &mut [(String, Option<Type>)]) {
+        // With a `*`, the select list is shorter than the result.
+        let by_position = if columns.len() == self.columns.len() { &self.columns[..] } else { &[] };
+        for (at, (name, kind)) in columns.iter_mut().enumerate() {
+            let by_name = || self.names.iter().find(|(known, _)| known == name).map(|(_, kind)| *kind);
+            *kind = kind.or(by_position.get(at).copied().flatten()).or_else(by_name);
+        }
+    }
+}
+
+/// A statement. Where a name is optional, `None` means all.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Command {
+    Empty,
+    Select(Select),
+    Show(Option<String>),
+    Declare { cursor: String, is_held: bool, select: Select },
+    Fetch { cursor: String, count: usize },
+    Session(SessionCommand),
+}
+
+/// A statement without rows.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum SessionCommand {
+    Begin,
+    Commit,
+    Rollback,
+    /// `SAVEPOINT`, `RELEASE` or `ROLLBACK TO`, with its command tag. There are no writes to undo.
+    Savepoint(&'static str),
+    /// A command without effect here, with its tag.
+    Accepted(&'static str),
+    Set {
+        name: String,
+        value: String,
+        is_local: bool,
+    },
+    Reset(Option<String>),
+    Discard,
+    Deallocate(Option<String>),
+    Close(Option<String>),
+}
+
+impl Command {
+    pub fn of(terms: &[Term], context: &Context) -> Result<Self> {
+        let word = |term: &Term| match &term.node {
+            Node::Text(text) | Node::Literal(text) | Node::Symbol(text) => text.clone(),
+            _ => term.name().unwrap_or_default(),
+        };
+        let words: Vec<String> = terms.iter().map(word).collect();
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        if let Some(command) = SessionCommand::of(&words)? {
+            return Ok(Self::Session(command));
+        }
+        Ok(match words[..] {
+            [] => Self::Empty,
+            ["show", ref name @ ..] => Self::Show(one(&setting(name))),
+            ["declare", cursor, ..] => {
+                let options = words.split(|word| *word == "for").next().unwrap_or_default();
+                if options.contains(&"binary") {
+                    return Err(SqlError::unsupported("BINARY cursors are not supported: ask for the format in FETCH"));
+                }
+                let select = Select::of(terms.get(options.len() + 1..).unwrap_or_default(), context)?;
+                Self::Declare { cursor: cursor.into(), is_held: options.ends_with(&["with", "hold"]), select }
+            }
+            ["fetch", ref direction @ .., cursor] => Self::Fetch { cursor: cursor.into(), count: count(direction)? },
+            ["copy", ..] => {
+                return Err(SqlError::unsupported(
+                    "COPY is not supported: use `psql --csv` or `fluvial catalog export`",
+                ));
+            }
+            [verb, ..] if listed(verb, "prepare execute move listen notify call do") => {
+                return Err(SqlError::unsupported(format!("{} is not supported", verb.to_uppercase())));
+            }
+            [verb, ..] if listed(verb, WRITES) => {
+                let message = format!("cannot execute {}: the catalog is read-only", verb.to_uppercase());
+                return Err(SqlError::new(state::READ_ONLY_SQL_TRANSACTION, message));
+            }
+            _ => Self::Select(Select::of(terms, context)?),
+        })
+    }
+
+    pub fn select(&self) -> Option<&Select> {
+        match self {
+            Self::Select(select) | Self::Declare { select, .. } => Some(select),
+            _ => None,
+        }
+    }
+}
+
+impl SessionCommand {
+    fn of(words: &[&str]) -> Result<Option<Self>> {
+        Ok(Some(match *words {
+            ["begin", ..] | ["start", "transaction", ..] => check_isolation(words).map(|()| Self::Begin)?,
+            ["set", "transaction", ..] | ["set", "session", "characteristics", ..] => {
+                check_isolation(words).map(|()| Self::Accepted("SET"))?
+            }
+            ["commit" | "end"] | ["commit" | "end", "work" | "transaction"] => Self::Commit,
+            ["rollback" | "abort"] | ["rollback" | "abort", "work" | "transaction"] => Self::Rollback,
+            ["rollback", "to", _, ..] | ["rollback", _, "to", _, ..] => Self::Savepoint("ROLLBACK"),
+            ["savepoint", _] => Self::Savepoint("SAVEPOINT"),
+            ["release", _, ..] => Self::Savepoint("RELEASE"),
+            ["unlisten", _] => Self::Accepted("UNLISTEN"),
+            ["set", "local", ref rest @ ..] => set(rest, true)?,
+            ["set", "session", ref rest @ ..] | ["set", ref rest @ ..] => set(rest, false)?,
+            ["reset", ref name @ ..] => Self::Reset(one(&setting(name))),
+            ["discard", "all"] => Self::Discard,
+            ["deallocate", name] | ["deallocate", "prepare", name] => Self::Deallocate(one(name)),
+            ["close", name] => Self::Close(one(name)),
+            _ => return Ok(None),
+        }))
+    }
+}
+
+/// A name, unless it is `ALL`.
+fn one(name: &str) -> Option<String> {
+    (name != "all").then(|| name.to_owned())
+}
+
+fn check_isolation(words: &[&str]) -> Result<()> {
+    if words.iter().any(|word| listed(word, "serializable repeatable snapshot")) {
+        return Err(SqlError::unsupported("only READ COMMITTED is supported: each statement sees the newest catalog"));
+    }
+    Ok(())
+}
+
+/// The name of a setting, some of which have a second spelling.
+fn setting(words: &[&str]) -> String {
+    match words {
+        ["time", "zone"] => "timezone".into(),
+        ["transaction", "isolation", "level"] => "transaction_isolation".into(),
+        ["names"] => "client_encoding".into(),
+        ["schema"] => "search_path".into(),
+        _ => words.join("_"),
+    }
+}
+
+fn set(words: &[&str], is_local: bool) -> Result<SessionCommand> {
+    let (name, value) = match words {
+        ["role" | "authorization", ..] => {
+            return Err(SqlError::unsupported("to be another user, connect with their token"));
+        }
+        ["time", "zone", value @ ..] => (&words[..2], value),
+        [_, "to" | "=", value @ ..] | ["names" | "schema", value @ ..] => (&words[..1], value),
+        _ => return Err(SqlError::new(state::SYNTAX_ERROR, "syntax error: expected SET name = value")),
+    };
+    Ok(SessionCommand::Set { name: setting(name), value: value.concat(), is_local })
+}
+
+/// How many rows a `FETCH` asks for.
+fn count(direction: &[&str]) -> Result<usize> {
+    let words: Vec<&str> = direction.iter().copied().filter(|word| !listed(word, "forward next from in")).collect();
+    let count = match words[..] {
+        [] => Some(1),
+        ["all"] => Some(usize::MAX),
+        [count] => count.parse().ok(),
+        _ => None,
+    };
+    count.ok_or_else(|| SqlError::unsupported(format!("FETCH {}: cursors only move forward", words.join(" "))))
+}

@@ -1,0 +1,93 @@
+//! The rows of a result that are still to be sent.
+
+use bytes::{BufMut as _, BytesMut};
+use jiff::tz::TimeZone;
+use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
+use rusqlite::types::Value;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::wire::Wire;
+use crate::error::{Result, SqlError, state};
+use crate::query::ResultSet;
+use crate::types::Type;
+use crate::values;
+
+/// The names and types of a result's columns.
+pub(super) type Fields = Vec<(String, Type)>;
+
+/// The format codes of parameters or columns: none for text, one for all, or one for each.
+#[derive(Clone, Default)]
+pub(super) struct Formats(pub Vec<i16>);
+
+impl Formats {
+    pub fn check(&self, count: usize) -> Result<()> {
+        if (self.0.len() > 1 && self.0.len() != count) || self.0.iter().any(|code| !matches!(code, 0 | 1)) {
+            let message = format!("the format codes {:?} do not fit {count} values", self.0);
+            return Err(SqlError::new(state::PROTOCOL_VIOLATION, message));
+        }
+        Ok(())
+    }
+
+    pub fn is_binary(&self, index: usize) -> bool {
+        self.0.get(index).or(self.0.first()) == Some(&1)
+    }
+
+    pub fn describe(&self, fields: &Fields) -> RowDescription {
+        let fields = fields.iter().enumerate().map(|(index, (name, kind))| {
+            let (info, format) = (kind.info(), self.is_binary(index).into());
+            FieldDescription::new(name.clone(), 0, 0, info.oid, info.length, -1, format)
+        });
+        RowDescription::new(fields.collect())
+    }
+}
+
+pub(super) struct Cursor {
+    pub fields: Fields,
+    rows: std::vec::IntoIter<Vec<Value>>,
+    /// Released with the last row.
+    memory: Option<OwnedSemaphorePermit>,
+}
+
+impl Cursor {
+    pub fn new(result: ResultSet, memory: Option<OwnedSemaphorePermit>) -> Self {
+        let ResultSet { columns, rows, .. } = result;
+        let fields = columns
+            .into_iter()
+            .enumerate()
+            .map(|(index, (name, expected))| (name, values::column_type(expected, rows.iter().map(|row| &row[index]))));
+        Self { fields: fields.collect(), rows: rows.into_iter(), memory }
+    }
+
+    pub fn is_exhausted(&self) -> bool {
+        self.rows.len() == 0
+    }
+
+    /// Sends at most `limit` rows, and returns their number.
+    pub async fn send(&mut self, wire: &mut Wire, limit: usize, formats: &Formats, zone: &TimeZone) -> Result<usize> {
+        formats.check(self.fields.len())?;
+        let count = limit.min(self.rows.len());
+        for row in self.rows.by_ref().take(count) {
+            let mut data = BytesMut::new();
+            for (index, (value, (name, kind))) in row.iter().zip(&self.fields).enumerate() {
+                if *value == Value::Null {
+                    data.put_i32(-1);
+                    continue;
+                }
+                let bytes = values::encode(value, *kind, formats.is_binary(index), zone).ok_or_else(|| {
+                    let (described, found) = (kind.info().sql_name, value.data_type());
+                    let message =
+                        format!("column \"{name}\" was described as {described} but has a value of type {found}");
+                    SqlError::new(state::DATATYPE_MISMATCH, message + ": give it one type with CAST")
+                })?;
+                data.put_u32(bytes.len() as u32);
+                data.put_slice(&bytes);
+            }
+            wire.put(DataRow::new(data, row.len() as i16))?;
+            wire.flush_if_full().await?;
+        }
+        if self.is_exhausted() {
+            (self.rows, self.memory) = Default::default();
+        }
+        Ok(count)
+    }
+}

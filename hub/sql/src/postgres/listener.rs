@@ -1,0 +1,163 @@
+//! Accepts connections and takes them through TLS and login.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::Reloadable;
+use fluvial_certs::listen::unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
+use futures::future::BoxFuture;
+use pgwire::messages::startup::{
+    Authentication, BackendKeyData, GssEncRequest, NegotiateProtocolVersion, SecretKey, SslRequest,
+};
+use pgwire::messages::{PgWireFrontendMessage as Frontend, ProtocolVersion};
+use rustls::ServerConfig;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+
+use super::protocol;
+use super::server::Server;
+use super::session::Session;
+use super::wire::{Wire, violation};
+use crate::error::{Result, SqlError, state};
+
+/// From the connection to the end of the login, which may ask an identity provider.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// The largest message before login. An identity provider's token has a few kilobytes.
+const MAX_LOGIN_BYTES: usize = 10_000;
+/// Pause after the system refused a connection, for example because there are no more file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The first byte from a client that starts TLS without asking.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// Serves clients until the future is dropped, which closes their connections.
+pub fn serve(listener: TcpListener, credentials: Arc<Reloadable>, server: Server) -> BoxFuture<'static, ()> {
+    let (server, unauthenticated) = (Arc::new(server), Arc::new(UnauthenticatedConnections::default()));
+    Box::pin(async move {
+        let mut connections = JoinSet::new();
+        loop {
+            let (socket, address) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a PostgreSQL connection");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            while connections.try_join_next().is_some() {}
+            let Some(slot) = unauthenticated.enter(address.ip()) else { continue };
+            let connection = Box::pin(connection(socket, address, slot, credentials.clone(), server.clone()));
+            connections.spawn(async move {
+                if let Err(error) = connection.await {
+                    tracing::debug!(%address, %error, "a PostgreSQL connection failed");
+                }
+            });
+        }
+    })
+}
+
+async fn connection(
+    socket: TcpStream,
+    address: SocketAddr,
+    slot: UnauthenticatedSlot,
+    credentials: Arc<Reloadable>,
+    server: Arc<Server>,
+) -> Result<()> {
+    let start = Box::pin(async {
+        let (mut wire, is_encrypted) = negotiate(socket, &credentials, &slot).await?;
+        match log_in(&mut wire, is_encrypted, address, &server).await {
+            Ok(Some(session)) => Ok(Some((wire, session))),
+            ended => wire.close(ended.err()).await.map(|()| None),
+        }
+    });
+    let started = tokio::select! {
+        started = tokio::time::timeout(LOGIN_TIMEOUT, start) => started.map_err(io::Error::from)??,
+        () = slot.displaced() => None,
+    };
+    drop(slot);
+    let Some((mut wire, session)) = started else { return Ok(()) };
+    let ended = protocol::run(&mut wire, session).await;
+    wire.close(ended.err()).await
+}
+
+/// Starts TLS if the client wants it, and returns whether it did.
+async fn negotiate(
+    mut socket: TcpStream,
+    credentials: &Reloadable,
+    slot: &UnauthenticatedSlot,
+) -> Result<(Wire, bool)> {
+    socket.set_nodelay(true)?;
+    // Nothing is read ahead, so no plain text can pass for a part of the encrypted session.
+    let mut request = [0; 8];
+    socket.peek(&mut request).await?;
+    if request[0] != TLS_HANDSHAKE {
+        socket.read_exact(&mut request).await?;
+        if GssEncRequest::is_gss_enc_request_packet(&request) {
+            socket.write_all(b"N").await?;
+            socket.read_exact(&mut request).await?;
+        }
+        if !SslRequest::is_ssl_request_packet(&request) {
+            return Ok((Wire::new(socket, &request), false));
+        }
+        socket.write_all(b"S").await?;
+        // A silent client holds no permit.
+        socket.peek(&mut request).await?;
+    }
+    let _permit = slot.permit().await;
+    let config = tls_config(&credentials.server_config()).map_err(io::Error::other)?;
+    Ok((Wire::new(TlsAcceptor::from(Arc::new(config)).accept(socket).await?, &[]), true))
+}
+
+/// The hub's current certificate, without its request for a client certificate.
+fn tls_config(hub: &ServerConfig) -> Result<ServerConfig, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(hub.crypto_provider().clone())
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_no_client_auth()
+        .with_cert_resolver(hub.cert_resolver.clone());
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+/// Opens a session; `None` if the client only came to cancel a statement, which most do without TLS.
+async fn log_in(
+    wire: &mut Wire,
+    is_encrypted: bool,
+    address: SocketAddr,
+    server: &Arc<Server>,
+) -> Result<Option<Session>> {
+    let startup = match wire.receive(MAX_LOGIN_BYTES).await? {
+        Frontend::Startup(startup) if is_encrypted => startup,
+        Frontend::CancelRequest(request) => {
+            if let Some(secret) = request.secret_key.as_i32() {
+                server.cancel((request.pid, secret));
+            }
+            return Ok(None);
+        }
+        _ => {
+            let message = "the hub requires TLS: connect with sslmode=verify-full";
+            return Err(SqlError::fatal(state::INVALID_AUTHORIZATION_SPECIFICATION, message));
+        }
+    };
+    let extensions: Vec<String> = startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
+    if startup.protocol_number_minor > 0 || !extensions.is_empty() {
+        wire.put(NegotiateProtocolVersion::new(ProtocolVersion::PROTOCOL3_0.into(), extensions))?;
+    }
+    // SCRAM would need a verifier, which neither a token's stored hash nor an identity provider offers.
+    wire.put(Authentication::CleartextPassword)?;
+    wire.flush().await?;
+    let Frontend::PasswordMessageFamily(password) = wire.receive(MAX_LOGIN_BYTES).await? else {
+        return Err(violation("expected a password: a token of the hub"));
+    };
+    let user = server.authenticator.log_in(address, password.into_password()?.password.trim().into()).await?;
+    user.authorize()?;
+    let registration = server.register(user.name())?;
+    let (process, secret) = registration.key;
+    let session = Session::new(registration, user, &startup.parameters)?;
+    wire.put(Authentication::Ok)?;
+    wire.put(BackendKeyData::new(process, SecretKey::I32(secret)))?;
+    Ok(Some(session))
+}

@@ -1,0 +1,116 @@
+//! What sessions share: the hub behind them, and the limits on all of them together.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use fluvial_base::table::Table;
+use secrecy::SecretString;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+use crate::error::{Result, SqlError, state};
+use crate::query::{Limits, Query, ResultSet};
+
+const MAX_SESSIONS: usize = 256;
+/// So that one connection pool cannot lock everybody else out.
+const MAX_SESSIONS_PER_USER: usize = 64;
+/// Memory for results that clients have not fetched yet.
+const RESULT_BYTES: usize = 256 * 1024 * 1024;
+/// A result of this size needs no share of it, so that small queries work whatever others hold.
+const SMALL_RESULT_BYTES: usize = 64 * 1024;
+/// Queries of the system tables that run at once.
+const INTROSPECTIONS: usize = 2;
+
+/// Checks passwords.
+#[async_trait]
+pub trait Authenticator: Send + Sync {
+    async fn log_in(&self, address: SocketAddr, token: SecretString) -> Result<Box<dyn User>>;
+}
+
+/// A user who has logged in.
+#[async_trait]
+pub trait User: Send + Sync {
+    fn name(&self) -> &str;
+
+    /// Checks that the token is still valid and that its user may still query.
+    ///
+    /// # Errors
+    /// A fatal one for the token.
+    fn authorize(&self) -> Result<()>;
+
+    /// Runs a query on the rows that the user may see now.
+    async fn query(&self, query: Query) -> Result<ResultSet>;
+}
+
+/// The process id and secret with which a client cancels a statement.
+pub(super) type CancelKey = (i32, i32);
+
+struct Entry {
+    user: String,
+    cancel: Arc<Notify>,
+}
+
+pub struct Server {
+    pub(super) authenticator: Box<dyn Authenticator>,
+    pub(super) tables: &'static [Table],
+    pub(super) limits: Limits,
+    pub(super) introspections: Arc<Semaphore>,
+    memory: Arc<Semaphore>,
+    sessions: Mutex<HashMap<CancelKey, Entry>>,
+}
+
+/// A session's place in the server, released on drop.
+pub(super) struct Registration {
+    pub server: Arc<Server>,
+    pub key: CancelKey,
+    pub cancel: Arc<Notify>,
+}
+
+impl Server {
+    #[must_use]
+    pub fn new(authenticator: Box<dyn Authenticator>, tables: &'static [Table], limits: Limits) -> Self {
+        let (introspections, memory) = (Semaphore::new(INTROSPECTIONS).into(), Semaphore::new(RESULT_BYTES).into());
+        Self { authenticator, tables, limits, introspections, memory, sessions: Mutex::default() }
+    }
+
+    fn sessions(&self) -> MutexGuard<'_, HashMap<CancelKey, Entry>> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn register(self: &Arc<Self>, user: &str) -> Result<Registration> {
+        let mut sessions = self.sessions();
+        let own = sessions.values().filter(|entry| entry.user == user).count();
+        if sessions.len() >= MAX_SESSIONS || own >= MAX_SESSIONS_PER_USER {
+            let message = format!(
+                "too many connections: a hub allows {MAX_SESSIONS}, and {MAX_SESSIONS_PER_USER} per user; \"{user}\" has {own}"
+            );
+            return Err(SqlError::fatal(state::TOO_MANY_CONNECTIONS, message));
+        }
+        let (key, cancel) = ((rand::random_range(1..i32::MAX), rand::random()), Arc::new(Notify::new()));
+        sessions.insert(key, Entry { user: user.to_owned(), cancel: cancel.clone() });
+        Ok(Registration { server: self.clone(), key, cancel })
+    }
+
+    /// Cancels the statement that a session is running, if any.
+    pub(super) fn cancel(&self, key: CancelKey) {
+        if let Some(entry) = self.sessions().get(&key) {
+            entry.cancel.notify_waiters();
+        }
+    }
+
+    /// Accounts for a result until the permit is dropped.
+    pub(super) fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
+        let counted = u32::try_from(bytes.saturating_sub(SMALL_RESULT_BYTES)).unwrap_or(u32::MAX);
+        self.memory.clone().try_acquire_many_owned(counted).map_err(|_| {
+            let message = format!("unfetched results leave no room for {bytes} more bytes: close cursors or try again");
+            SqlError::new(state::INSUFFICIENT_RESOURCES, message)
+        })
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.server.sessions().remove(&self.key);
+    }
+}

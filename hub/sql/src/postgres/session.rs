@@ -1,0 +1,114 @@
+//! Runs the queries of one user's session, each until it ends, times out or is cancelled.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rusqlite::types::Value;
+
+use super::cursor::{Cursor, Fields};
+use super::server::{Registration, User};
+use super::settings::Settings;
+use crate::dialect::command::Select;
+use crate::dialect::translate::Context;
+use crate::error::{Result, SqlError, state};
+use crate::query::{Query, ResultSet};
+use crate::system;
+
+/// PostgreSQL's limit on names.
+const MAX_NAME_CHARACTERS: usize = 63;
+
+pub(super) struct Session {
+    registration: Registration,
+    pub user: Box<dyn User>,
+    pub context: Context,
+    pub settings: Settings,
+}
+
+/// Stops a statement's thread when nobody waits for it any more.
+#[derive(Default)]
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Session {
+    /// The token decides who the user is, and the one database answers to any name.
+    pub fn new(registration: Registration, user: Box<dyn User>, startup: &BTreeMap<String, String>) -> Result<Self> {
+        let database = startup.get("database").map_or("fluvial", String::as_str);
+        let context = Context {
+            user: user.name().to_owned(),
+            database: database.chars().take(MAX_NAME_CHARACTERS).collect(),
+            process: registration.key.0,
+            tables: registration.server.tables,
+        };
+        Ok(Self { registration, user, context, settings: Settings::new(startup)? })
+    }
+
+    pub async fn open(&self, select: &Select, parameters: Vec<Value>) -> Result<Cursor> {
+        if parameters.len() < select.parameters.len() {
+            let message = format!("there is no value for parameter ${}", select.parameters.len());
+            return Err(SqlError::new(state::UNDEFINED_PARAMETER, message));
+        }
+        let result = self.run(select, Some(parameters)).await?;
+        let memory = self.registration.server.reserve(result.bytes)?;
+        Ok(Cursor::new(result, Some(memory)))
+    }
+
+    /// The columns of a query whose parameters are not known yet. A trial run finds the types that cannot be predicted.
+    pub async fn describe(&self, select: &Select) -> Result<Fields> {
+        let mut result = self.run(select, None).await?;
+        if result.columns.iter().any(|(_, kind)| kind.is_none()) {
+            match self.run(select, Some(Vec::new())).await {
+                Ok(trial) => result = trial,
+                // Its parameters were NULL, which `LIMIT` refuses, for example.
+                Err(error) if !select.parameters.is_empty() && error.state != state::QUERY_CANCELED => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Cursor::new(result, None).fields)
+    }
+
+    pub fn show(&self, name: Option<&str>) -> Result<Cursor> {
+        let (names, rows) = match name.map(|name| self.settings.get(name)).transpose()? {
+            Some((name, value)) => (vec![name], vec![vec![value.into()]]),
+            None => {
+                let row = |(name, value): (&str, String)| vec![name.to_owned().into(), value.into()];
+                (vec!["name", "setting"], self.settings.all().into_iter().map(row).collect())
+            }
+        };
+        let columns = names.into_iter().map(|name| (name.to_owned(), None)).collect();
+        Ok(Cursor::new(ResultSet { columns, rows, bytes: 0 }, None))
+    }
+
+    async fn run(&self, select: &Select, parameters: Option<Vec<Value>>) -> Result<ResultSet> {
+        let (cancelled, limits) = (CancelOnDrop::default(), self.registration.server.limits);
+        let query = Query { sql: select.sql.clone(), cancelled: cancelled.0.clone(), parameters, limits };
+        let work = if select.is_introspection { Box::pin(self.introspect(query)) } else { self.user.query(query) };
+        let stopped = |cause| Err(SqlError::new(state::QUERY_CANCELED, format!("canceling statement due to {cause}")));
+        let mut result = tokio::select! {
+            result = work => result,
+            () = self.registration.cancel.notified() => stopped("user request"),
+            () = tokio::time::sleep(self.settings.statement_timeout().unwrap_or(Duration::MAX)) => stopped("statement timeout"),
+        }?;
+        select.predict(&mut result.columns);
+        Ok(result)
+    }
+
+    async fn introspect(&self, query: Query) -> Result<ResultSet> {
+        let permit = self.registration.server.introspections.clone().acquire_owned();
+        let Ok(Ok(permit)) = tokio::time::timeout(query.limits.time, permit).await else {
+            return Err(SqlError::new(state::INSUFFICIENT_RESOURCES, "the system tables are busy: try again"));
+        };
+        let (context, settings) = (self.context.clone(), self.settings.all());
+        let task = fluvial_seams::spawn_blocking(move || {
+            let _permit = permit;
+            system::run(&query, &context, &settings)
+        });
+        task.await.map_err(|_| SqlError::new(state::INTERNAL_ERROR, "the statement's task ended without a result"))?
+    }
+}

@@ -1,0 +1,144 @@
+//! A session's settings, for `SET`, `RESET` and `SHOW`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::SignedDuration;
+use jiff::tz::TimeZone;
+
+use crate::dialect::translate::SERVER_VERSION;
+use crate::error::{Result, SqlError, state};
+
+const MAX_VALUE_BYTES: usize = 256;
+
+/// What a setting can be set to.
+#[derive(Clone, Copy)]
+enum Values {
+    /// Only its default, in any spelling that begins like this.
+    Fixed(&'static str),
+    /// Anything, since it makes no difference to a read-only catalog with one schema.
+    Any,
+    Zone,
+    Timeout,
+}
+
+/// Name, default and values.
+const SETTINGS: &[(&str, &str, Values)] = &[
+    ("application_name", "", Values::Any),
+    ("bytea_output", "hex", Values::Fixed("hex")),
+    ("client_encoding", "UTF8", Values::Fixed("utf")),
+    ("client_min_messages", "notice", Values::Any),
+    ("DateStyle", "ISO, MDY", Values::Fixed("iso")),
+    ("default_transaction_isolation", "read committed", Values::Fixed("read")),
+    ("default_transaction_read_only", "on", Values::Fixed("on")),
+    ("extra_float_digits", "1", Values::Any),
+    ("idle_in_transaction_session_timeout", "0", Values::Any),
+    ("in_hot_standby", "off", Values::Fixed("off")),
+    ("integer_datetimes", "on", Values::Fixed("on")),
+    ("IntervalStyle", "postgres", Values::Any),
+    ("is_superuser", "off", Values::Fixed("off")),
+    ("jit", "off", Values::Any),
+    ("lock_timeout", "0", Values::Any),
+    ("max_identifier_length", "63", Values::Fixed("63")),
+    ("max_index_keys", "32", Values::Fixed("32")),
+    ("search_path", "public", Values::Any),
+    ("server_encoding", "UTF8", Values::Fixed("utf")),
+    ("server_version", SERVER_VERSION, Values::Fixed("14.0")),
+    ("server_version_num", "140000", Values::Fixed("140000")),
+    ("standard_conforming_strings", "on", Values::Fixed("on")),
+    ("statement_timeout", "0", Values::Timeout),
+    ("TimeZone", "UTC", Values::Zone),
+    ("transaction_isolation", "read committed", Values::Fixed("read")),
+    ("transaction_read_only", "on", Values::Fixed("on")),
+];
+
+type Overrides = BTreeMap<&'static str, String>;
+
+/// The values that differ from the defaults. Each layer overrides the one before.
+#[derive(Default)]
+pub(super) struct Settings {
+    startup: Overrides,
+    session: Overrides,
+    transaction: Overrides,
+}
+
+fn find(name: &str) -> Result<(&'static str, &'static str, Values)> {
+    SETTINGS.iter().copied().find(|(known, ..)| known.eq_ignore_ascii_case(name)).ok_or_else(|| {
+        let message = format!("unknown setting \"{name}\": SHOW ALL lists the settings, and \\dt the tables");
+        SqlError::new(state::UNDEFINED_OBJECT, message)
+    })
+}
+
+/// A number of milliseconds, or a duration with its unit.
+fn timeout(text: &str) -> Option<Duration> {
+    let milliseconds = text.parse().ok().map(Duration::from_millis);
+    milliseconds.or_else(|| text.parse::<SignedDuration>().ok()?.try_into().ok())
+}
+
+impl Settings {
+    /// The settings of a startup message.
+    pub fn new(parameters: &BTreeMap<String, String>) -> Result<Self> {
+        let mut settings = Self::default();
+        for (name, value) in parameters {
+            // Drivers send their machine's encoding and zone unasked, and are then told which values apply.
+            let _ = settings.set(name, value, false);
+        }
+        let options = parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
+        for option in options.filter(|option| *option != "-c") {
+            let option = option.strip_prefix("--").or(option.strip_prefix("-c")).unwrap_or(option);
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            settings.set(name, value, false)?;
+        }
+        Ok(Self { startup: settings.session, ..Self::default() })
+    }
+
+    pub fn get(&self, name: &str) -> Result<(&'static str, String)> {
+        let (name, default, _) = find(name)?;
+        let value = [&self.transaction, &self.session, &self.startup].into_iter().find_map(|layer| layer.get(name));
+        Ok((name, value.map_or(default, String::as_str).to_owned()))
+    }
+
+    pub fn all(&self) -> Vec<(&'static str, String)> {
+        SETTINGS.iter().filter_map(|(name, ..)| self.get(name).ok()).collect()
+    }
+
+    pub fn set(&mut self, name: &str, value: &str, is_local: bool) -> Result<()> {
+        let (name, default, values) = find(name)?;
+        let value = if value == "default" { self.startup.get(name).map_or(default, String::as_str) } else { value };
+        let accepted = match values {
+            _ if value.len() > MAX_VALUE_BYTES => Err("a shorter value"),
+            Values::Any => Ok(value.to_owned()),
+            Values::Fixed(start) if value.to_ascii_lowercase().starts_with(start) => return Ok(()),
+            Values::Fixed(_) => Err(default),
+            Values::Zone => match TimeZone::get(value) {
+                Ok(zone) => Ok(zone.iana_name().unwrap_or(value).to_owned()),
+                Err(_) => Err("a name such as Europe/Berlin"),
+            },
+            Values::Timeout => timeout(value).map(|_| value.to_owned()).ok_or("a duration such as 500ms"),
+        };
+        let value = accepted.map_err(|expected| {
+            SqlError::new(state::INVALID_PARAMETER_VALUE, format!("cannot set {name} to \"{value}\": use {expected}"))
+        })?;
+        self.transaction.remove(name);
+        if is_local { &mut self.transaction } else { &mut self.session }.insert(name, value);
+        Ok(())
+    }
+
+    pub fn reset(&mut self) {
+        self.session.clear();
+        self.transaction.clear();
+    }
+
+    pub fn end_transaction(&mut self) {
+        self.transaction.clear();
+    }
+
+    /// The zone in which times are shown.
+    pub fn zone(&self) -> TimeZone {
+        self.get("TimeZone").ok().and_then(|(_, name)| TimeZone::get(&name).ok()).unwrap_or(TimeZone::UTC)
+    }
+
+    pub fn statement_timeout(&self) -> Option<Duration> {
+        timeout(&self.get("statement_timeout").ok()?.1).filter(|timeout| !timeout.is_zero())
+    }
+}

@@ -1,0 +1,77 @@
+//! A prepared statement and the types of its parameters and columns.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pgwire::messages::extendedquery::Bind;
+use rusqlite::types::Value;
+
+use super::cursor::{Fields, Formats};
+use crate::dialect::command::Command;
+use crate::error::{Result, SqlError, state};
+use crate::types::Type;
+use crate::values;
+
+/// What a prepared statement counts beside its text.
+const STATEMENT_OVERHEAD: usize = 2048;
+/// The OIDs with which a client leaves a parameter's type open.
+const UNSPECIFIED: [u32; 2] = [0, 705];
+
+pub(super) struct Statement {
+    pub command: Command,
+    /// Each parameter's type OID, and whether the client gave it.
+    pub parameters: Vec<(u32, bool)>,
+    pub bytes: usize,
+    described: Mutex<Described>,
+}
+
+/// What a client was told about a statement's columns.
+pub(super) enum Described {
+    Never,
+    /// With its latest portal. The next may be described differently.
+    Portal(Fields),
+    /// For all its portals.
+    Statement(Fields),
+}
+
+impl Statement {
+    pub fn new(command: Command, given: &[u32], text_bytes: usize) -> Arc<Self> {
+        let predicted = command.select().map_or(&[][..], |select| &select.parameters);
+        let parameter = |index: usize| match given.get(index).filter(|oid| !UNSPECIFIED.contains(oid)) {
+            Some(oid) => (*oid, true),
+            None => (predicted.get(index).copied().unwrap_or(Type::Text.info().oid), false),
+        };
+        let parameters: Vec<(u32, bool)> = (0..given.len().max(predicted.len())).map(parameter).collect();
+        let translated_bytes = command.select().map_or(0, |select| select.sql.len());
+        let bytes = STATEMENT_OVERHEAD + text_bytes + translated_bytes + size_of_val(&parameters[..]);
+        Arc::new(Self { command, parameters, bytes, described: Mutex::new(Described::Never) })
+    }
+
+    pub fn described(&self) -> MutexGuard<'_, Described> {
+        self.described.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn decode(&self, bind: &Bind) -> Result<Vec<Value>> {
+        let (given, expected) = (bind.parameters.len(), self.parameters.len());
+        if given != expected {
+            let message = format!("{given} parameters were given, but the statement has {expected}");
+            return Err(SqlError::new(state::PROTOCOL_VIOLATION, message));
+        }
+        let formats = Formats(bind.parameter_format_codes.clone());
+        formats.check(given)?;
+        let values =
+            bind.parameters.iter().zip(&self.parameters).enumerate().map(|(index, (bytes, &(oid, is_given)))| {
+                let Some(bytes) = bytes else { return Ok(Value::Null) };
+                let binary = formats.is_binary(index);
+                // Text that is not of the predicted type stays text, such as a tag in the place of a version's number.
+                let as_text = || values::decode(bytes, Type::Text.info().oid, false).filter(|_| !is_given && !binary);
+                values::decode(bytes, oid, binary).or_else(as_text).ok_or_else(|| {
+                let message = format!(
+                    "cannot read parameter ${} (type OID {oid}): use a number, text, boolean, time, bytes or an array",
+                    index + 1
+                );
+                SqlError::new(state::INVALID_TEXT_REPRESENTATION, message)
+            })
+            });
+        values.collect()
+    }
+}

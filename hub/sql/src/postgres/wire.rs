@@ -1,0 +1,105 @@
+//! Sends and receives the messages of one connection.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use pgwire::error::PgWireError;
+use pgwire::messages::response::ErrorResponse;
+use pgwire::messages::{DecodeContext, Message, PgWireFrontendMessage, ProtocolVersion};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+
+use crate::error::{Result, SqlError, state};
+
+/// How much output is collected before it is sent.
+const BUFFER_BYTES: usize = 64 * 1024;
+/// How long a client may take to accept that much.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Errors quote their input, and libpq has a limit on their length.
+const MAX_ERROR_CHARACTERS: usize = 2000;
+
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+pub(super) struct Wire {
+    socket: Box<dyn Socket>,
+    context: DecodeContext,
+    input: BytesMut,
+    output: BytesMut,
+}
+
+pub(super) fn violation(message: impl Into<String>) -> SqlError {
+    SqlError::fatal(state::PROTOCOL_VIOLATION, message)
+}
+
+impl From<PgWireError> for SqlError {
+    fn from(error: PgWireError) -> Self {
+        violation(error.to_string())
+    }
+}
+
+impl Wire {
+    /// A connection whose startup message begins with `received`.
+    pub fn new(socket: impl Socket + 'static, received: &[u8]) -> Self {
+        let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
+        context.awaiting_frontend_ssl = false;
+        Self { socket: Box::new(socket), context, input: received.into(), output: BytesMut::new() }
+    }
+
+    /// The next message. One of more than `limit` bytes is refused by its header.
+    pub async fn receive(&mut self, limit: usize) -> Result<PgWireFrontendMessage> {
+        loop {
+            // Only the first message has no type before its length.
+            let mut header = self.input.get(usize::from(!self.context.awaiting_frontend_startup)..).unwrap_or_default();
+            if let Some(length) = header.try_get_u32().ok().filter(|length| *length as usize > limit) {
+                return Err(violation(format!("a message has {length} bytes, more than {limit}")));
+            }
+            if let Some(message) = PgWireFrontendMessage::decode(&mut self.input, &self.context)? {
+                self.context.awaiting_frontend_startup = false;
+                return Ok(message);
+            }
+            self.input.reserve(1024);
+            if self.socket.read_buf(&mut self.input).await? == 0 {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            }
+        }
+    }
+
+    /// Queues a message.
+    pub fn put(&mut self, message: impl Message) -> Result<()> {
+        Ok(message.encode(&mut self.output)?)
+    }
+
+    pub async fn flush_if_full(&mut self) -> Result<()> {
+        if self.output.len() < BUFFER_BYTES { Ok(()) } else { self.flush().await }
+    }
+
+    pub async fn flush(&mut self) -> Result<()> {
+        let mut output = std::mem::take(&mut self.output);
+        let write = async {
+            self.socket.write_all_buf(&mut output).await?;
+            self.socket.flush().await
+        };
+        Ok(tokio::time::timeout(WRITE_TIMEOUT, write).await.map_err(io::Error::from)??)
+    }
+
+    pub async fn send_error(&mut self, error: &SqlError) -> Result<()> {
+        let severity = if error.is_fatal { "FATAL" } else { "ERROR" };
+        let message = error.message.chars().filter(|character| *character != '\0').take(MAX_ERROR_CHARACTERS).collect();
+        let mut fields =
+            vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', error.state.into()), (b'M', message)];
+        fields.extend(error.hint().map(|hint| (b'H', hint.into())));
+        self.put(ErrorResponse::new(fields))?;
+        self.flush().await
+    }
+
+    /// Ends the connection, with the reason if the client can still receive it.
+    pub async fn close(mut self, reason: Option<SqlError>) -> Result<()> {
+        match reason {
+            Some(error) if error.state == state::CONNECTION_FAILURE => return Err(error),
+            Some(error) => self.send_error(&SqlError { is_fatal: true, ..error }).await?,
+            None => {}
+        }
+        Ok(tokio::time::timeout(WRITE_TIMEOUT, self.socket.shutdown()).await.map_err(io::Error::from)??)
+    }
+}

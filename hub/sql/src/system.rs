@@ -1,0 +1,93 @@
+//! Answers queries of `pg_catalog` and `information_schema` from a small database in memory (`system.sql`).
+//!
+//! Invariant: it holds the catalog's schema and the caller's own session, and none of the catalog's rows.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use regex::RegexBuilder;
+use rusqlite::functions::FunctionFlags;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::limits::Limit;
+use rusqlite::{Connection, Error, ErrorCode};
+
+use crate::dialect::translate::Context;
+use crate::error::{Result, SqlError, state};
+use crate::query::{Query, ResultSet};
+use crate::types::{TYPES, Type};
+
+/// Where PostgreSQL begins to number the objects of users.
+const FIRST_OID: u32 = 16_384;
+/// SQLite VM steps between deadline checks.
+const STEPS: i32 = 100;
+/// Names and descriptions are short, so no single step needs to take long.
+const LIMITS: &[(Limit, i32)] = &[
+    (Limit::SQLITE_LIMIT_LENGTH, 16 * 1024),
+    (Limit::SQLITE_LIMIT_COLUMN, 256),
+    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 100),
+    (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 50),
+    (Limit::SQLITE_LIMIT_VDBE_OP, 50_000),
+    (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 256),
+    (Limit::SQLITE_LIMIT_ATTACHED, 0),
+];
+const MAX_REGEX_BYTES: usize = 64 * 1024;
+
+/// Runs a query. It blocks.
+pub(crate) fn run(query: &Query, context: &Context, settings: &[(&str, String)]) -> Result<ResultSet> {
+    let result = open(context, settings).and_then(|mut database| {
+        restrict(&mut database, query)?;
+        query.collect(&mut database.prepare(&query.sql)?)
+    });
+    result.map_err(|error| match (error.sqlite_error_code(), error) {
+        (Some(ErrorCode::OperationInterrupted), _) => SqlError::limit(format!("it ran for {:?}", query.limits.time)),
+        (Some(ErrorCode::AuthorizationForStatementDenied), _) => {
+            SqlError::new(state::INSUFFICIENT_PRIVILEGE, "the statement is refused: only SELECT is allowed")
+        }
+        (_, Error::SqlInputError { msg, .. }) => SqlError::of_sqlite(msg),
+        (_, error) => SqlError::of_sqlite(error.to_string()),
+    })?
+}
+
+fn open(context: &Context, settings: &[(&str, String)]) -> rusqlite::Result<Connection> {
+    let database = Connection::open_in_memory()?;
+    database.execute_batch(include_str!("system.sql"))?;
+    database.execute("INSERT INTO _session (_user, _database) VALUES (?, ?)", (&context.user, &context.database))?;
+    for (name, value) in settings {
+        database.prepare_cached("INSERT INTO pg_settings VALUES (?, ?)")?.execute((name, value))?;
+    }
+    for info in TYPES {
+        let row = (info.oid, info.array_oid, info.name, info.sql_name, info.length);
+        database.prepare_cached("INSERT INTO _types VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
+    }
+    for (oid, table) in (FIRST_OID..).zip(context.tables) {
+        database.prepare_cached("INSERT INTO _tables VALUES (?, ?, ?)")?.execute((
+            oid,
+            table.name,
+            table.description,
+        ))?;
+        for (number, column) in (1_u32..).zip(table.columns) {
+            let row = (oid, number, column.name, Type::from(column.kind).info().oid, column.description);
+            database.prepare_cached("INSERT INTO _columns VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
+        }
+    }
+    database.create_scalar_function("regexp", 2, FunctionFlags::SQLITE_DETERMINISTIC, |call| {
+        let pattern = RegexBuilder::new(&call.get::<String>(0)?).size_limit(MAX_REGEX_BYTES).build();
+        let pattern = pattern.map_err(|error| Error::UserFunctionError(error.into()))?;
+        Ok(call.get::<Option<String>>(1)?.map(|text| pattern.is_match(&text)))
+    })?;
+    Ok(database)
+}
+
+fn restrict(database: &mut Connection, query: &Query) -> rusqlite::Result<()> {
+    database.execute_batch("PRAGMA temp_store = FILE; PRAGMA query_only = ON")?;
+    for (limit, value) in LIMITS {
+        database.set_limit(*limit, *value)?;
+    }
+    database.authorizer(Some(|context: AuthContext<'_>| match context.action {
+        AuthAction::Function { function_name: "load_extension" | "fts3_tokenizer" } => Authorization::Deny,
+        AuthAction::Select | AuthAction::Read { .. } | AuthAction::Function { .. } => Authorization::Allow,
+        _ => Authorization::Deny,
+    }))?;
+    let (deadline, cancelled) = (Instant::now() + query.limits.time, query.cancelled.clone());
+    database.progress_handler(STEPS, Some(move || cancelled.load(Ordering::Relaxed) || Instant::now() >= deadline))
+}
