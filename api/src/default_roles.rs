@@ -107,7 +107,7 @@ fn fleet_view() -> Vec<PolicyRule> {
 fn fleet_admin() -> Vec<PolicyRule> {
     let mut rules = fleet_view();
     rules.push(rule(WRITE, FLUVIAL_GROUP, &of_fleet()));
-    rules.push(rule(&["create"], FLUVIAL_GROUP, &["tokens"]));
+    rules.push(rule(&["create"], FLUVIAL_GROUP, &["tokens", "storages/export"]));
     rules.push(rule(&["get", "list", "watch", "delete", "deletecollection"], FLUVIAL_GROUP, &["jointokens"]));
     rules
 }

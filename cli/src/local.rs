@@ -52,6 +52,8 @@ pub(crate) struct FederationConfig {
     pub members: Option<Vec<String>>,
     pub engines: engines::Config,
     pub listen: Option<SocketAddr>,
+    /// Where the first hub serves PostgreSQL clients.
+    pub postgres_listen: Option<SocketAddr>,
     /// Where the first member by name serves metrics. Each further one takes the next port.
     pub metrics: Option<MetricsConfig>,
 }
@@ -72,11 +74,12 @@ impl Federation {
     /// # Errors
     /// If a component fails to start; the others are then stopped.
     pub(crate) async fn start(config: FederationConfig) -> Result<Self> {
-        let FederationConfig { data_dir, hubs, members, engines, listen, metrics } = config;
+        let FederationConfig { data_dir, hubs, members, engines, listen, postgres_listen, metrics } = config;
         let names = members.unwrap_or_else(|| member_names(&data_dir));
         check_names(&names)?;
         let metrics = metrics.map(|first| metrics_ports(&first, &names)).transpose()?.unwrap_or_default();
-        let mut federation = Self { engines, metrics, ..Self::start_hubs(data_dir, hubs, listen).await? };
+        let mut federation =
+            Self { engines, metrics, ..Self::start_hubs(data_dir, hubs, listen, postgres_listen).await? };
         for name in names {
             if let Err(error) = federation.add_member(&name).await {
                 federation.shutdown().await;
@@ -94,6 +97,7 @@ impl Federation {
         data_dir: PathBuf,
         count: Option<usize>,
         listen: Option<SocketAddr>,
+        mut postgres_listen: Option<SocketAddr>,
     ) -> Result<Self> {
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
         let existing = hub_count(&data_dir);
@@ -120,6 +124,7 @@ impl Federation {
         for number in 1..=existing.max(1) {
             let mut config = HubConfig::new(hub_dir(&data_dir, number));
             config.listener = listener.take().map(Into::into);
+            config.postgres_listen = postgres_listen.take();
             match Hub::start(config).await {
                 Ok(hub) => hubs.push(hub),
                 Err(error) => {
@@ -406,7 +411,7 @@ mod tests {
     async fn options_that_conflict_with_the_data_directory_are_rejected_early() {
         let folder = tempfile::tempdir().unwrap();
         let start = async |hubs, listen| {
-            Federation::start_hubs(folder.path().into(), hubs, listen).await.map(|_| ()).unwrap_err().to_string()
+            Federation::start_hubs(folder.path().into(), hubs, listen, None).await.map(|_| ()).unwrap_err().to_string()
         };
         assert!(start(Some(0), None).await.starts_with("--hubs 0: must be 1 to 7"));
         assert!(start(Some(8), None).await.starts_with("--hubs 8: must be 1 to 7"));

@@ -85,6 +85,8 @@ pub struct HubConfig {
     pub data_dir: PathBuf,
     /// A bound listener that overrides the address in the data directory.
     pub listener: Option<Listener>,
+    /// Where PostgreSQL clients are served, if at all.
+    pub postgres_listen: Option<SocketAddr>,
     pub timings: Timings,
     /// Overrides the system clock.
     pub clock: Option<SharedClock>,
@@ -108,6 +110,7 @@ impl HubConfig {
         Self {
             data_dir: data_dir.into(),
             listener: None,
+            postgres_listen: None,
             timings: Timings::default(),
             clock: None,
             plans: true,
@@ -165,6 +168,10 @@ impl Hub {
                 Some(listener) => listener,
                 None => listen(record.listen).await?.into(),
             };
+            let postgres_listener = match config.postgres_listen {
+                Some(address) => Some(listen(address).await?),
+                None => None,
+            };
             let trust_domain = keys.trust_domain().clone();
             let dialler = Dialler { credentials: credentials.clone(), trust_domain: trust_domain.clone() };
             let options = store::StoreOptions {
@@ -221,7 +228,8 @@ impl Hub {
             };
             let grpc = services.into_routes().into_axum_router();
             let namespaces = Namespaces::default();
-            let api = crate::api::router(api_state(&objects, &clock, &store, &files, &namespaces));
+            let api = api_state(&objects, &clock, &store, &files, &namespaces);
+            let postgres = server::postgres::server(api.clone(), rights.clone(), audit.clone());
             let requests = RequestMetrics::default();
             let metrics = MetricSources {
                 started: clock.now(),
@@ -232,12 +240,13 @@ impl Hub {
             let views = ViewsState::new(
                 issuer,
                 blocks,
-                context.registry.clone(),
-                peers.clone(),
+                &context,
                 record.advertise.clone(),
                 Arc::new(saver),
                 Arc::new(metrics),
+                api.catalog.clone(),
             );
+            let api = crate::api::router(api);
             let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
             let services = Services { grpc, rest, requests };
             let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
@@ -247,6 +256,9 @@ impl Hub {
 
             let cancel = CancellationToken::new();
             let mut tasks = Tasks { set: JoinSet::new(), cancel: cancel.clone() };
+            if let Some(listener) = postgres_listener {
+                tasks.spawn(fluvial_hub_sql::postgres::serve(listener, credentials.clone(), postgres));
+            }
             tasks.spawn(revocations.run());
             tasks.spawn(rights.clone().run(shared.clone()));
             tasks.spawn(namespaces.run(shared.clone()));

@@ -1,4 +1,4 @@
-//! The hub's single port: gRPC for agents and hubs and REST for users, on one TLS listener ([`fluvial_certs::listen`]).
+//! The hub's main port: gRPC for agents and hubs and REST for users, on one TLS listener ([`fluvial_certs::listen`]).
 //!
 //! The request handler ([`handler`]) checks every request against the deny list and the access table ([`access`]).
 //!
@@ -9,7 +9,9 @@
 pub mod access;
 mod expired;
 mod handler;
+pub(crate) mod postgres;
 mod services;
+mod tokens;
 
 use std::io;
 use std::sync::Arc;

@@ -21,6 +21,7 @@
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`machine`]) |
 //! | `…/namespaces/NS/datasets/NAME/source/{file,tree,rename,upload,scan}` | writing without a mount ([`source`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | the catalog is written there as Parquet ([`export`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
 //! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores}/NAME/report` | the files that it names ([`report`]) |
 //!
@@ -33,6 +34,7 @@ mod agents;
 mod copies;
 mod credentials;
 mod direct;
+mod export;
 mod file;
 mod handler;
 mod hubs;
@@ -102,6 +104,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/scan", post(boxed(source::scan))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(boxed(storage::check))),
+        ("/apis/fluvial.io/v1alpha1/storages/{name}/export", post(boxed(export::create))),
         (
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies",
             delete(boxed(copies::remove)).post(boxed(copies::transfer)),

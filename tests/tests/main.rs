@@ -59,5 +59,6 @@ mod runtime_specs;
 mod schedules;
 mod source_filters;
 mod sources;
+mod sql_clients;
 mod sync;
 mod volumes;

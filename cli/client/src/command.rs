@@ -7,9 +7,9 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 use futures::future::LocalBoxFuture;
 
 use crate::commands::{
-    apply, audit, backup, cluster, completion, dataset, delete, describe, edit, flow, get, hook, kubeconfig, load,
-    migrate, mount, namespace, op, placement, process, query, repository, search, status, storage, sync, token, user,
-    watch,
+    apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, edit, flow, get, hook, kubeconfig,
+    load, migrate, mount, namespace, op, placement, process, query, repository, search, status, storage, sync, token,
+    user, watch,
 };
 use crate::nouns;
 
@@ -76,6 +76,9 @@ pub enum Command {
     Query(query::Arguments),
     /// Find datasets and files.
     Search(search::Arguments),
+    /// Export the catalog as Parquet.
+    #[command(subcommand)]
+    Catalog(catalog::Command),
     /// Show or verify the audit log.
     Audit(audit::Arguments),
     /// List objects, or show one.
@@ -154,6 +157,7 @@ impl Command {
                 Self::Op(command) => op::run(kubeconfig, command).await,
                 Self::Query(arguments) => query::run(kubeconfig, arguments).await,
                 Self::Search(arguments) => search::run(kubeconfig, arguments).await,
+                Self::Catalog(command) => catalog::run(kubeconfig, command).await,
                 Self::Audit(arguments) => audit::run(kubeconfig, arguments).await,
                 Self::Get(arguments) => get::run(kubeconfig, arguments).await,
                 Self::Describe(arguments) => describe::run(kubeconfig, arguments).await,

@@ -64,6 +64,9 @@ pub(crate) enum Command {
         /// How long after its expiry the certificate of an agent or a node is still renewed; 0 for never.
         #[arg(long, default_value = "30d", value_parser = grace_period)]
         certificate_grace_period: Duration,
+        /// Serve the catalog to PostgreSQL clients at this address, over TLS and with tokens as passwords.
+        #[arg(long, value_name = "IP:PORT")]
+        postgres_listen: Option<SocketAddr>,
         /// Overrides the saved address or user for the same etcd.
         #[command(flatten)]
         store: StoreArgs,
@@ -121,8 +124,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             );
             Ok(())
         }
-        Command::Run { data_dir, certificate_lifetime, certificate_grace_period, log, store } => {
-            serve(data_dir, certificate_lifetime, certificate_grace_period, log, store).await
+        Command::Run { data_dir, certificate_lifetime, certificate_grace_period, postgres_listen, log, store } => {
+            serve(data_dir, certificate_lifetime, certificate_grace_period, postgres_listen, log, store).await
         }
         Command::Client(command) => hubs::run(kubeconfig, command).await,
         Command::Snapshot(command) => snapshot::run(kubeconfig, command).await,
@@ -144,6 +147,7 @@ async fn serve(
     data_dir: PathBuf,
     certificate_lifetime: Duration,
     certificate_grace_period: Duration,
+    postgres_listen: Option<SocketAddr>,
     log: Log,
     store: StoreArgs,
 ) -> Result<()> {
@@ -152,6 +156,7 @@ async fn serve(
     let config = || HubConfig {
         certificate_lifetime,
         certificate_grace_period,
+        postgres_listen,
         log,
         etcd: etcd.clone(),
         etcd_password: password(),

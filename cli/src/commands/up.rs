@@ -48,6 +48,9 @@ pub(crate) struct Arguments {
     /// Address of the first hub. Default for a new fleet: 127.0.0.1:7461.
     #[arg(long)]
     listen: Option<SocketAddr>,
+    /// Serve the catalog to PostgreSQL clients at this address, over TLS and with tokens as passwords.
+    #[arg(long, value_name = "IP:PORT")]
+    postgres_listen: Option<SocketAddr>,
     /// Return when the fleet is ready and keep it running until `fluvial down`. It logs to up.log in the data directory.
     #[arg(short, long)]
     detach: bool,
@@ -75,7 +78,8 @@ fn in_home(path: &str) -> Result<PathBuf> {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let Arguments { data_dir, hubs, mut members, listen, detach, background, engines, metrics } = arguments;
+    let Arguments { data_dir, hubs, mut members, listen, postgres_listen, detach, background, engines, metrics } =
+        arguments;
     let engines = engines.config()?;
     let is_default = data_dir.is_none();
     let data_dir = data_dir.map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
@@ -88,8 +92,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return announce(&start_in_background(&data_dir).await?, kubeconfig, "fluvial down");
     }
     let mut stop = std::pin::pin!(shutdown_signal()?);
-    let config =
-        FederationConfig { data_dir: data_dir.clone(), hubs, members, engines, listen, metrics: metrics.config() };
+    let config = FederationConfig {
+        data_dir: data_dir.clone(),
+        hubs,
+        members,
+        engines,
+        listen,
+        postgres_listen,
+        metrics: metrics.config(),
+    };
     let federation = tokio::select! {
         started = Box::pin(Federation::start(config)) => started?,
         () = &mut stop => return Ok(()),

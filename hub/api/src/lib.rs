@@ -118,7 +118,7 @@ async fn version() -> Response {
 }
 
 /// The RBAC resource for catalog queries. Callers see only the rows that they may list.
-const QUERY_RESOURCE: ActionTarget<'_> =
+pub const QUERY_RESOURCE: ActionTarget<'_> =
     ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
 
 async fn query(State(state): State<ApiState>, request: Request) -> Response {

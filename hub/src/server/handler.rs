@@ -7,25 +7,22 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
+use fluvial_certs::Identity;
 use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer};
-use fluvial_certs::{Identity, UserSecret};
 use hyper::body::Incoming;
 use jiff::Timestamp;
-use secrecy::{ExposeSecret as _, SecretString};
 use tower::ServiceExt as _;
 
 use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_token};
-use super::expired;
 use super::services::Services;
-use crate::access::Caller;
-use crate::access::{Bearer, Proof};
+use super::{expired, tokens};
+use crate::access::{Bearer, Caller};
 use crate::api::impersonation::acts_as;
 use crate::audit::call::Call;
 use crate::audit::{AuditBuffer, Origin};
 use crate::clock::SharedClock;
-use crate::oidc::{OidcIdentity, Providers};
+use crate::oidc::Providers;
 use crate::rights::AuthorizationCache;
-use crate::status::ApiError;
 
 /// HTTP/2 flow control windows: 256 KiB per stream (a quarter of the largest block), 1 MiB per connection.
 const STREAM_WINDOW: u32 = 256 * 1024;
@@ -158,17 +155,8 @@ impl RequestHandler {
         if !self.rights.are_known() {
             return Err(starting(Family::Rest));
         }
-        let refused = |message: String| Box::new(ApiError::TokenRefused { message }.into_response());
-        let token = SecretString::from(token);
-        let now = self.clock.now();
-        if !UserSecret::has_prefix(token.expose_secret()) {
-            let known = self.providers.authenticate(&self.rights, token.expose_secret(), now).await;
-            let OidcIdentity { identity, until, provider } = known.map_err(|problem| refused(problem.to_string()))?;
-            return Ok(Some((Bearer { proof: Proof::Provider(provider), until }, identity)));
-        }
-        let known = self.rights.authenticate(token.expose_secret(), now);
-        let (identity, until) = known.map_err(|problem| refused(problem.to_string()))?;
-        Ok(Some((Bearer { proof: Proof::Own(Arc::new(token)), until }, identity)))
+        let known = tokens::authenticate(&self.rights, &self.providers, token.into(), self.clock.now()).await;
+        known.map(Some).map_err(|error| Box::new(error.into_response()))
     }
 }
 

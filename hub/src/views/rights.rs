@@ -125,8 +125,16 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "check"]) => {
             Some((Verb::Update, of_fleet("storages", name)))
         }
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "export"]) => {
+            Some((Verb::Create, export_to(name)))
+        }
         _ => None,
     }
+}
+
+/// What an export of the catalog to the Storage `name` creates.
+pub(super) fn export_to(name: &str) -> ActionTarget<'_> {
+    ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "storages", subresource: "export", namespace: "", name }
 }
 
 #[cfg(test)]

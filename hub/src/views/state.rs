@@ -13,7 +13,7 @@ use crate::enrol::Issuer;
 use crate::metrics::RequestMetrics;
 use crate::objects::Objects;
 use crate::peers::Peers;
-use crate::sessions::Registry;
+use crate::sessions::{Registry, SessionContext};
 use crate::snapshot::save::Saver;
 
 /// Trees that are read at a time: each holds a thread of the blocking pool (512), and disks gain nothing from more.
@@ -34,6 +34,9 @@ pub struct ViewsState {
     pub saver: Arc<Saver>,
     pub(super) metrics: Arc<MetricSources>,
     pub(super) permits: Arc<Semaphore>,
+    pub(super) catalog: Arc<QueryEngine>,
+    /// One export of the catalog runs at a time.
+    pub(super) exports: Arc<Semaphore>,
 }
 
 impl ViewsState {
@@ -41,23 +44,25 @@ impl ViewsState {
     pub fn new(
         issuer: Issuer,
         blocks: Blocks,
-        registry: Arc<Registry>,
-        peers: Arc<Peers>,
+        sessions: &SessionContext,
         advertise: String,
         saver: Arc<Saver>,
         metrics: Arc<MetricSources>,
+        catalog: Arc<QueryEngine>,
     ) -> Self {
         let objects = issuer.objects.clone();
         Self {
             objects,
             issuer,
             blocks,
-            registry,
-            peers,
+            registry: sessions.registry.clone(),
+            peers: sessions.peers.clone(),
             advertise,
             saver,
             metrics,
+            catalog,
             permits: Arc::new(Semaphore::new(MAX_TREES)),
+            exports: Arc::new(Semaphore::new(1)),
         }
     }
 }

@@ -65,7 +65,6 @@ pub(super) fn refused(code: StatusCode, reason: &str, message: String) -> ApiErr
 }
 
 /// Writes a file to a Storage's endpoint, whole or not at all. With `exclusive` an existing file is an error.
-#[allow(dead_code, reason = "for the export of the catalog")]
 pub(super) async fn put(
     state: &ViewsState,
     cluster: &str,

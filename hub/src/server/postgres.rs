@@ -1,0 +1,112 @@
+//! Gives the PostgreSQL protocol the tokens, rights, audit log and query engine of the HTTP endpoint.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use fluvial_certs::listen::Peer;
+use fluvial_hub_sql::error::{Result, SqlError, state};
+use fluvial_hub_sql::postgres::{Authenticator, Server, User};
+use fluvial_hub_sql::query::{self, Query, ResultSet};
+use fluvial_model::catalog::TABLES;
+use fluvial_model::causes::chain;
+use fluvial_raft::Consistency;
+use http::StatusCode;
+use secrecy::SecretString;
+
+use super::tokens;
+use crate::access::{Bearer, Caller, Verb, authorize};
+use crate::api::{ApiState, QUERY_RESOURCE};
+use crate::audit::{AuditAction, AuditBuffer, Origin};
+use crate::catalog::{Limits, QueryError, RowFilter, column_name};
+use crate::oidc::Providers;
+use crate::rights::AuthorizationCache;
+
+#[derive(Clone)]
+struct Backend {
+    api: ApiState,
+    rights: AuthorizationCache,
+    providers: Arc<Providers>,
+    audit: AuditBuffer,
+}
+
+struct TokenUser {
+    backend: Backend,
+    bearer: Bearer,
+    caller: Caller,
+    origin: Origin,
+}
+
+pub(crate) fn server(api: ApiState, rights: AuthorizationCache, audit: AuditBuffer) -> Server {
+    let Limits { time, rows, bytes, .. } = Limits::default();
+    let backend = Backend { api, rights, providers: Arc::default(), audit };
+    Server::new(Box::new(backend), TABLES, query::Limits { time, rows, bytes })
+}
+
+impl Backend {
+    fn audit_refusal(&self, origin: &Origin, code: StatusCode) {
+        let action = AuditAction::of_fleet(Verb::Query.as_str(), "query", "");
+        self.audit.put(origin.entry(&action, code.as_u16().into(), self.api.clock.now()));
+    }
+}
+
+#[async_trait]
+impl Authenticator for Backend {
+    async fn log_in(&self, address: SocketAddr, token: SecretString) -> Result<Box<dyn User>> {
+        if !self.rights.are_known() {
+            return Err(SqlError::fatal(state::CANNOT_CONNECT_NOW, "this hub is starting: try again"));
+        }
+        let mut origin = Origin::new(&Peer { address, verified: None, expired: None, known: Arc::default() });
+        let known = tokens::authenticate(&self.rights, &self.providers, token, self.api.clock.now()).await;
+        let (bearer, identity) = known.map_err(|error| {
+            self.audit_refusal(&origin, error.code());
+            let message = format!("{error}; the password is the token from `fluvial user kubeconfig NAME --token`");
+            SqlError::fatal(state::INVALID_PASSWORD, format!("password authentication failed: {message}"))
+        })?;
+        origin.is(Some(&identity));
+        Ok(Box::new(TokenUser { backend: self.clone(), bearer, caller: Caller(Some(identity)), origin }))
+    }
+}
+
+#[async_trait]
+impl User for TokenUser {
+    fn name(&self) -> &str {
+        self.caller.user_info().map_or("", |who| who.user)
+    }
+
+    fn authorize(&self) -> Result<()> {
+        let Backend { api, rights, .. } = &self.backend;
+        self.bearer.check(rights, api.clock.now()).map_err(|error| {
+            self.backend.audit_refusal(&self.origin, error.code());
+            SqlError::fatal(state::INVALID_AUTHORIZATION_SPECIFICATION, error.to_string())
+        })?;
+        authorize(rights, &self.caller, Verb::Query, QUERY_RESOURCE).map_err(|denied| {
+            self.backend.audit_refusal(&self.origin, StatusCode::FORBIDDEN);
+            SqlError::new(state::INSUFFICIENT_PRIVILEGE, format!("forbidden: {denied}"))
+        })
+    }
+
+    async fn query(&self, query: Query) -> Result<ResultSet> {
+        let Backend { api, rights, .. } = &self.backend;
+        // Once this read is answered, everything acknowledged before has been applied here.
+        let fresh = api.objects.store.get("/registry", Consistency::Linearizable).await;
+        fresh.map_err(|error| SqlError::new(state::CANNOT_CONNECT_NOW, chain(&error)))?;
+        let (sql, cancelled, filter) =
+            (query.sql.clone(), query.cancelled.clone(), RowFilter::of(rights, &self.caller));
+        let read = api.catalog.read(&sql, &filter, cancelled, move |statement| Ok(query.collect(statement)?));
+        Ok(read.await.map_err(sql_error)??.rename_columns(column_name))
+    }
+}
+
+fn sql_error(error: QueryError) -> SqlError {
+    let state = match error {
+        QueryError::Sql { message } => return SqlError::of_sqlite(message),
+        QueryError::Refused { .. } => state::INSUFFICIENT_PRIVILEGE,
+        QueryError::Limit { .. } => state::PROGRAM_LIMIT_EXCEEDED,
+        QueryError::Busy { .. } => state::INSUFFICIENT_RESOURCES,
+        QueryError::Open { .. } => state::CANNOT_CONNECT_NOW,
+        QueryError::Manifest { .. } => state::IO_ERROR,
+        QueryError::Encode { .. } | QueryError::Ended => state::INTERNAL_ERROR,
+    };
+    SqlError::new(state, chain(&error))
+}

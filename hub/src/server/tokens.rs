@@ -1,0 +1,29 @@
+//! Authenticates a token: the hub's own, or an identity provider's.
+
+use std::sync::Arc;
+
+use fluvial_certs::{Identity, UserSecret};
+use jiff::Timestamp;
+use secrecy::{ExposeSecret as _, SecretString};
+
+use crate::access::{Bearer, Proof};
+use crate::oidc::{OidcIdentity, Providers};
+use crate::rights::AuthorizationCache;
+use crate::status::ApiError;
+
+pub(super) async fn authenticate(
+    rights: &AuthorizationCache,
+    providers: &Providers,
+    token: SecretString,
+    now: Timestamp,
+) -> Result<(Bearer, Identity), ApiError> {
+    let refused = |message: String| ApiError::TokenRefused { message };
+    if !UserSecret::has_prefix(token.expose_secret()) {
+        let known = providers.authenticate(rights, token.expose_secret(), now).await;
+        let OidcIdentity { identity, until, provider } = known.map_err(|problem| refused(problem.to_string()))?;
+        return Ok((Bearer { proof: Proof::Provider(provider), until }, identity));
+    }
+    let known = rights.authenticate(token.expose_secret(), now);
+    let (identity, until) = known.map_err(|problem| refused(problem.to_string()))?;
+    Ok((Bearer { proof: Proof::Own(Arc::new(token)), until }, identity))
+}
