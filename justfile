@@ -70,14 +70,14 @@ cluster:
 
 # Install the peers for one area's benchmarks, or for all.
 bench-setup AREA='all':
-    case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; python) tests/bed/install minio python-sdk ;; bind|place) tests/bed/install kubernetes ;; *) tests/bed/install benches ;; esac
+    case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; catalog) tests/bed/install benches python-sdk ;; python) tests/bed/install minio python-sdk ;; bind|place) tests/bed/install kubernetes ;; *) tests/bed/install benches ;; esac
 
 # Measure one area against its peers: hub, fleet, catalog, mount, engines, transfer, backup, bind, place or python. BENCH_SIZE=small|full
-bench AREA: (bench-setup AREA)
+bench AREA *ARGS: (bench-setup AREA)
     if [[ {{AREA}} == python ]]; then \
       cargo build --release --locked -p fluvial; \
       FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/release/fluvial PYTHONPATH=sdk/python/src python-sdk sdk/python/tests/bench.py; \
-    else cargo run --release -p fluvial-tests --bin bench -- {{AREA}}; fi
+    else cargo run --release -p fluvial-tests --bin bench -- {{AREA}} {{ARGS}}; fi
 
 # Simulate hubs and agents: give seeds to replay, `--minutes 30` for random ones, or `SEED --trace` for a full trace.
 simulate *ARGS:

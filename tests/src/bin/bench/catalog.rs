@@ -15,8 +15,8 @@ use crate::figures::{Case, DESIGN, Report, Unit, milliseconds, percentile};
 use crate::fill::name;
 use crate::footprint::resident_kib;
 use crate::hubs::Hubs;
-use crate::programs;
 use crate::size::Size;
+use crate::{files, programs};
 use fluvial_tests::postgres::Postgres;
 
 const AREA: &str = "catalog";
@@ -32,6 +32,18 @@ const LIMIT: Duration = Duration::from_secs(600);
 pub(crate) struct Arguments {
     /// How many datasets; 100,000 in `small`, 1,000,000 in `full`.
     datasets: Option<usize>,
+    /// How many files, in ten datasets.
+    #[arg(long, default_value_t = 10_000_000)]
+    files: usize,
+    /// Run only one part.
+    #[arg(long, value_enum)]
+    only: Option<Part>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Datasets,
+    Files,
 }
 
 struct Catalog<'a> {
@@ -45,6 +57,16 @@ struct Catalog<'a> {
 /// Runs the benchmark.
 pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
     let datasets = arguments.datasets.unwrap_or(if size == Size::Small { 100_000 } else { 1_000_000 });
+    if arguments.only != Some(Part::Files) {
+        run_datasets(datasets, report).await?;
+    }
+    if arguments.only != Some(Part::Datasets) {
+        Box::pin(files::run(arguments.files, report)).await?;
+    }
+    Ok(())
+}
+
+async fn run_datasets(datasets: usize, report: &mut Report) -> Result<()> {
     let program = programs::fluvial()?;
     let mut hubs = Hubs::start(program, 1).await?;
     hubs.kill(0);

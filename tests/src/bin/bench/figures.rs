@@ -13,6 +13,7 @@ pub(crate) enum Unit {
     MibPerSecond,
     FilesPerSecond,
     Milliseconds,
+    Kib,
     Mib,
     CpuSecondsPerGib,
     KibPerMember,
@@ -31,6 +32,7 @@ impl Unit {
             Self::MibPerSecond => "MiB/s",
             Self::FilesPerSecond => "files/s",
             Self::Milliseconds => "ms",
+            Self::Kib => "KiB",
             Self::Mib => "MiB",
             Self::CpuSecondsPerGib => "CPU s/GiB",
             Self::KibPerMember => "KiB/member",
@@ -48,6 +50,7 @@ impl Unit {
                 true
             }
             Self::Milliseconds
+            | Self::Kib
             | Self::Mib
             | Self::CpuSecondsPerGib
             | Self::KibPerMember

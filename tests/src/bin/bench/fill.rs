@@ -231,7 +231,7 @@ impl Filler {
 }
 
 /// Sets the metadata that the API assigns on creation.
-fn made(object: &mut impl Resource, now: Timestamp) {
+pub(crate) fn made(object: &mut impl Resource, now: Timestamp) {
     let meta = object.meta_mut();
     meta.generation = 1;
     meta.creation_timestamp = Some(now);

@@ -63,6 +63,18 @@ impl Hubs {
         Ok(hubs)
     }
 
+    /// A directory that is removed with the hubs.
+    pub(crate) fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// `fluvial` as the administrator, to add arguments to.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new(&self.program);
+        command.arg("--kubeconfig").arg(self.folder().join("kubeconfig"));
+        command
+    }
+
     /// Restarts a hub.
     pub(crate) fn run(&mut self, hub: usize) {
         self.hubs.insert(hub, start_hub(&self.program, self.folder.path(), hub));

@@ -17,6 +17,7 @@ mod crowds;
 mod engines;
 mod etcd;
 mod figures;
+mod files;
 mod fill;
 mod fleet;
 mod footprint;
@@ -76,7 +77,7 @@ enum Area {
     /// Thousands of members with one and three hubs: memory, change propagation, full restart, and 10% of members
     /// flapping.
     Fleet(fleet::Arguments),
-    /// A hub with a million datasets, against PostgreSQL with the same tables.
+    /// A hub with a million datasets, against PostgreSQL with the same tables; ten million files, against DuckDB.
     Catalog(catalog::Arguments),
     /// Fills a hub's store, in a process of its own.
     #[command(hide = true)]
