@@ -7,8 +7,8 @@ use super::syntax::{Node, Term, clause, contains, identifier, listed, select_lis
 /// The system tables of things that the catalog has none of.
 const EMPTY_TABLES: &str = "pg_auth_members pg_collation pg_constraint pg_depend pg_enum pg_extension pg_foreign_table \
                             pg_index pg_indexes pg_inherits pg_matviews pg_policy pg_proc pg_publication pg_range \
-                            pg_rewrite pg_sequence pg_statistic_ext pg_trigger pg_views key_column_usage \
-                            referential_constraints routines table_constraints views";
+                            pg_rewrite pg_sequence pg_statistic_ext pg_trigger pg_views pg_opclass \
+                            key_column_usage referential_constraints routines table_constraints views";
 
 /// Functions and what replaces them. `#0` and `#1` stand for the arguments.
 const FUNCTIONS: &[(&str, &str)] = &[
