@@ -13,6 +13,7 @@ use fluvial_model::file_report::Summary;
 use fluvial_model::manifest::{BlockHash, DecodeError, Root, decode};
 use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::{Block, BlockNames, BlockRequest};
+use fluvial_transfer::kept::BlockFetcher;
 use fluvial_transfer::{BlockStore, TransferError};
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -188,13 +189,39 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
 /// # Errors
 /// When the hub does not answer, does not have one, or sends other bytes.
 pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
-    let mut seen = HashSet::from([root.block()]);
-    let mut wanted = vec![root.block()];
+    pull_all(link, blocks, &[root]).await
+}
+
+/// [`pull`] for several versions, whose shared blocks are looked at once.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
+    let mut wanted: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
+    let mut seen: HashSet<BlockHash> = wanted.iter().copied().collect();
     while let Some(hash) = wanted.pop() {
         let bytes = fetch(link, blocks, hash).await?;
         wanted.extend(children(hash, &bytes)?.into_iter().filter(|child| seen.insert(*child)));
     }
     Ok(())
+}
+
+/// Fetches the manifests of kept versions as their readers need them.
+pub(crate) struct Fetcher(pub HubLink, pub BlockStore);
+
+fn not_fetched(error: Error) -> TransferError {
+    TransferError::Unreachable { op: "fetch a manifest from", backend: "the hub".to_owned(), why: chain(&error) }
+}
+
+#[async_trait::async_trait]
+impl BlockFetcher for Fetcher {
+    async fn block(&self, hash: BlockHash) -> Result<(), TransferError> {
+        fetch(&self.0, &self.1, hash).await.map(drop).map_err(not_fetched)
+    }
+
+    async fn version(&self, root: Root) -> Result<(), TransferError> {
+        pull(&self.0, &self.1, root).await.map_err(not_fetched)
+    }
 }
 
 /// Returns a block from the local store, or fetches it from the hub and stores it.

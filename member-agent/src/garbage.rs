@@ -52,6 +52,7 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         Work::Scan(_)
         | Work::Engine(_)
         | Work::Remove(_)
+        | Work::Keep(_)
         | Work::Serve(_)
         | Work::Restore(_)
         | Work::Repository(_)

@@ -32,6 +32,7 @@ pub fn location(endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, Erro
     let mut location = Location { options: endpoint.options.clone(), ..Location::new(uri.clone()) };
     location.selection.filter.clone_from(&endpoint.filter);
     location.selection.is_home = endpoint.is_home;
+    location.selection.version = endpoint.version.as_ref().map(|version| (version.root, version.area.to_string()));
     for (option, reference) in &endpoint.secrets {
         let secret = Endpoint::secret_id(reference);
         let Some(value) = secrets.0.get(&secret) else {
@@ -132,6 +133,7 @@ mod tests {
             secrets: BTreeMap::from([("access_key_id".to_owned(), reference)]),
             filter: Default::default(),
             is_home: false,
+            version: None,
         };
         let missing = mount(&endpoint, &Secrets::default()).unwrap_err().to_string();
         let expected = "open s3://bucket/prefix: the value of option \"access_key_id\" (secret team/keys/id) is missing \

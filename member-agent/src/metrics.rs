@@ -110,6 +110,7 @@ fn has_problem(report: &Report) -> bool {
         Report::Repository(report) => &report.problem,
         Report::Load(report) => &report.problem,
         Report::Process(report) => &report.problem,
+        Report::Keep(report) => &report.problem,
         Report::Leave(report) => &report.problem,
     };
     problem.is_some()

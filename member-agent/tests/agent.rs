@@ -57,6 +57,7 @@ impl Bed {
             secrets: BTreeMap::new(),
             filter: Default::default(),
             is_home: false,
+            version: None,
         }
     }
 
@@ -300,6 +301,7 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
         dataset: dataset(),
         target: bed.endpoint("target"),
         mirror_root: None,
+        area: None,
     }));
     bed.hub.report(&id, "a removed home", |report| matches!(report, Report::Remove(remove) if remove.removed)).await;
     assert!(!bed.path("target").exists());

@@ -20,6 +20,7 @@ use crate::kinds::{
 use crate::report::{BackupReport, Problem};
 use crate::route::{self, NoRoute, Route, Source};
 use crate::uri::Uri;
+use crate::{chosen_version, kept};
 
 pub mod repository;
 pub mod restore;
@@ -150,12 +151,19 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         return fail(status, "RepositoryNotFound", format!("there is no BackupRepository {}", spec.repository));
     };
     let mut known = dataset.status.clone().unwrap_or_default();
-    if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
+    let reads_sources = spec.version.is_empty() && known.rollback.is_none();
+    if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() {
         status.operation.wait("waiting until the dataset's sources are listed".to_owned());
         return Plan { status, assignment: None, dataset: None };
     }
+    let chosen = match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version) {
+        Ok(chosen) => chosen,
+        Err((reason, message)) => return fail(status, reason, message),
+    };
+    status.version = chosen.as_ref().map(|chosen| chosen.version.number);
     // Without a copy it reads the sources as they are.
-    if known.homes.iter().any(|home| known.is_current(home))
+    if reads_sources
+        && kept::has_current_copy(&known)
         && let Some(why) = rescan::scan_first(&mut status.operation, &mut known, inputs.clusters, inputs.now)
     {
         status.operation.wait(why);
@@ -165,7 +173,11 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
             dataset: Some(known).filter(|known| dataset.status.as_ref() != Some(known)),
         };
     }
-    let route = match route(&route::sources_to_copy(dataset, inputs.storages), repository, inputs.clusters) {
+    let (bytes_total, files_total, sources) = match chosen {
+        Some(chosen) => (chosen.version.bytes, chosen.version.files, chosen.sources),
+        None => (known.total_bytes, known.files, route::sources_to_copy(dataset, inputs.storages)),
+    };
+    let route = match route(&sources, repository, inputs.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
             status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
@@ -173,11 +185,14 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
-    status.operation.report = known.report.clone();
+    if let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters).filter(|_| !reads_sources) {
+        status.operation.wait(why);
+        return Plan { status, assignment: None, dataset: None };
+    }
+    status.operation.report = known.report.clone().filter(|_| reads_sources);
     status.reasons.clone_from(&route.reasons);
     status.infos = BackupInfos { path: endpoint.uri.to_string(), node: route.executor.clone() };
-    status.operation.progress =
-        Progress { bytes_total: known.total_bytes, files_total: known.files, ..Progress::default() };
+    status.operation.progress = Progress { bytes_total, files_total, ..Progress::default() };
     let message = format!("{} by {}", route.source.what, route.executor);
     status.operation.begin(&route.executor, message, inputs.now);
     if spec.dry_run {
@@ -247,6 +262,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         status.check_problems.clone_from(&written.check_problems);
         let id: String = written.snapshot.id.chars().take(8).collect();
         let mut message = format!("snapshot {id}");
+        message.extend(status.version.map(|number| format!(" of version {number}")));
         if !written.remark.is_empty() {
             message.push_str(&format!("; {}", written.remark));
         }

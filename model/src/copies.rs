@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
+use crate::kept;
 use crate::kinds::dataset::{Removal, scanned};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::uri::contains;
-use crate::versions::{self, Found};
+use crate::versions::{self, Found, Keeping, keeping_in};
 
 /// The condition of a Dataset that lists the copies which stayed in deleted Storages.
 pub const UNTRACKED: &str = "UntrackedCopies";
@@ -45,7 +46,11 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
         let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
         match storage {
             Some(storage) => home.storage_uid.clone_from(&storage.metadata.uid),
-            None => notes.push(format!("{} (Storage {}, cluster {})", home.uri, home.storage, home.cluster)),
+            None => {
+                let area =
+                    if home.kept_bytes > 0 { format!(", with files in {}", kept::DIRECTORY) } else { String::new() };
+                notes.push(format!("{} (Storage {}, cluster {}{area})", home.uri, home.storage, home.cluster));
+            }
         }
         storage.is_some()
     });
@@ -98,6 +103,10 @@ pub enum Refusal {
     InUse(String),
     #[error("{0} is its only copy and it has no other source: migrate it to another Storage, or delete the dataset")]
     OnlyCopy(String),
+    #[error(
+        "{0} is the last copy that keeps {1}: migrate that version to another Storage, or untag it and stop using it"
+    )]
+    KeepsVersion(String, String),
     #[error("the mirror {0} is its source, which is never removed: cut over to another Storage, or keep the copies")]
     IsSource(String),
     #[error(
@@ -122,10 +131,13 @@ pub fn remove(dataset: &mut Dataset, filter: Filter<'_>, now: Timestamp) -> Resu
     let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none());
     let is_leaving = |home: &&Home| {
         home.state != HomeState::Removing
-            && (chosen.contains(home) || pending.is_some_and(|it| it.copies.contains(&id(home))))
+            && (chosen.contains(home) || pending.is_some_and(|it| it.copies.contains(&home.id())))
     };
     let leaving: Vec<Home> = status.homes.iter().filter(is_leaving).cloned().collect();
     check_removable(dataset, &status, &leaving)?;
+    if !is_all {
+        check_versions(dataset, &status, &leaving)?;
+    }
     let is_fresh = |home: &Home| {
         earlier.as_ref().is_some_and(|earlier| home.verified_time > earlier.requested_time)
             && now.duration_since(home.verified_time) <= VERIFICATION_VALIDITY
@@ -135,7 +147,7 @@ pub fn remove(dataset: &mut Dataset, filter: Filter<'_>, now: Timestamp) -> Resu
     } else if !keeps_source(dataset, &leaving) && substitutes(&status, &leaving).next().is_none() {
         return Err(Refusal::OnlyCopy(first.uri.clone()));
     } else {
-        let copies: Vec<String> = leaving.iter().map(id).collect();
+        let copies: Vec<String> = leaving.iter().map(Home::id).collect();
         // A request that is repeated must not restart a long scan.
         let removal = pending.filter(|pending| pending.copies == copies).cloned().unwrap_or_else(|| {
             status.scans_requested += 1;
@@ -159,11 +171,12 @@ pub(crate) fn decide_removal(
     let answered = status.scans_answered;
     let is_due = |it: &mut Box<Removal>| it.refusal.is_none() && (answered >= it.scan || !is_scanning || is_late(it));
     let Some(mut removal) = status.removal.take_if(is_due) else { return };
-    let leaving: Vec<Home> = status.homes.iter().filter(|home| removal.copies.contains(&id(home))).cloned().collect();
+    let leaving: Vec<Home> = status.homes.iter().filter(|home| removal.copies.contains(&home.id())).cloned().collect();
     let is_away = |home: &&Home| {
         !matches!(clusters.get(&home.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
     };
-    removal.refusal = if let Err(refusal) = check_removable(dataset, status, &leaving) {
+    let checked = check_removable(dataset, status, &leaving).and_then(|()| check_versions(dataset, status, &leaving));
+    removal.refusal = if let Err(refusal) = checked {
         Some(refusal.to_string())
     } else if let Some(home) = leaving.iter().find(is_away) {
         Some(format!("cluster {} is not connected", home.cluster))
@@ -208,8 +221,17 @@ fn is_source(home: &Home, dataset: &Dataset) -> bool {
     home.mirror && holds_source(home, dataset)
 }
 
-fn id(home: &Home) -> String {
-    format!("{}={}", home.storage, home.uri)
+/// Refuses to give up the last copy that keeps a tagged, pinned or rolled-back version. A pinned one may still be at the sources.
+fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
+    for version in status.kept_versions() {
+        let keeps = |home: &Home| matches!(keeping_in(dataset, home, version), Some(Keeping::Kept(_)));
+        let stays = status.homes.iter().any(|home| !leaving.contains(home) && keeps(home))
+            || (version.tags.is_empty() && versions::at_sources(status) == Some(version));
+        if let Some(last) = leaving.iter().find(|home| !stays && keeping_in(dataset, home, version).is_some()) {
+            return Err(Refusal::KeepsVersion(last.uri.clone(), kept::label(version)));
+        }
+    }
+    Ok(())
 }
 
 fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {

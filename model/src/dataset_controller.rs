@@ -27,6 +27,7 @@ use crate::uri::Uri;
 use crate::versions::{self, Found};
 use crate::{registration, route};
 
+mod areas;
 mod caches;
 mod context;
 pub mod hold;
@@ -258,6 +259,7 @@ fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
     crate::copies::reconcile(&mut next.status, inputs.storages, inputs.now);
     let is_scanning = next.assignments.iter().any(|(_, work)| matches!(work.0, Work::Scan(_)));
     crate::copies::decide_removal(inputs.dataset, &mut next.status, inputs.clusters, is_scanning, inputs.now);
+    areas::plan(inputs, next);
     let mut kept: Vec<Home> = Vec::new();
     let mut stuck = Vec::new();
     for home in std::mem::take(&mut next.status.homes) {
@@ -271,6 +273,7 @@ fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
             dataset: key(inputs.dataset),
             target: route::storage_endpoint(storage, uri),
             mirror_root: home.mirror.then(|| home.root.clone()),
+            area: crate::kept::area(&home, storage).filter(|_| !home.keeping.written_for.is_empty()),
         });
         match report(inputs, &home.cluster, &work) {
             Some(Report::Remove(reported)) if reported.removed => {}

@@ -15,10 +15,11 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::pinned::PinnedVersion;
-pub use crate::endpoint::{Endpoint, WorkerNodes};
+pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
 use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
 use crate::manifest::{Digest, short_hash};
+use crate::uri::Uri;
 
 /// The key prefix of all assignments.
 pub const ASSIGNMENTS: &str = "/assignments/";
@@ -193,6 +194,16 @@ impl MigrateWork {
     pub fn is_dry_run(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.dry_run)
     }
+
+    #[must_use]
+    pub fn updates_mirror(&self) -> bool {
+        matches!(self.task(), Task::Mirror { .. }) && !self.is_dry_run()
+    }
+
+    #[must_use]
+    pub fn keep(&self) -> Option<&Keep> {
+        self.pass.as_ref()?.keep.as_ref()
+    }
 }
 
 /// One of the passes of an operation. It reports the files that it cannot copy, and keeps the others.
@@ -207,6 +218,29 @@ pub struct Pass {
     pub max_bytes: Option<u64>,
     /// When it was assigned, by the hub's clock. Its listing is no older.
     pub assigned: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Keep>,
+}
+
+/// The versions that a pass over a mirror must not lose, or that a check reads too.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Keep {
+    /// Where their files are set aside. It is opened with the target's options.
+    pub area: Uri,
+    pub roots: Vec<String>,
+}
+
+/// Leave in a home's area only the files of some versions, and add those that it takes over from another home.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct KeepWork {
+    pub dataset: DatasetKey,
+    pub request: String,
+    pub area: Endpoint,
+    /// The manifest of the home.
+    pub root: String,
+    /// The versions whose files stay, the imports among them.
+    pub roots: Vec<String>,
+    pub imports: Vec<Endpoint>,
 }
 
 /// What a pass does to its target.
@@ -258,6 +292,9 @@ pub struct RemoveWork {
     /// For a mirror, from which only Fluvial's files are removed: its manifest, or empty if it has none yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror_root: Option<String>,
+    /// Its area, if files may have been set aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub area: Option<Uri>,
 }
 
 /// Mount a dataset on the member's machine. The dataset's cache assignment provides the data.
@@ -443,6 +480,7 @@ pub enum Work {
     Engine(EngineWork),
     Migrate(MigrateWork),
     Remove(RemoveWork),
+    Keep(KeepWork),
     Mount(MountWork),
     Serve(ServeWork),
     Backup(BackupWork),
@@ -474,6 +512,7 @@ impl Work {
             | Self::Cache(_)
             | Self::Engine(_)
             | Self::Remove(_)
+            | Self::Keep(_)
             | Self::Mount(_)
             | Self::Repository(_)
             | Self::Paused(_)
@@ -499,6 +538,7 @@ impl Work {
                 w.dataset.name,
                 w.target.uri.path().rsplit('/').next().unwrap_or_default()
             ),
+            Self::Keep(w) => format!("keep/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
             Self::Mount(w) => format!("mount/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.mount),
             Self::Serve(w) => format!("serve/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
             Self::Backup(w) => format!("backup/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
@@ -523,6 +563,7 @@ impl Work {
             Self::Engine(w) => &w.dataset,
             Self::Migrate(w) => &w.dataset,
             Self::Remove(w) => &w.dataset,
+            Self::Keep(w) => &w.dataset,
             Self::Mount(w) => &w.dataset,
             Self::Serve(w) => &w.dataset,
             Self::Backup(w) => &w.dataset,
@@ -544,6 +585,7 @@ impl Work {
             Self::Migrate(w) if w.relay.is_none() => &w.sources,
             Self::Serve(w) => &w.sources,
             Self::Backup(w) => &w.sources,
+            Self::Keep(w) => &w.imports,
             Self::Engine(_)
             | Self::Migrate(_)
             | Self::Remove(_)
@@ -557,6 +599,17 @@ impl Work {
         }
     }
 
+    /// The area that the work uses beside its target.
+    #[must_use]
+    pub fn target_area(&self) -> Option<&Uri> {
+        match self.underlying() {
+            Self::Migrate(w) => w.keep().map(|keep| &keep.area),
+            Self::Remove(w) => w.area.as_ref(),
+            Self::Keep(w) => Some(&w.area.uri),
+            _ => None,
+        }
+    }
+
     /// Every endpoint that the work opens, [`Self::sources`] first.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
@@ -564,6 +617,7 @@ impl Work {
             Self::Mount(w) => (&w.write_targets, None),
             Self::Migrate(w) => (&[], Some(&w.target)),
             Self::Remove(w) => (&[], Some(&w.target)),
+            Self::Keep(w) => (&[], Some(&w.area)),
             Self::Backup(w) => (&[], Some(&w.repository)),
             Self::Restore(w) => (&w.copy.sources, Some(&w.copy.target)),
             Self::Repository(w) => (&[], Some(&w.endpoint)),

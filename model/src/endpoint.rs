@@ -8,7 +8,7 @@ use crate::dialect;
 use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::source::EncryptOption;
 use crate::kinds::{Dataset, Mount, SecretKeySelector};
-use crate::manifest::{RelativePath, short_hash};
+use crate::manifest::{RelativePath, Root, short_hash};
 use crate::source_filter::SourceFilter;
 use crate::uri::Uri;
 
@@ -30,6 +30,19 @@ pub struct Endpoint {
     /// It is a home in a directory, and not a user's source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_home: bool,
+    /// For a home: the version to show in place of its own files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<Box<KeptVersion>>,
+}
+
+/// A version that is read from a home and the files that were set aside for it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct KeptVersion {
+    pub root: Root,
+    /// Where those files are. It is opened with the home's options.
+    pub area: Uri,
+    /// The home's own files were this version last, so an agent that ignores all this reads them as it always has.
+    pub is_present: bool,
 }
 
 impl Endpoint {
@@ -37,7 +50,7 @@ impl Endpoint {
     #[must_use]
     pub fn new(uri: Uri) -> Self {
         let (path, options, secrets, filter) = Default::default();
-        Self { path, uri, options, secrets, filter, is_home: false }
+        Self { path, uri, options, secrets, filter, is_home: false, version: None }
     }
 
     /// Whether one of a dataset's sources is at its root and has others beside it.
@@ -133,6 +146,7 @@ pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
         options: dialect::options(uri.scheme(), &mount.options),
         filter: mount.filter(),
         is_home: false,
+        version: None,
         uri,
     };
     dataset.readable_sources().into_iter().map(endpoint).collect()

@@ -12,6 +12,8 @@ use crate::kinds::Cluster;
 pub const DIRECT_WRITES: &str = "direct-writes";
 /// Copies that are updated in place, and their verification.
 pub const SYNC: &str = "sync";
+/// Files that are set aside for earlier versions, and copies of a chosen version.
+pub const KEPT_VERSIONS: &str = "kept-versions";
 /// `include`, `exclude` and `followLinks` of a source.
 pub const SOURCE_FILTERS: &str = "source-filters";
 /// A source at the root of a dataset with others beside it.
@@ -20,7 +22,7 @@ pub const NESTED_SOURCES: &str = "nested-sources";
 pub const VERSIONS: &str = "versions";
 
 /// The features of this build.
-pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, NESTED_SOURCES, SOURCE_FILTERS, SYNC, VERSIONS];
+pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, VERSIONS];
 
 /// The reason in a status when work waits for the upgrade of an agent.
 pub const AGENT_TOO_OLD: &str = "AgentTooOld";
@@ -48,6 +50,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         Work::Cache(cache) => cache.hold.is_some() || hides_files(&cache.write_targets),
         _ => false,
     };
+    features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
     features.extend(works_in_passes.then(|| SYNC.to_owned()));
     features.into_iter().collect()
 }
@@ -62,7 +65,13 @@ fn hides_files(write_targets: &[Endpoint]) -> bool {
 pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
     let nested = Endpoint::are_nested(sources.iter()).then_some(NESTED_SOURCES);
     let filtered = sources.iter().any(|source| !source.filter.is_empty()).then_some(SOURCE_FILTERS);
-    nested.into_iter().chain(filtered).map(str::to_owned).collect()
+    let kept = reads_area(sources).then_some(KEPT_VERSIONS);
+    kept.into_iter().chain(nested).chain(filtered).map(str::to_owned).collect()
+}
+
+/// Whether an agent without [`KEPT_VERSIONS`] would read another version from these sources.
+pub(crate) fn reads_area(sources: &[Endpoint]) -> bool {
+    sources.iter().flat_map(|source| &source.version).any(|version| !version.is_present)
 }
 
 /// [`SUPPORTED`], as an agent reports it.

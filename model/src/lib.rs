@@ -13,6 +13,7 @@
 pub mod backup;
 pub mod bandwidth;
 pub mod budget;
+mod chosen_version;
 pub mod concurrency;
 pub mod copies;
 pub mod dataset_controller;
@@ -23,6 +24,7 @@ pub mod engines;
 pub mod features;
 pub mod job;
 mod json;
+pub mod kept;
 pub mod liveness;
 pub mod metrics;
 pub mod migration;

@@ -13,10 +13,10 @@ pub use self::context::{Inputs, Plan};
 use self::context::{Next, State};
 pub use self::location::target_uri;
 pub(crate) use self::running::{not_cleaned_up, phase_reason};
-use crate::dependency;
 use crate::desired::{MigrateWork, Task};
 use crate::kinds::dataset::scanned;
-use crate::kinds::{MigrateMode, OperationPhase};
+use crate::kinds::{Dataset, MigrateMode, OperationPhase};
+use crate::{chosen_version, dependency};
 
 mod check;
 mod context;
@@ -27,6 +27,7 @@ mod home;
 mod location;
 mod mirror;
 pub mod order;
+mod protection;
 mod running;
 mod start;
 
@@ -70,24 +71,42 @@ fn begin(state: &mut State<'_>) -> Next {
         return state.fail("StorageNotFound", &format!("there is no Storage {missing}"));
     }
     let known = &state.known;
+    let reads_sources = operation.spec.version.is_empty() && known.rollback.is_none();
+    let needs_sources = operation.spec.follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
     match operation.spec.mode {
         MigrateMode::Verify => check::verify(state, &dataset),
         MigrateMode::Cutover if operation.spec.undo => cutover::undo(state, &dataset),
         _ if let Err(why) = external::place(operation, &dataset) => state.fail("NotWritable", &why),
-        _ if known.observed_generation != dataset.metadata.generation || known.root.is_none() => {
+        _ if needs_sources && let Some(rollback) = &known.rollback => {
+            state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
+        }
+        _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
             let problem = known.conditions.iter().find(|c| c.kind == scanned::CONDITION && !c.message.is_empty());
             let why = problem.map_or(String::new(), |c| format!(": {}", c.message));
             state.wait(format!("waiting until the dataset's sources are listed{why}"))
         }
-        MigrateMode::Copy | MigrateMode::Move => home::begin(state, &dataset),
-        MigrateMode::Sync => mirror::begin(state, &dataset),
+        MigrateMode::Copy | MigrateMode::Move | MigrateMode::Sync => begin_copy(state, &dataset),
         MigrateMode::Cutover => cutover::begin(state, &dataset),
     }
 }
 
+/// Begins a pass that copies the chosen version, or else what the sources have.
+fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let Inputs { operation, storages, .. } = state.inputs;
+    if external::source(operation).is_none() {
+        state.chosen = match chosen_version::choose(dataset, storages, &operation.spec.version, state.status.version) {
+            Ok(chosen) => chosen,
+            Err((reason, message)) => return state.fail(reason, &message),
+        };
+        state.status.version = state.chosen.as_ref().map(|chosen| chosen.version.number);
+    }
+    if operation.spec.mode.makes_new_copy() { home::begin(state, dataset) } else { mirror::begin(state, dataset) }
+}
+
 /// Follows the assigned pass, and hands its result to the mode.
 fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
-    let work = running::refreshed(&state.inputs, work);
+    let mut work = running::refreshed(&state.inputs, work);
+    protection::extend(state, cluster, &mut work);
     let report = match running::result(state, cluster, &work) {
         Ok(report) => report,
         Err(next) => return next,
@@ -101,7 +120,10 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
         Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
             Ok(_) if state.inputs.operation.spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),
-            Ok(message) => follow::end_pass(state, OperationPhase::Complete, "Synced", &message),
+            Ok(message) => {
+                let message = message + &protection::warning(state, &work);
+                follow::end_pass(state, OperationPhase::Complete, "Synced", &message)
+            }
             Err((reason, message)) => follow::end_pass(state, OperationPhase::Failed, &reason, &message),
         },
     }

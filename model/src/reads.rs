@@ -13,6 +13,7 @@ use crate::kinds::dataset::history::UnknownVersion;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
 use crate::route::{self, Source};
+use crate::{features, kept, versions};
 
 /// The version of a dataset that a read refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,16 +112,18 @@ pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
 /// The sources that hold a version. The mounts are assumed to hold the current and the last scanned one.
 #[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
-    let root = Some(root.to_string());
-    let mut as_of = dataset.clone();
-    let status = as_of.status.get_or_insert_default();
-    let version = root.as_deref().and_then(|root| status.version_of(root));
-    let in_mounts = (status.root == root && status.rollback.is_none())
-        || status.scanned_root == root
-        || (version.is_some() && version == crate::versions::at_sources(status));
-    status.root = root;
-    let mut sources = route::sources(&as_of, storages);
-    sources.retain(|source| in_mounts || source.root.is_some());
+    let Some(status) = &dataset.status else { return Vec::new() };
+    let root = root.to_string();
+    let (version, is_current) = (status.version_of(&root), status.root.as_ref() == Some(&root));
+    let is_syncing = status.homes.iter().any(|home| home.keeping.pass.is_some());
+    let outlasts_passes = !is_current || is_syncing || kept::is_requested(status, &root);
+    let mut sources = route::copies(status, storages, &root, outlasts_passes);
+    if (is_current && status.rollback.is_none())
+        || status.scanned_root.as_ref() == Some(&root)
+        || (version.is_some() && version == versions::at_sources(status))
+    {
+        sources.extend(route::own_sources(dataset, storages));
+    }
     sources
 }
 
@@ -150,6 +153,9 @@ pub fn candidates(
         let local = boot.is_some()
             && boot == cluster.status.as_ref().and_then(|status| status.machine.split_whitespace().next());
         for (index, source) in sources.iter().enumerate() {
+            if features::reads_area(&source.endpoints) && !features::supports(cluster, features::KEPT_VERSIONS) {
+                continue;
+            }
             if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
                 let (ready, own) = (cluster.state() == ClusterState::Ready, source.cluster.as_ref() == Some(name));
                 let candidate =

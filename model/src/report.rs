@@ -62,6 +62,7 @@ pub enum Report {
     Engine(EngineReport),
     Migrate(MigrateReport),
     Remove(RemoveReport),
+    Keep(KeepReport),
     Mount(MountReport),
     Serve(ServeReport),
     Backup(BackupReport),
@@ -263,6 +264,26 @@ pub struct PassResult {
     pub listed_as: Option<String>,
     /// The first few paths of other people's files at the target.
     pub foreign: Vec<String>,
+    /// Absent if the pass had no versions to keep, or has changed nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inventory: Option<Inventory>,
+}
+
+/// What a home has of its kept versions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// The size of the files that are set aside.
+    pub bytes: u64,
+    /// Each root that was looked at, with the first file that it lacks.
+    pub versions: Vec<(String, Option<String>)>,
+}
+
+/// The result of maintaining a home's area.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeepReport {
+    /// When it is done. The versions are the imports.
+    pub inventory: Option<Inventory>,
+    pub problem: Option<Problem>,
 }
 
 impl MigrateReport {

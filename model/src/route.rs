@@ -13,12 +13,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::desired::{Endpoint, Relay};
+use crate::desired::{Endpoint, KeptVersion, Relay};
 pub use crate::endpoint::mount_endpoints;
 use crate::endpoint::secrets;
-use crate::kinds::{Cluster, ClusterState, Dataset, Home, Storage};
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, Storage};
 use crate::uri::Uri;
-use crate::{dialect, registration};
+use crate::{dialect, kept, registration, versions};
 
 /// Somewhere that a whole version of the dataset can be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +57,7 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
         secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
         filter: Default::default(),
         is_home: false,
+        version: None,
         uri,
     }
 }
@@ -98,14 +99,49 @@ pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
     }
 }
 
-/// Everywhere that the dataset can be read from: its Ready homes of the current version, then its mounts.
+/// Everywhere that the current version can be read: the homes that hold it, then the mounts, unless the dataset is rolled
+/// back to a version that they no longer have.
 #[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
-    let status = dataset.status.clone().unwrap_or_default();
-    let current = status.homes.iter().filter(|home| status.is_current(home));
-    let mut found: Vec<Source> = current.filter_map(|home| home_source(home, storages)).collect();
-    found.sort_by_key(|source| source.is_mirror);
-    let engines = || status.engines.iter().filter(|engine| engine.source);
+    let Some(status) = &dataset.status else { return own_sources(dataset, storages) };
+    let mut found = status.root.as_ref().map(|root| copies(status, storages, root, false)).unwrap_or_default();
+    if status.rollback.is_none() || versions::at_sources(status).is_some_and(|it| it.number == status.version) {
+        found.extend(own_sources(dataset, storages));
+    }
+    found
+}
+
+/// The homes that hold a version, the most reliable first. With `outlasts_passes`, a mirror that has it now is read in a way
+/// that goes on working when a pass replaces its files.
+pub(crate) fn copies(
+    status: &DatasetStatus,
+    storages: &BTreeMap<String, Storage>,
+    root: &str,
+    outlasts_passes: bool,
+) -> Vec<Source> {
+    let mut homes: Vec<&Home> = status.homes.iter().filter(|home| home.holds(root)).collect();
+    homes.sort_by_key(|home| (!home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror));
+    let source = |home: &Home| {
+        let plain = || home_source(home, storages).filter(|_| home.is_ready_with(root));
+        let kept = || version_source(home, storages, root);
+        if home.mirror && outlasts_passes { kept().or_else(plain) } else { plain().or_else(kept) }
+    };
+    homes.into_iter().filter_map(source).collect()
+}
+
+/// A home and its area as the source of one version, whatever its state.
+pub(crate) fn version_source(home: &Home, storages: &BTreeMap<String, Storage>, root: &str) -> Option<Source> {
+    let area = kept::area(home, storages.get(&home.storage)?)?;
+    let version = KeptVersion { root: root.parse().ok()?, area, is_present: home.is_ready_with(root) };
+    let mut source = Source { root: Some(root.to_owned()), ..home_source(home, storages)? };
+    source.endpoints.first_mut()?.version = Some(Box::new(version));
+    Some(source)
+}
+
+/// The dataset's mounts, or the engines that stand for them, whatever version they have.
+pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
+    let (status, mut found) = (dataset.status.as_ref(), Vec::new());
+    let engines = || status.into_iter().flat_map(|status| &status.engines).filter(|engine| engine.source);
     found.extend(engines().map(|engine| Source {
         endpoints: vec![Endpoint::engine()],
         cluster: Some(engine.cluster.clone()),
@@ -116,7 +152,7 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
     }));
     let endpoints = mount_endpoints(dataset);
     if !endpoints.is_empty() && engines().next().is_none() {
-        let cluster = status.source_cluster;
+        let cluster = status.and_then(|status| status.source_cluster.clone());
         let is_registered = registration::cluster_of(dataset).is_some() || !owners(&endpoints, storages).is_empty();
         let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
         found.push(Source {
@@ -138,8 +174,8 @@ pub fn refreshed_target(target: &Endpoint, storage: Option<&Storage>) -> Endpoin
     storage.filter(holds).map_or_else(|| target.clone(), |storage| storage_endpoint(storage, target.uri.clone()))
 }
 
-/// A running operation's sources with the options and Secrets that they have now. `None` if they are no longer where
-/// the dataset's current version is read from.
+/// A running operation's sources with the options and Secrets that they have now. `None` if they are no longer the
+/// dataset's own or one of its homes.
 #[must_use]
 pub fn refreshed_sources(
     known: &[Endpoint],
@@ -148,8 +184,13 @@ pub fn refreshed_sources(
 ) -> Option<Vec<Endpoint>> {
     let is_same =
         |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path && old.filter == new.filter;
-    let mut candidates = sources(dataset, storages).into_iter().map(|source| source.endpoints);
-    candidates.find(|endpoints| endpoints.len() == known.len() && known.iter().zip(endpoints).all(is_same))
+    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter_map(|home| home_source(home, storages));
+    let mut candidates: Vec<_> = homes.chain(own_sources(dataset, storages)).map(|source| source.endpoints).collect();
+    candidates.retain(|endpoints| endpoints.len() == known.len() && known.iter().zip(endpoints).all(is_same));
+    // One URI may name places on two servers, and a mirror may also be the source.
+    let distance = |(old, new): (&Endpoint, &Endpoint)| (old.server() != new.server(), old.is_home != new.is_home);
+    let found = candidates.into_iter().min_by_key(|endpoints| known.iter().zip(endpoints).map(distance).max())?;
+    Some(known.iter().zip(found).map(|(old, new)| Endpoint { version: old.version.clone(), ..new }).collect())
 }
 
 /// Whether a server-side copy is possible: the source is a home in S3 with the target's endpoint and region.
@@ -158,7 +199,8 @@ pub fn refreshed_sources(
 #[must_use]
 pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
     let [from] = source.endpoints.as_slice() else { return None };
-    let s3 = |endpoint: &Endpoint| endpoint.uri.scheme() == "s3" && endpoint.path.is_empty();
+    let s3 =
+        |endpoint: &Endpoint| endpoint.uri.scheme() == "s3" && endpoint.path.is_empty() && endpoint.version.is_none();
     let option = |key: &str| from.options.get(key) == target.options.get(key);
     let secret = |key: &str| from.secrets.get(key) == target.secrets.get(key);
     let one = source.root.is_some() && s3(from) && s3(target) && option("endpoint") && option("region");
@@ -383,6 +425,7 @@ mod tests {
             secrets: BTreeMap::new(),
             filter: Default::default(),
             is_home: false,
+            version: None,
         };
         Source {
             endpoints: vec![endpoint],

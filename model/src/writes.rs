@@ -203,7 +203,7 @@ pub fn can_write(cluster: &Cluster) -> bool {
 /// agent.
 #[must_use]
 pub fn stand_in<'a>(dataset: &Dataset, clusters: &'a [Cluster]) -> Option<&'a Cluster> {
-    let own = route::sources(dataset, &Default::default()).pop()?;
+    let own = route::own_sources(dataset, &Default::default()).pop()?;
     clusters.iter().find(|cluster| can_write(cluster) && own.reached_by(&cluster.metadata.name))
 }
 

@@ -133,7 +133,12 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         let (files, bytes, time) = (Some(home.files), Some(home.bytes), Some(home.verified_time));
         rows.extend([home_row(&dataset.metadata, home), copy_row(&StoredCopy { files, bytes, time, ..own })]);
         for root in home.kept.iter().filter(|root| **root != home.root) {
-            rows.push(copy_row(&in_home("kept", root.as_str(), 0)));
+            let state = match home.state {
+                HomeState::Removing => HomeState::Removing,
+                _ if home.holds_whole(root) => HomeState::Ready,
+                _ => HomeState::Damaged,
+            };
+            rows.push(copy_row(&StoredCopy { state: state.as_str(), ..in_home("kept", root.as_str(), 0) }));
         }
     }
     rows

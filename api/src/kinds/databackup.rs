@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backuprepository::SnapshotInfo;
+use super::dataset::history::validate_reference;
 use super::operation::{self, Operation, OperationKind, OperationStatus, Policy, RunAfter};
 use super::runtime::RunAs;
 use super::trigger::{self, Trigger};
@@ -25,6 +26,10 @@ object!(
 pub struct DataBackupSpec {
     /// A dataset of the same namespace.
     pub dataset: String,
+    /// The number, tag or root of the version to back up. By default it is what the sources have, or the version that the
+    /// dataset is rolled back to.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
     /// The BackupRepository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,
@@ -70,6 +75,9 @@ pub struct DataBackupSpec {
 pub struct DataBackupStatus {
     #[serde(flatten)]
     pub operation: OperationStatus,
+    /// The number of the version that `spec.version` or a rollback has chosen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
     /// Why this agent, and why not others.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
@@ -136,6 +144,7 @@ impl Resource for DataBackup {
         if self.spec.dataset.is_empty() {
             errors.required(&spec.key("dataset"), "the name of a dataset in the same namespace");
         }
+        validate_reference(&self.spec.version, &spec.key("version"), errors);
         if self.spec.repository.is_empty() && self.spec.backup_path.is_empty() {
             errors.required(&spec.key("repository"), "the name of a BackupRepository");
         }
@@ -147,6 +156,7 @@ impl Resource for DataBackup {
                 ("dataset", old.spec.dataset != self.spec.dataset),
                 ("repository", old.spec.repository != self.spec.repository),
                 ("check", old.spec.check != self.spec.check),
+                ("version", old.spec.version != self.spec.version),
                 ("dryRun", old.spec.dry_run != self.spec.dry_run),
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::sync::{CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus};
+use super::dataset::history::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
 use super::operation::{Operation, OperationKind, OperationStatus, Policy, RunAfter};
 use super::runtime::PodMetadata;
@@ -89,6 +90,10 @@ pub struct DataMigrateSpec {
     pub from: DataEnd,
     pub to: DataEnd,
     pub mode: MigrateMode,
+    /// The number, tag or root of the version to copy. By default it is what the sources have, or the version that the
+    /// dataset is rolled back to.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
     #[serde(skip_serializing_if = "MigrateVerify::is_default")]
     pub verify: MigrateVerify,
     /// The cost limit, based on Link prices. If the estimate is higher, the migration fails without copying anything.
@@ -254,6 +259,9 @@ pub struct DataMigrateStatus {
     /// While Executing the reason is `Planning`, `Copying`, `Verifying` or `CuttingOver`.
     #[serde(flatten)]
     pub operation: OperationStatus,
+    /// The number of the version that `spec.version` or a rollback has chosen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<MigratePlan>,
     /// The manifest root of the data at the target.
@@ -351,6 +359,15 @@ impl DataMigrate {
             if is_set && spec.mode != mode {
                 errors.push(&at.key(field), format!("needs mode {name}"));
             }
+        }
+        validate_reference(&spec.version, &at.key("version"), errors);
+        let copies_once = spec.mode.makes_new_copy() || (spec.mode == MigrateMode::Sync && spec.follow.is_none());
+        if !spec.version.is_empty() && (!copies_once || spec.from.dataset.is_none()) {
+            errors.invalid(
+                &at.key("version"),
+                &spec.version,
+                "only a migration or a single sync of a dataset can name a version",
+            );
         }
         let inner = path.trim_matches('/');
         if !path.is_empty() && spec.mode.makes_new_copy() {
@@ -481,6 +498,7 @@ impl Resource for DataMigrate {
                 ("verify", old.spec.verify != self.spec.verify),
                 ("repair", old.spec.repair != self.spec.repair),
                 ("undo", old.spec.undo != self.spec.undo),
+                ("version", old.spec.version != self.spec.version),
                 ("dryRun", old.spec.dry_run != self.spec.dry_run),
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use self::history::{Rollback, UnknownVersion, Version};
-pub use self::home::{Cutover, Home, HomeState, Removal, WriteHold};
+pub use self::home::{Cutover, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, WriteHold};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::source::{EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri};

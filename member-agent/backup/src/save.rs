@@ -102,8 +102,9 @@ fn run(
     if let Some(saved) = written_before(&repository, &indexed, &job, &blocks)? {
         return Ok(saved);
     }
+    let file = scratch.join("source");
     let listed =
-        handle.block_on(cancel.run_until_cancelled(Listing::of_sources(&scratch.join("source"), &job.sources)));
+        handle.block_on(cancel.run_until_cancelled(Listing::to_read(&file, &job.sources, job.source_root, &blocks)));
     let mut listing = listed.ok_or(TransferError::Cancelled { op: "back up" })??;
     if let Some(root) = job.source_root {
         listing = listing.of_version(&scratch.join("version"), root, &blocks)?;

@@ -528,6 +528,7 @@ fn involves_node(work: &Work, node: &str, scans: bool) -> bool {
         | Work::Process(_)
         | Work::Paused(_)
         | Work::Remove(_)
+        | Work::Keep(_)
         | Work::Serve(_)
         | Work::Leave(_)
         | Work::Backup(_)

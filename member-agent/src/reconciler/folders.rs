@@ -16,7 +16,9 @@ use crate::locate::is_below;
 pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Option<Problem> {
     let problem = |reason: &str, message: String| Problem { reason: reason.to_owned(), message, retrying: false };
     let is_hidden = |uri: &&Uri| allowed.is_some_and(|allowed| !is_below(Path::new(uri.path()), allowed));
-    let mut folders = work.endpoints().map(|endpoint| &endpoint.uri).filter(|uri| uri.is_folder());
+    let kept = work.endpoints().flat_map(|endpoint| &endpoint.version).filter(|version| !version.is_present);
+    let areas = kept.map(|version| &version.area).chain(work.target_area());
+    let mut folders = work.endpoints().map(|endpoint| &endpoint.uri).chain(areas).filter(|uri| uri.is_folder());
     if let Some(uri) = folders.find(is_hidden) {
         let allowed = allowed.unwrap_or(Path::new("/")).display();
         let message = format!("{uri} is not below {allowed}, the only host directory that this cluster allows");
@@ -84,8 +86,12 @@ mod tests {
             for_mirror: false,
         });
         assert_eq!(reason(&serve, false), None, "its machines read");
-        let remove =
-            Work::Remove(RemoveWork { dataset: dataset(), target: sources(&below).remove(0), mirror_root: None });
+        let remove = Work::Remove(RemoveWork {
+            dataset: dataset(),
+            target: sources(&below).remove(0),
+            mirror_root: None,
+            area: None,
+        });
         assert_eq!(reason(&remove, false).as_deref(), Some("Unreachable"));
         assert_eq!(reason(&remove, true), None);
     }

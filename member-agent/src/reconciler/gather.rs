@@ -61,6 +61,7 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
             Work::Load(load) => load.adopted,
             Work::Scan(_)
             | Work::Remove(_)
+            | Work::Keep(_)
             | Work::Serve(_)
             | Work::Backup(_)
             | Work::Repository(_)
@@ -87,6 +88,7 @@ fn finished(report: &Report) -> bool {
         Report::Load(load) => matches!(load.phase, LoadPhase::Done | LoadPhase::Failed),
         Report::Process(process) => !matches!(process.phase, ProcessPhase::Waiting | ProcessPhase::Running),
         Report::Remove(remove) => remove.removed || given_up(&remove.problem),
+        Report::Keep(keep) => keep.inventory.is_some() || given_up(&keep.problem),
         Report::Leave(leave) => leave.left,
     }
 }

@@ -11,7 +11,9 @@ use fluvial_model::causes::chain;
 use fluvial_model::desired::Endpoint;
 use fluvial_model::kinds;
 use fluvial_model::manifest::ReadError;
-use fluvial_model::report::{MigratePhase, MigrateReport, MountReport, PassResult, Problem, Totals, Version};
+use fluvial_model::report::{
+    Inventory, MigratePhase, MigrateReport, MountReport, PassResult, Problem, Totals, Version,
+};
 use fluvial_mount::fs::Mode;
 use fluvial_transfer::{CopyReport, Phase, Progress, TransferError};
 
@@ -221,8 +223,16 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             stopped_by: copied.stopped_by,
             listed_as: copied.listed_root.map(|root| root.to_string()),
             foreign: copied.foreign.clone(),
+            inventory: copied.inventory.as_ref().map(inventory),
         })),
     }
+}
+
+/// Converts what was found of kept versions for a report.
+#[must_use]
+pub fn inventory(found: &fluvial_transfer::kept::Inventory) -> Inventory {
+    let versions = found.versions.iter().map(|(root, missing)| (root.to_string(), missing.clone()));
+    Inventory { bytes: found.bytes, versions: versions.collect() }
 }
 
 /// Converts copy progress for a report.

@@ -13,6 +13,7 @@ mod context;
 mod engine;
 mod engine_cache;
 mod engine_mount;
+mod kept;
 mod migrate;
 mod mount;
 mod process;
@@ -25,7 +26,7 @@ use std::time::Duration;
 use fluvial_model::desired::{PausedWork, RestoreWork, ScanWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::report::{
-    BackupReport, CachePhase, CacheReport, LeaveReport, MigratePhase, MigrateReport, MountReport, Problem,
+    BackupReport, CachePhase, CacheReport, KeepReport, LeaveReport, MigratePhase, MigrateReport, MountReport, Problem,
     RemoveReport, Report, RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport, Version,
 };
 use fluvial_transfer::listing::OpenMount;
@@ -204,6 +205,7 @@ impl WorkContext {
             Work::Migrate(migrate) if migrate.cancel => self.discard(migrate, &secrets).await.map(Report::Migrate),
             Work::Migrate(migrate) => self.migrate(id, generation, migrate, &secrets, cancel).await,
             Work::Remove(remove) => self.remove(remove, &secrets, cancel).await,
+            Work::Keep(keep) => Box::pin(self.maintain_area(keep, &secrets)).await,
             Work::Backup(backup) => self.backup(id, generation, backup, &secrets, cancel).await,
             Work::Restore(restore) if restore.copy.cancel => {
                 self.discard(&restore.copy, &secrets).await.map(backup::unfinished)
@@ -273,6 +275,7 @@ impl WorkContext {
                 ..RepositoryReport::default()
             }),
             Work::Remove(_) => Report::Remove(RemoveReport { removed: false, problem: Some(problem) }),
+            Work::Keep(_) => Report::Keep(KeepReport { inventory: None, problem: Some(problem) }),
             Work::Serve(_) => Report::Serve(ServeReport { problem: Some(problem) }),
             Work::Load(load) => self.load_failed(id, load, problem),
             Work::Process(_) | Work::Paused(_) => process::failed(problem),
@@ -402,6 +405,7 @@ impl WorkContext {
             }
             Work::Scan(_)
             | Work::Remove(_)
+            | Work::Keep(_)
             | Work::Serve(_)
             | Work::Backup(_)
             | Work::Repository(_)

@@ -14,6 +14,7 @@ pub mod database;
 mod digest;
 pub mod error;
 pub mod journal;
+pub mod kept;
 pub mod listing;
 pub mod location;
 mod open;

@@ -1,7 +1,7 @@
 //! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
 
 mod reported;
-mod version;
+pub(crate) mod version;
 
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};

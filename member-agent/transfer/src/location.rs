@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::source_filter::SourceFilter;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,9 @@ pub struct Selection {
     /// The directory that followed links must not leave. Only the agent that opens the files decides it.
     #[serde(skip)]
     pub link_boundary: Option<PathBuf>,
+    /// A version that the home keeps, and the URI of its area. The agent opens it as a [`crate::kept::KeptVersion`].
+    #[serde(skip)]
+    pub version: Option<(Root, String)>,
 }
 
 impl fmt::Debug for Location {

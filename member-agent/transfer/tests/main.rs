@@ -9,6 +9,7 @@ mod copies;
 mod directories;
 mod faults;
 mod in_place;
+mod kept_versions;
 mod mirror_model;
 mod mirrors;
 mod object_stores;

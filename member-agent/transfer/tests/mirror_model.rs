@@ -1,4 +1,5 @@
-//! Any sequence of changes, kills and passes ends with source and mirror equal, and never loses the last copy of a file.
+//! Any sequence of changes, kills and passes ends with source and mirror equal, and never loses the last copy of a file
+//! or anything of a kept version.
 //!
 //! `FLUVIAL_SEED=N` repeats the sequence of a failure, though not the exact moments of its kills; `FLUVIAL_CASES=N` runs more.
 
@@ -12,6 +13,7 @@ use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use fluvial_seams::PendingCalls;
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::copy::forget;
+use fluvial_transfer::kept::Keep;
 use fluvial_transfer::{CopyJob, CopyReport, Location, TransferError, copy};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -82,11 +84,14 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
     let (context, theirs) = (bench.context(), files(&target).await);
     let mut states: BTreeSet<_> = theirs.iter().map(|(path, digest)| (path.clone(), digest.to_string())).collect();
     let (mut last, mut took, mut kills) = (None::<CopyReport>, Duration::from_millis(30), 0);
+    let mut versions = Vec::new();
     for round in (0..15).rev() {
         (0..random.random_range(0..10)).for_each(|_| change(&root, &mut random));
         let (wanted, before) = (files(&source).await, files(&target).await);
         states.extend(wanted.iter().map(|(path, digest)| (path.clone(), digest.to_string())));
-        let job = CopyJob { part_size: 64 << 10, ..mirror(&source, &target, last.as_ref()) };
+        let roots = versions.iter().map(|(root, _)| *root).collect();
+        let keep = (!versions.is_empty()).then(|| Keep { area: kept::area_of(&target), roots });
+        let job = CopyJob { part_size: 64 << 10, keep, ..mirror(&source, &target, last.as_ref()) };
         let (fate, moment) = (if round == 0 { 9 } else { random.random_range(0..10) }, random.random_range(0.1..1.0));
         let started = Instant::now();
         if fate == 0 {
@@ -109,12 +114,19 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
                 files(&target).await,
                 wanted.iter().chain(&theirs).map(|(path, digest)| (path.clone(), *digest)).collect()
             );
+            assert!(report.inventory.iter().flat_map(|it| &it.versions).all(|(_, missing)| missing.is_none()));
+            if versions.len() < 3 && random.random_bool(0.6) {
+                versions.push((report.root, kept::open(report.root, &target, &context.blocks)));
+            }
             last = Some(report);
             if fate == 6 {
                 forget(&job.id, &context.journal).await.unwrap();
             }
         }
         let after = files(&target).await;
+        for (root, version) in &versions {
+            kept::assert_readable(version, *root, &context.blocks).await;
+        }
         for (path, digest) in &after {
             assert!(states.contains(&(path.clone(), digest.to_string())), "{path} is in a state that it never had");
         }

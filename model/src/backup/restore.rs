@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use super::{endpoint, refreshed_repository};
-use crate::copies;
 use crate::dataset_controller::derive_phase_and_sizes;
 use crate::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
 use crate::kinds::dataset::history::Cause;
@@ -23,6 +22,7 @@ use crate::report::{MigratePhase, Problem, RestoreReport};
 use crate::route::{self, Source};
 use crate::uri::Uri;
 use crate::versions::Found;
+use crate::{copies, kept};
 
 /// The inputs for reconciling a restore.
 #[derive(Debug, Clone, Copy)]
@@ -271,6 +271,7 @@ fn complete(
         operation: inputs.operation.metadata.uid.clone(),
         kept: Vec::new(),
         kept_bytes: 0,
+        keeping: Default::default(),
     };
     if !home.is_in(storage) {
         let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
@@ -290,17 +291,16 @@ fn complete(
                 );
                 return Err(("PartOfVersion", message));
             }
+            known.homes.retain(|other| other.uri != home.uri);
+            let others = known.homes.clone();
+            let mut known = filled(known, &version, home.clone());
             // A Storage holds one version, so an older home there is removed.
-            let others = known.homes.into_iter().filter(|other| other.uri != home.uri);
-            let retire = |other: Home| {
-                if other.storage == home.storage && !other.mirror && !copies::holds_source(&other, &dataset) {
-                    Home { state: HomeState::Removing, ..other }
-                } else {
-                    other
+            for other in others.iter().filter(|other| other.storage == home.storage && !other.mirror) {
+                if !copies::holds_source(other, &dataset) {
+                    kept::retire(&mut known, other, &home);
                 }
-            };
-            known.homes = others.map(retire).collect();
-            dataset.status = Some(filled(known, &version, home));
+            }
+            dataset.status = Some(known);
             dataset
         }
         Some(_) if !work.copy.dataset.uid.is_empty() => {

@@ -143,8 +143,7 @@ fn unreadable(
     let engine = after.status.as_ref()?.engine_in(cluster).and_then(|engine| engines::definition(&engine.name));
     let endpoints = route::mount_endpoints(after);
     // Copies serve only until the next change.
-    let mut sources = route::sources(after, storages);
-    sources.retain(|source| source.root.is_none());
+    let sources = route::own_sources(after, storages);
     if route::nearest(&sources, cluster).is_none() {
         return Some(format!(
             "the cluster does not reach {}; stop using the dataset there first",

@@ -116,7 +116,8 @@ fn mounts(
         let is_readable = dataset.spec.unsupported_mount().is_none();
         // The dataset's own mounts come last. They are preferred, so that a migration does not empty the cache.
         let source = sources.iter().rev().find(|source| match source.root {
-            Some(_) => source.reached_by(cluster),
+            // An engine reads a home's own files.
+            Some(_) => source.reached_by(cluster) && source.endpoints.iter().all(|it| it.version.is_none()),
             None => is_readable && (source.reached_by(cluster) || (source.maybe_shared && sources.len() == 1)),
         });
         let source = source.ok_or_else(|| {

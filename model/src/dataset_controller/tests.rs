@@ -501,6 +501,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
         mirror: false,
         kept: Vec::new(),
         kept_bytes: 0,
+        keeping: Default::default(),
     };
     world.dataset.status.as_mut().unwrap().homes.push(home);
     let next = world.plan();

@@ -78,6 +78,7 @@ impl EngineMount {
                 uri: Uri::engine(),
                 filter: mount.filter(),
                 is_home: false,
+                version: None,
                 options: mount.options,
                 secrets,
             };

@@ -3,10 +3,11 @@
 use super::context::{Inputs, Next, State, failure};
 use super::start::{self, Request};
 use crate::copies::holds_source;
-use crate::desired::{Endpoint, MigrateWork, Task};
+use crate::desired::{Endpoint, Keep, MigrateWork, Task};
 use crate::file_report::Reason;
+use crate::kept;
 use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
-use crate::kinds::{Dataset, Home, HomeState, MigrateVerify, OperationPhase, Storage};
+use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::manifest::short_hash;
 use crate::report::MigrateReport;
 use crate::route::{self, Route, Source};
@@ -37,16 +38,32 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     let copies = &state.status.copies;
     let mut message = copies.iter().map(describe).collect::<Vec<_>>().join("; ");
+    let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
+    message.extend(losses.iter().map(|loss| format!("; {loss}")));
     let has = |result| copies.iter().any(|copy| copy.result == result);
     if has(CheckResult::Damaged) {
         message += &format!("; see `fluvial op report {}`", operation.metadata.name);
         message.extend((!operation.spec.repair).then_some(", and run again with --repair"));
+        state.fail("Damaged", &message)
+    } else if !losses.is_empty() {
         state.fail("Damaged", &message)
     } else if has(CheckResult::NotChecked) {
         state.fail("NotChecked", &message)
     } else {
         state.finish(OperationPhase::Complete, "Verified", &message)
     }
+}
+
+/// Says which kept versions of a home lack files.
+fn describe_loss(state: &State<'_>, dataset: &Dataset, home: &Home) -> Option<String> {
+    let (path, roots) = (home.keeping.damaged.values().next()?, Vec::from_iter(home.keeping.damaged.keys().cloned()));
+    Some(format!(
+        "{storage} has lost files of {}, such as {path:?}: if another copy has them, run `fluvial {} {}@VERSION --to {storage}`",
+        kept::describe(&state.known, &roots),
+        if home.mirror { "sync" } else { "migrate" },
+        dataset.metadata.name,
+        storage = home.storage,
+    ))
 }
 
 pub(super) fn describe(copy: &CheckedCopy) -> String {
@@ -94,7 +111,12 @@ pub(super) fn check(
     };
     let request = Request { dataset, target, uri, task: Task::Check, verify };
     state.status.plan = Some(start::plan(&request, &route));
-    let work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
+    let mut work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
+    let reads_kept =
+        inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !home.kept.is_empty();
+    if let Some(pass) = work.pass.as_mut().filter(|_| reads_kept) {
+        pass.keep = kept::area(home, target).map(|area| Keep { area, roots: home.kept.clone() });
+    }
     Err(start::assign(state, &route, work))
 }
 
@@ -134,7 +156,7 @@ fn repair_route(
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let others = homes.filter(|other| *other != home && other.state != HomeState::Removing);
     let mut sources: Vec<Source> = others.filter_map(|other| route::home_source(other, inputs.storages)).collect();
-    sources.extend(route::sources(dataset, inputs.storages).into_iter().filter(|source| source.root.is_none()));
+    sources.extend(route::own_sources(dataset, inputs.storages));
     if let Ok(uri) = Uri::parse(&home.uri) {
         route::prefer_objects(&mut sources, &uri);
     }
@@ -173,6 +195,13 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
             && matches!(home.state, HomeState::Ready | HomeState::Damaged)
     };
     if let Some(home) = state.known.homes.iter_mut().find(is_checked) {
+        let checked = report.result.iter().flat_map(|result| &result.inventory).flat_map(|it| &it.versions);
+        for (root, missing) in checked.filter(|(root, _)| home.kept.contains(root)) {
+            match missing {
+                Some(path) => home.keeping.damaged.insert(root.clone(), path.clone()),
+                None => home.keeping.damaged.remove(root),
+            };
+        }
         match (copy.result, work.verify) {
             (CheckResult::Intact, MigrateVerify::ReadBack) => {
                 (home.state, home.verified_time) = (HomeState::Ready, state.inputs.now)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
+use crate::chosen_version::Chosen;
 use crate::dataset_controller::derive_size_texts;
 use crate::dependency::DependencyState;
 use crate::desired::{MigrateWork, ServeWork, Task};
@@ -15,7 +16,7 @@ use crate::kinds::{
 };
 use crate::report::{MigrateReport, Problem, Version};
 use crate::versions::{self, Found};
-use crate::{copies, route};
+use crate::{copies, kept, route};
 
 /// The inputs for reconciling a migration.
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +75,8 @@ pub(super) struct State<'a> {
     pub(super) status: DataMigrateStatus,
     /// The dataset's.
     pub(super) known: DatasetStatus,
+    /// The version that a pass which begins in this step copies, in place of what the sources have.
+    pub(super) chosen: Option<Chosen>,
 }
 
 impl<'a> State<'a> {
@@ -85,11 +88,12 @@ impl<'a> State<'a> {
             |dataset: &&Dataset| inputs.assigned.is_none_or(|(_, work)| work.dataset.uid == dataset.metadata.uid);
         let dataset = inputs.dataset.filter(is_ours);
         let known = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
-        Self { inputs: Inputs { dataset, ..*inputs }, status, known }
+        Self { inputs: Inputs { dataset, ..*inputs }, status, known, chosen: None }
     }
 
-    pub(super) fn into_plan(self, next: Next) -> Plan {
+    pub(super) fn into_plan(mut self, next: Next) -> Plan {
         let assignment = if let Next::Assign(cluster, work) = next { Some((cluster, *work)) } else { None };
+        self.mark_pass(assignment.as_ref().map(|(_, work)| work));
         let before = self.inputs.dataset.and_then(|dataset| dataset.status.as_ref());
         Plan {
             serving: assignment.as_ref().and_then(|(executor, work)| serving(&self.inputs, work, executor)),
@@ -98,6 +102,30 @@ impl<'a> State<'a> {
             remove_finalizer: self.status.operation.phase.is_final(),
             status: self.status,
         }
+    }
+
+    /// Records in the mirror whether this operation is updating it. A tag and the start of a pass thus write the same object, and
+    /// one of them sees the other.
+    fn mark_pass(&mut self, work: Option<&MigrateWork>) {
+        let name = &self.inputs.operation.metadata.name;
+        for home in &mut self.known.homes {
+            home.keeping.pass.take_if(|operation| operation == name);
+        }
+        if let Some(home) = work.filter(|work| work.updates_mirror()).and_then(|work| self.home_of(work)) {
+            home.keeping.pass = Some(name.clone());
+        }
+    }
+
+    /// The bytes and files of what is to be copied.
+    pub(super) fn totals(&self) -> (u64, u64) {
+        self.chosen
+            .as_ref()
+            .map_or((self.known.total_bytes, self.known.files), |it| (it.version.bytes, it.version.files))
+    }
+
+    /// Whether the operation copies a chosen version that is not the current one.
+    pub(super) fn copies_other_version(&self) -> bool {
+        self.status.version.is_some_and(|number| number != self.known.version)
     }
 
     /// The dataset with the edits so far.
@@ -135,6 +163,7 @@ impl<'a> State<'a> {
             mirror: !self.inputs.operation.spec.mode.makes_new_copy(),
             kept: Vec::new(),
             kept_bytes: 0,
+            keeping: Default::default(),
         }
     }
 
@@ -187,7 +216,11 @@ impl<'a> State<'a> {
     /// What a result says about the files that were left out, and about its version if that was taken from a copy.
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
         let (operation, mut text) = (&mut self.status.operation, String::new());
-        if is_from_copy {
+        if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
+            let is_rollback = self.inputs.operation.spec.version.is_empty();
+            text = format!("; this is {}", kept::label(version));
+            text.extend(is_rollback.then_some(", to which the dataset is rolled back"));
+        } else if is_from_copy {
             text.extend(operation.scan.iter().flat_map(|scan| &scan.remark).map(|remark| format!("; {remark}")));
             // A copy lacks what the scan left out.
             if operation.report.as_ref().is_none_or(|report| report.failed == 0) {

@@ -7,7 +7,7 @@
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{follow, location, mirror, start};
+use super::{follow, location, mirror, protection, start};
 use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
 use crate::file_report::Reason;
@@ -193,7 +193,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, foreign: &[String]) -> Next
         "source and mirror are equal ({files} files, root {root:.12}), and the dataset now reads from {}{}; to go back: \
          fluvial cutover {} --undo",
         work.target.uri,
-        state.remarks(false),
+        state.remarks(false) + &protection::warning(state, work),
         dataset.metadata.name
     );
     state.finish(OperationPhase::Complete, "CutOver", &message)

@@ -12,8 +12,8 @@ use crate::display::human_bytes;
 use crate::kinds::datamigrate::{CheckResult, MigratePlan};
 use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Progress};
 use crate::report::{MigratePhase, MigrateReport, Problem};
-use crate::route;
 use crate::transfer::Changes;
+use crate::{kept, route};
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
@@ -22,13 +22,13 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.fail("StorageNotFound", "the operation names no Storage");
     };
     let imported = external::source(inputs.operation);
-    let is_whole = |home: &&Home| {
-        matches!(home.state, HomeState::Ready | HomeState::Damaged) && state.known.root.as_ref() == Some(&home.root)
-    };
+    let root = state.chosen.as_ref().map(|chosen| &chosen.version.root).or(state.known.root.as_ref());
+    let is_whole =
+        |home: &&Home| matches!(home.state, HomeState::Ready | HomeState::Damaged) && root == Some(&home.root);
     let copies: Vec<Home> = state.known.homes.iter().filter(is_whole).cloned().collect();
-    if imported.is_none() && state.status.copies.is_empty() {
+    if imported.is_none() && state.chosen.is_none() && state.status.copies.is_empty() {
         // Without a copy of the current version, the pass reads the sources as they are.
-        let scan = if copies.is_empty() {
+        let scan = if copies.is_empty() && !kept::has_current_copy(&state.known) {
             rescan::running_scan(dataset, inputs.clusters, inputs.now)
         } else {
             rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
@@ -37,9 +37,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             return state.wait(why);
         }
     }
-    if let Some(home) =
-        copies.iter().find(|home| home.is_in(target) && !home.mirror && !state.known.has_unreadable_files())
-    {
+    let may_lack_files = state.chosen.is_none() && state.known.has_unreadable_files();
+    if let Some(home) = copies.iter().find(|home| home.is_in(target) && !home.mirror && !may_lack_files) {
         return already_there(state, dataset, home);
     }
     let uri = match location::target_uri(inputs.operation, dataset, target) {
@@ -51,7 +50,11 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     let is_continued = state.known.homes.iter().any(|home| home.is_in(target) && home.uri == uri.to_string());
     let task = if is_continued { Task::Continue } else { Task::Create };
-    let mut sources = imported.map_or_else(|| route::sources_to_copy(dataset, inputs.storages), |source| vec![source]);
+    let mut sources = match (imported, &state.chosen) {
+        (Some(source), _) => vec![source],
+        (None, Some(chosen)) => chosen.sources.clone(),
+        (None, None) => route::sources_to_copy(dataset, inputs.storages),
+    };
     if state.known.is_scanned() {
         route::prefer_objects(&mut sources, &uri);
     }
@@ -154,7 +157,7 @@ fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport)
     let is_source = |home: &&mut Home| work.sources.iter().any(|source| source.uri.to_string() == home.uri);
     if let Some(source) = state.known.homes.iter_mut().find(is_source)
         && (reason, source.state, source.mirror) == (Problem::SOURCE_CHANGED, HomeState::Ready, false)
-        && work.root.is_some()
+        && work.root.as_ref() == Some(&source.root)
     {
         source.state = HomeState::Damaged;
         message += &format!("; the copy in {} is damaged, so the next run reads another", source.storage);
@@ -167,7 +170,12 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     let version = report.version.as_ref().ok_or_else(|| ("Internal", "the agent reported no version".to_owned()))?;
     let (dataset, totals, now) = (dataset_of(state)?, version.totals, state.inputs.now);
     // A source that is a home was read at a known root: the copy must have the same one.
-    if let Some(root) = work.root.as_ref().filter(|root| **root != version.root) {
+    // A chosen version gains its digests by the copy; the agent has compared the rest.
+    let gains_digests = |root: &str| {
+        state.status.version.is_some()
+            && state.known.version_of(root).is_some_and(|it| !it.digested || it.has_root(&version.root))
+    };
+    if let Some(root) = work.root.as_ref().filter(|root| **root != version.root && !gains_digests(root)) {
         return Err(("Corrupt", format!("the copy has root {}, but its source has {root}", version.root)));
     }
     let is_superseded = state.is_superseded(work, report);
@@ -185,7 +193,9 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
         let home = home.clone();
         if is_superseded {
             state.record_version(report, version);
-            message += "; the dataset has a newer version by now, which needs another migration";
+            if state.status.version.is_none() {
+                message += "; the dataset has a newer version by now, which needs another migration";
+            }
         } else {
             state.make_current(work, report, version);
         }
@@ -202,10 +212,16 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     Ok(state.finish(OperationPhase::Complete, "Verified", &message))
 }
 
-/// A Storage holds one version, so an older home there is replaced in either mode. Programs rely on a mirror's path.
+/// A Storage holds one version, so an older home there is replaced in either mode. Programs rely on a mirror's path. A
+/// copy of an earlier version replaces only copies of the same.
 fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &Home, new: &Home) -> bool {
     let is_chosen = state.inputs.operation.spec.mode == MigrateMode::Move || old.storage == new.storage;
-    is_chosen && old.uri != new.uri && old.state != HomeState::Removing && !old.mirror && !holds_source(old, dataset)
+    is_chosen
+        && (old.root == new.root || !state.copies_other_version())
+        && old.uri != new.uri
+        && old.state != HomeState::Removing
+        && !old.mirror
+        && !holds_source(old, dataset)
 }
 
 /// Whether so many files have left the source that it may have been a mistake.
@@ -217,25 +233,28 @@ fn has_shrunk(state: &State<'_>, old: &Home, new: &Home) -> bool {
 
 /// Retires the homes that `new` replaces. Returns what the result says about the other homes.
 fn retire_others(state: &mut State<'_>, dataset: &Dataset, new: &Home, is_superseded: bool) -> String {
-    let (mut homes, mut text) = (state.known.homes.clone(), String::new());
-    for old in homes.iter_mut().filter(|old| !old.mirror) {
+    let mut text = String::new();
+    // It may itself have been waiting for a successor.
+    state.known.homes.iter_mut().filter(|home| home.id() == new.id()).for_each(|home| home.keeping.replaced_by = None);
+    for old in state.known.homes.clone().iter().filter(|old| !old.mirror) {
         let is_needed = is_superseded && (state.known.is_current(old) || new.files == 0);
-        if is_replaced(state, dataset, old, new) && !is_needed {
-            if has_shrunk(state, old, new) {
-                let (uri, gone) = (&old.uri, old.files - new.files);
-                text += &format!(
-                    "; the previous copy at {uri} stays, because it has {gone} files more; --max-delete {gone} removes it"
-                );
-                continue;
-            }
-            old.state = HomeState::Removing;
+        let (uri, leaves) = (&old.uri, is_replaced(state, dataset, old, new) && !is_needed);
+        if leaves && has_shrunk(state, old, new) {
+            let gone = old.files - new.files;
+            text += &format!(
+                "; the previous copy at {uri} stays, because it has {gone} files more; --max-delete {gone} removes it"
+            );
+            continue;
         }
-        if old.state == HomeState::Removing {
-            text += &format!("; the previous copy at {} is being removed", old.uri);
-        } else if old.root != new.root && !is_superseded {
-            text += &format!("; an older version stays in Storage {} at {}", old.storage, old.uri);
+        let waiting = if leaves { kept::retire(&mut state.known, old, new) } else { Vec::new() };
+        if !waiting.is_empty() {
+            let versions = kept::describe(&state.known, &waiting);
+            text += &format!("; the previous copy at {uri} stays until Storage {} has {versions}", new.storage);
+        } else if leaves || old.state == HomeState::Removing {
+            text += &format!("; the previous copy at {uri} is being removed");
+        } else if old.root != new.root && !is_superseded && !state.copies_other_version() {
+            text += &format!("; an older version stays in Storage {} at {uri}", old.storage);
         }
     }
-    state.known.homes = homes;
     text
 }

@@ -2,8 +2,8 @@
 
 use super::context::State;
 use crate::kinds::{DataMigrate, Dataset, Home, HomeState, Storage};
-use crate::route;
 use crate::uri::Uri;
+use crate::{kept, route};
 
 /// The location that an operation writes to. A new copy in a Storage gets a name of its own, so that a partial one is never
 /// mistaken for a home, unless it continues an incomplete one. An external location is used as given.
@@ -65,7 +65,9 @@ pub(super) fn overlap(state: &State<'_>, dataset: &Dataset, storage: &Storage, u
     let is_mirror = !state.inputs.operation.spec.mode.makes_new_copy();
     let is_itself = |home: &Home| home.uri == uri.to_string() && home.is_in(storage) && home.mirror == is_mirror;
     let source_cluster = state.known.source_cluster.as_deref().unwrap_or_default();
-    let what = if let Some(source) = route::mount_endpoints(dataset)
+    let what = if uri.path().split('/').any(|name| name == kept::DIRECTORY) {
+        "the files that are kept for earlier versions".to_owned()
+    } else if let Some(source) = route::mount_endpoints(dataset)
         .iter()
         .find(|source| is_mirror && overlaps(&source.uri, source.server(), source_cluster))
     {

@@ -5,9 +5,9 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use super::context::{Next, State, failure, set_version};
 use super::running::interrupt_mirror;
 use super::start::{self, Request, TOO_MANY_DELETIONS};
-use super::{follow, location};
+use super::{follow, location, protection};
 use crate::dataset_controller::rescan;
-use crate::desired::{MigrateWork, Task};
+use crate::desired::{Endpoint, MigrateWork, Task};
 use crate::kinds::operation::RequestedScan;
 use crate::kinds::{Dataset, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::report::{MigratePhase, MigrateReport, Problem};
@@ -48,18 +48,25 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Some(HomeState::Damaged) => MigrateVerify::ReadBack,
         _ => spec.verify,
     };
+    if let Some(task) = home.as_ref().and_then(|home| home.keeping.maintenance.as_ref()) {
+        return state
+            .wait(format!("waiting until {} has removed the files that no version needs any more", task.cluster));
+    }
     let sources = match sources(state, dataset, target, &uri) {
         Ok(sources) => sources,
         Err(why) => return state.wait(why),
     };
     let previous_root = home.as_ref().map(|home| home.root.clone()).filter(|root| !root.is_empty());
     let task = Task::Mirror { previous_root, max_delete: spec.max_delete };
-    let next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
-    // From now on the catalog knows whose the files at this path are.
-    if let (Next::Assign(_, work), None) = (&next, home)
+    let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
+    if let Next::Assign(_, work) = &mut next
         && !work.is_dry_run()
     {
-        state.known.homes.push(state.new_home(target, work));
+        if home.is_none() {
+            // From now on the catalog knows whose the files at this path are.
+            state.known.homes.push(state.new_home(target, work));
+        }
+        protection::begin(state, work);
     }
     next
 }
@@ -79,6 +86,13 @@ fn may_read_copies(state: &State<'_>) -> bool {
 
 /// What the pass reads: the sources, or a copy if they are gone or out of reach. The error says why it waits.
 fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri) -> Result<Vec<Source>, String> {
+    if let Some(chosen) = &state.chosen {
+        // A mirror that should have the version already cannot supply what it lacks of it.
+        let is_itself = |it: &Endpoint| it.uri == *uri && it.version.as_ref().is_none_or(|version| version.is_present);
+        let mut sources = chosen.sources.clone();
+        sources.sort_by_key(|source| source.endpoints.iter().any(is_itself));
+        return Ok(sources);
+    }
     let (inputs, (own, copies)) = (state.inputs, candidates(state, dataset, uri));
     if let Some(why) = state.status.passes.source_problem.as_deref() {
         let remark = Some(rescan::version_remark(&state.known, Some(why)));
@@ -113,7 +127,10 @@ pub(super) fn ended(
     let (is_complete, remarks) = (report.phase == MigratePhase::Done, state.record_result(work, report));
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let done = start::describe(&result.changes);
-    let expects_files = spec.max_delete.is_none() && state.inputs.dataset.is_some_and(rescan::expects_files);
+    let expects_files = spec.max_delete.is_none()
+        && state.status.version.is_none()
+        && state.inputs.dataset.is_some_and(rescan::expects_files);
+    protection::ended(state, work, report);
     let Some(home) = state.home_of(work) else {
         return Err(("StorageNotFound".to_owned(), "the dataset or the Storage was deleted meanwhile".to_owned()));
     };
@@ -127,10 +144,8 @@ pub(super) fn ended(
             state.status.root = Some(version.root.clone());
             if state.is_superseded(work, report) {
                 state.record_version(report, version);
-                return Ok(format!(
-                    "{} is synced: {done}{remarks}; the source has changed again since",
-                    work.target.uri
-                ));
+                let since = if state.status.version.is_none() { "; the source has changed again since" } else { "" };
+                return Ok(format!("{} is synced: {done}{remarks}{since}", work.target.uri));
             }
             state.make_current(work, report, version);
             return Ok(format!("{} is up to date: {done}{remarks}", work.target.uri));

@@ -11,7 +11,7 @@ use crate::report::MigrateReport;
 use crate::route::{self, NoRoute, Route, Source};
 use crate::transfer::{Changes, DEFAULT_STREAMS};
 use crate::uri::Uri;
-use crate::{bandwidth, features};
+use crate::{bandwidth, chosen_version, features};
 
 /// The reason when a pass would remove more than it may.
 pub(super) const TOO_MANY_DELETIONS: &str = "TooManyDeletions";
@@ -44,6 +44,9 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         }
         Err(none) => return state.fail("NoRoute", &none.reasons.join("; ")),
     };
+    if let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters).filter(|_| state.chosen.is_some()) {
+        return state.wait(why);
+    }
     if let Some(message) = lacks_room(state, request) {
         return follow::end_pass(state, OperationPhase::Failed, "NoSpace", &message);
     }
@@ -54,7 +57,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         Some(changes) => (changes.bytes + changes.compared_bytes, changes.added + changes.changed),
         // The size of an external source is unknown until it is read.
         None if external::source(inputs.operation).is_some() => (0, 0),
-        None => (state.known.total_bytes, state.known.files),
+        None => state.totals(),
     };
     let plan = priced_plan(state, request, &route, bytes, files);
     let price = bandwidth::forecast(inputs.links, inputs.clusters, &plan.from_cluster, &plan.to_cluster, 1).cost;
@@ -158,7 +161,7 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
     let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string());
     let used =
         target.status.as_ref().map_or(0, |status| status.used_bytes).saturating_sub(own.map_or(0, |home| home.bytes));
-    let (available, needed) = (target.spec.capacity_bytes?.saturating_sub(used), state.known.total_bytes);
+    let (available, needed) = (target.spec.capacity_bytes?.saturating_sub(used), state.totals().0);
     (available < needed).then(|| {
         format!("Storage {} has room for {available} bytes, but the dataset has {needed}", target.metadata.name)
     })
@@ -172,6 +175,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         dry_run: false,
         max_bytes: None,
         assigned: state.inputs.now,
+        keep: None,
     };
     MigrateWork {
         dataset: DatasetKey {

@@ -307,6 +307,7 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
             mirror: false,
             kept: Vec::new(),
             kept_bytes: 0,
+            keeping: Default::default(),
         };
         world.dataset.status.as_mut().unwrap().homes.push(other);
         let (cluster, work) = world.started();
@@ -470,6 +471,7 @@ fn home(storage: &str, root: &str) -> Home {
         mirror: false,
         kept: Vec::new(),
         kept_bytes: 0,
+        keeping: Default::default(),
     }
 }
 

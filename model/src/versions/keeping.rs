@@ -1,7 +1,11 @@
 //! ③ Whether the bytes of a tagged version outlast changes of its sources.
 
-use crate::kinds::Dataset;
+use std::collections::BTreeSet;
+
+use super::record::at_sources;
 use crate::kinds::dataset::history::Version;
+use crate::kinds::{Dataset, Home, HomeState};
+use crate::uri::contains;
 
 /// What a tag can promise.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,12 +18,69 @@ pub enum Keeping {
     NotKept(String),
 }
 
+/// What becomes of a version if it is tagged.
 #[must_use]
 pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
-    let homes = dataset.status.iter().flat_map(|status| &status.homes);
-    let storages: Vec<_> = homes.filter(|home| home.holds(&version.root)).map(|home| home.storage.clone()).collect();
-    if storages.is_empty() {
-        return Keeping::NotKept("no Storage has a copy of it".to_owned());
+    const NO_COPY: &str = "no Storage has a copy of it";
+    let Some(status) = &dataset.status else { return Keeping::NotKept(NO_COPY.to_owned()) };
+    let (mut storages, mut pending, mut obstacle) = (BTreeSet::new(), None, None);
+    for answer in status.homes.iter().filter_map(|home| keeping_in(dataset, home, version)) {
+        match answer {
+            Keeping::Kept(names) => storages.extend(names),
+            Keeping::Pending(_) => pending = Some(answer),
+            Keeping::NotKept(_) => obstacle = Some(answer),
+        }
     }
-    Keeping::Kept(storages)
+    if !storages.is_empty() {
+        return Keeping::Kept(storages.into_iter().collect());
+    }
+    let is_at_sources = at_sources(status).is_some_and(|it| it.number == version.number);
+    pending.or(obstacle).unwrap_or_else(|| match status.operation_ref.values().next() {
+        Some(names) if is_at_sources => {
+            Keeping::Pending(format!("{NO_COPY} yet; it is kept if {names} copies it before the source changes"))
+        }
+        None if is_at_sources => Keeping::NotKept(format!(
+            "{NO_COPY}: run `fluvial sync {} --to STORAGE` before the source changes",
+            argument(dataset, version)
+        )),
+        _ => Keeping::NotKept(format!("{NO_COPY}, and the source has changed since: only a backup can bring it back")),
+    })
+}
+
+/// [`keeping`] for one home; `None` if it has nothing of the version.
+pub(crate) fn keeping_in(dataset: &Dataset, home: &Home, version: &Version) -> Option<Keeping> {
+    let (root, storage) = (&version.root, &home.storage);
+    if home.state == HomeState::Removing || !(home.root == *root || home.kept.contains(root)) {
+        return None;
+    }
+    let elsewhere = || format!("run `fluvial migrate {} --to STORAGE` before it changes", argument(dataset, version));
+    Some(Keeping::NotKept(if let Some(path) = home.keeping.damaged.get(root) {
+        format!(
+            "the copy in {storage} lacks files of it, such as {path:?}: only another copy or a backup can bring them back"
+        )
+    } else if home.state == HomeState::Damaged {
+        format!("the copy in {storage} is damaged: repair it with `fluvial verify --repair`")
+    } else if dataset.sources().iter().any(|source| contains(&home.uri, &source.mount_point)) {
+        format!("the copy in {storage} is the dataset's source, whose writers set nothing aside: {}", elsewhere())
+    } else if home.keeping.fills_storage {
+        format!(
+            "the mirror takes up all of Storage {storage}, which leaves no place for earlier files: {}",
+            elsewhere()
+        )
+    } else if home.kept.contains(root) || (home.state == HomeState::Ready && home.keeping.pass.is_none()) {
+        return Some(Keeping::Kept(vec![storage.clone()]));
+    } else if let Some(operation) = &home.keeping.pass {
+        return Some(Keeping::Pending(format!(
+            "{operation} is updating the mirror in {storage}; the end of its pass shows whether it had replaced any file yet"
+        )));
+    } else {
+        format!("an unfinished sync has changed the mirror in {storage}: the next sync keeps what is left of it")
+    }))
+}
+
+/// The version as a command names it.
+fn argument(dataset: &Dataset, version: &Version) -> String {
+    let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
+    let namespace = if namespace == "default" { String::new() } else { format!(" -n {namespace}") };
+    format!("{name}@{}{namespace}", version.number)
 }

@@ -42,6 +42,7 @@ pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
         },
         filter: Default::default(),
         is_home: false,
+        version: None,
     };
     Work::Cache(CacheWork {
         dataset: DatasetKey { namespace: cluster.to_owned(), name: format!("d{dataset}"), uid: "u".into() },

@@ -1,8 +1,11 @@
 //! ⑧ A dataset's copies in Storages, and the cutover that makes one of them its source.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::kinds::source::Mount;
 use crate::kinds::storage::Storage;
@@ -55,19 +58,41 @@ pub struct Home {
     /// Whether it is updated in place, and may share its directory with other files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirror: bool,
-    /// The roots of other versions that can be read from it, together with the files that were set aside.
+    /// The roots of the versions that it keeps, which are read from it together with the files that were set aside.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
     /// The size of those files.
     #[serde(default)]
     pub kept_bytes: u64,
+    #[serde(default, skip_serializing_if = "KeepStatus::is_default")]
+    pub keeping: KeepStatus,
 }
 
 impl Home {
     /// Whether the version with this root can be read from it.
     #[must_use]
     pub fn holds(&self, root: &str) -> bool {
+        // An unfinished pass has set aside whatever it has replaced.
+        let is_sound = matches!(self.state, HomeState::Ready | HomeState::Incomplete);
+        self.is_ready_with(root) || (is_sound && self.kept.iter().any(|kept| kept == root))
+    }
+
+    /// [`Self::holds`], and no file of it is known to be lost.
+    #[must_use]
+    pub fn holds_whole(&self, root: &str) -> bool {
+        self.holds(root) && !self.keeping.damaged.contains_key(root)
+    }
+
+    /// Whether its own files are this version.
+    #[must_use]
+    pub fn is_ready_with(&self, root: &str) -> bool {
         self.state == HomeState::Ready && self.root == root
+    }
+
+    /// `STORAGE=URI`, which tells a dataset's homes apart.
+    #[must_use]
+    pub fn id(&self) -> String {
+        format!("{}={}", self.storage, self.uri)
     }
 
     /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
@@ -78,6 +103,57 @@ impl Home {
             && self.cluster == storage.spec.cluster
             && crate::uri::contains(&storage.spec.uri, &self.uri)
     }
+}
+
+/// The work on the versions that a home keeps.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KeepStatus {
+    /// The roots for which files may have been set aside.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub written_for: Vec<String>,
+    /// The kept roots that lack files, each with the path of one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub damaged: BTreeMap<String, String>,
+    /// The mirror is the whole Storage, so nothing can be set aside.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fills_storage: bool,
+    /// The DataMigrate whose pass is updating the mirror.
+    pub pass: Option<String>,
+    /// The home, as `STORAGE=URI`, that is to take over its kept versions. It is removed afterwards.
+    pub replaced_by: Option<String>,
+    pub maintenance: Option<Maintenance>,
+    pub failure: Option<MaintenanceFailure>,
+}
+
+impl KeepStatus {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// An agent is removing or adding files that are set aside. Passes wait for it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Maintenance {
+    /// Never used again, so that an old report counts for nothing.
+    pub id: String,
+    pub cluster: String,
+    /// The versions whose files stay.
+    pub roots: Vec<String>,
+    /// The home, as `STORAGE=URI`, from which the versions in `imports` are taken over.
+    pub from: String,
+    pub imports: Vec<String>,
+}
+
+/// Why the last maintenance failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MaintenanceFailure {
+    /// A hash of its circumstances. It is not repeated while they last.
+    pub attempt: String,
+    pub message: String,
 }
 
 /// A mirror that has become the dataset's source.

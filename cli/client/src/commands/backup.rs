@@ -4,16 +4,19 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_api::kinds::dataset::history::split_reference;
 use fluvial_api::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
 use fluvial_api::resource::Resource;
 use kube::Client;
 
-use super::operation;
+use super::{migrate, operation};
 use crate::client;
 use crate::kinds::in_path;
 
 #[derive(Debug, Args)]
 pub struct Backup {
+    /// The dataset, or NAME@REF for one of its versions.
+    #[arg(value_parser = migrate::dataset_or_version)]
     dataset: String,
     /// The BackupRepository.
     #[arg(long)]
@@ -71,8 +74,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
     let client = client::connect(kubeconfig).await?;
     let Backup { dataset, repository, check, dry_run, schedule, start } = arguments;
     let (policy, schedule, trigger) = schedule.fields();
+    let (dataset, version) = split_reference(&dataset);
     let spec = DataBackupSpec {
-        dataset: dataset.clone(),
+        dataset: dataset.to_owned(),
+        version: version.unwrap_or_default().to_owned(),
         repository,
         check,
         priority: start.priority,
@@ -84,7 +89,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
     };
     let start = operation::StartArgs { wait: start.wait || dry_run, ..start };
     let operation = DataBackup::new(start.namespace.of(&client), "", spec);
-    create(&client, operation, &dataset, &start).await
+    create(&client, operation, dataset, &start).await
 }
 
 pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> Result<()> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
+use fluvial_api::kinds::dataset::history::{reference_problem, split_reference};
 use fluvial_api::kinds::{
     DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationPhase,
     OperationStatus, StorageRef,
@@ -62,6 +63,8 @@ impl From<Verify> for MigrateVerify {
 
 #[derive(Debug, Args)]
 pub struct Arguments {
+    /// The dataset, or NAME@REF for one of its versions.
+    #[arg(value_parser = dataset_or_version)]
     dataset: String,
     /// The target Storage.
     #[arg(long, value_name = "STORAGE")]
@@ -118,11 +121,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     start(kubeconfig, spec, &arguments.schedule, &arguments.start).await
 }
 
-/// The spec of a DataMigrate with the default settings.
+/// Checks `NAME` or `NAME@REF`. In a spec, the empty reference of `NAME@` would mean the newest data.
+pub(super) fn dataset_or_version(text: &str) -> Result<String, String> {
+    match split_reference(text).1.and_then(reference_problem) {
+        Some(problem) => Err(format!("the version after @ {problem}")),
+        None => Ok(text.to_owned()),
+    }
+}
+
+/// The spec of a DataMigrate of `NAME` or `NAME@REF` with the default settings.
 pub(crate) fn spec(dataset: &str, storage: Option<&str>, path: Option<&str>, mode: MigrateMode) -> DataMigrateSpec {
     let path =
         path.map_or("", |path| if matches!(path, "" | "." | "./") { "/" } else { path.trim_start_matches("./") });
+    let (dataset, version) = split_reference(dataset);
     DataMigrateSpec {
+        version: version.unwrap_or_default().to_owned(),
         from: DataEnd {
             dataset: Some(DatasetRef { name: dataset.to_owned(), ..DatasetRef::default() }),
             ..DataEnd::default()

@@ -15,6 +15,8 @@ use crate::args::duration;
 
 #[derive(Debug, Args)]
 pub struct Sync {
+    /// The dataset, or NAME@REF for one of its versions.
+    #[arg(value_parser = migrate::dataset_or_version)]
     dataset: String,
     /// The target Storage.
     #[arg(long, value_name = "STORAGE")]

@@ -328,6 +328,7 @@ mod tests {
             secrets: [("secret_access_key".to_owned(), reference)].into(),
             filter: Default::default(),
             is_home: false,
+            version: None,
         };
         let work = Work::Cache(CacheWork {
             dataset: DatasetKey { namespace: "n".into(), name: "d".into(), uid: "u".into() },

@@ -292,6 +292,7 @@ fn without_progress(report: &Report) -> Report {
         | Report::Serve(_)
         | Report::Repository(_)
         | Report::Process(_)
+        | Report::Keep(_)
         | Report::Leave(_) => report.clone(),
     }
 }

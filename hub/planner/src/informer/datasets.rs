@@ -112,7 +112,11 @@ impl Datasets {
         let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
         let homes: Box<[Home]> = homes
-            .map(|home| Home { storage: self.storage(&home.storage), uri: home.uri.as_str().into(), bytes: home.bytes })
+            .map(|home| Home {
+                storage: self.storage(&home.storage),
+                uri: home.uri.as_str().into(),
+                bytes: home.bytes + home.kept_bytes,
+            })
             .collect();
         let due = rescan::due(dataset);
         let old = self.known.remove_entry(&name);
@@ -244,6 +248,7 @@ mod tests {
             mirror: false,
             kept: Vec::new(),
             kept_bytes: 0,
+            keeping: Default::default(),
         };
         let homes = homes.iter().map(home).collect();
         dataset.status = Some(DatasetStatus { root: Some("r".into()), homes, ..DatasetStatus::default() });

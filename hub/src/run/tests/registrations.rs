@@ -148,6 +148,7 @@ async fn dataset_with_homes_survives_deregistration() {
         mirror: false,
         kept: Vec::new(),
         kept_bytes: 0,
+        keeping: Default::default(),
     };
     migrated.status = Some(DatasetStatus { homes: vec![home], ..DatasetStatus::default() });
     hub.put(&migrated.key(), serde_json::to_vec(&migrated).unwrap()).await;

@@ -13,7 +13,7 @@ use fluvial_model::transfer;
 use fluvial_transfer::backend::limited::{Limit, Limited};
 use fluvial_transfer::copy::{Mode, abort_uploads, copy_between, discard, discard_from_shared, forget};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Progress, TransferError, Verify};
+use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Location, Progress, TransferError, Verify};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +44,9 @@ fn check_overlap(work: &MigrateWork) -> Result<(), WorkError> {
     let target = Path::new(work.target.uri.path());
     let overlaps = |source: &&Endpoint| {
         let path = Path::new(source.uri.path());
-        source.uri.is_folder() && (locate::is_below(path, target) || locate::is_below(target, path))
+        // A mirror may go back to a version that it keeps.
+        let is_itself = source.is_home && source.uri == work.target.uri;
+        !is_itself && source.uri.is_folder() && (locate::is_below(path, target) || locate::is_below(target, path))
     };
     let is_here = work.relay.is_none() && work.target.uri.is_folder();
     let Some(source) = work.sources.iter().filter(|_| is_here).find(overlaps) else { return Ok(()) };
@@ -83,6 +85,7 @@ impl WorkContext {
             }
             Task::Check => Mode::Check,
         };
+        job.keep = self.kept_by(work, &job.target).await?;
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
         if let Some(pass) = &work.pass {
@@ -278,6 +281,10 @@ impl WorkContext {
             None => fluvial_transfer::remove_tree(&target)
                 .await
                 .and_then(|()| self.journal.forget_copies_at(&target.redacted())),
+        };
+        let removed = match (removed, &work.area) {
+            (Ok(()), Some(area)) => fluvial_transfer::remove_tree(&Location { uri: area.to_string(), ..target }).await,
+            (removed, _) => removed,
         };
         // Retry every error, since the copy must eventually be removed; the dataset shows the problem meanwhile.
         removed.map_err(|error| match WorkError::from(error) {

@@ -61,7 +61,7 @@ impl WorkContext {
         target: &Endpoint,
         secrets: &mut Secrets,
     ) -> Result<(), WorkError> {
-        let work = Work::Remove(RemoveWork { mirror_root: None, dataset, target: target.clone() });
+        let work = Work::Remove(RemoveWork { mirror_root: None, area: None, dataset, target: target.clone() });
         self.admit_request(&work, secrets).await
     }
 

@@ -7,6 +7,7 @@ use fluvial_model::report::{Problem, Report, ServeReport};
 use fluvial_model::uri::{ENGINE_URI, Uri};
 use fluvial_transfer::backend::StorageBackend;
 use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::kept::KeptVersion;
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Location, SourceMount};
 
@@ -15,7 +16,7 @@ use super::context::WorkContext;
 use crate::engines::EngineBackend;
 use crate::ledger::Secrets;
 use crate::relay::{ExportedBackend, RelayBackend};
-use crate::{listener, locate};
+use crate::{blocks, listener, locate};
 
 impl WorkContext {
     /// Sources of a dataset, opened; nothing is contacted yet.
@@ -24,30 +25,44 @@ impl WorkContext {
         dataset: &DatasetKey,
         mounts: &[SourceMount],
     ) -> Result<Vec<OpenMount>, WorkError> {
-        let open = |mount: &SourceMount| {
-            let share = || self.env.share.clone();
-            let is_engine = mount.location.uri == ENGINE_URI;
-            if is_engine && self.env.caches {
-                let engine = EngineBackend { engines: self.env.engines.clone(), uid: dataset.uid.clone() };
-                return Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(engine)) });
-            }
-            let backend = match Uri::parse(&mount.location.uri) {
-                _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
-                Ok(uri) if uri.is_claim() => {
-                    ExportedBackend::claim(share(), &dataset.namespace, &uri).selecting(&mount.location)?
-                }
-                Ok(uri) if uri.is_folder() && !self.env.caches => {
-                    ExportedBackend::folder(share(), &uri).selecting(&mount.location)?
-                }
-                _ => {
-                    let mut mount = mount.clone();
-                    mount.location.selection.link_boundary.clone_from(&self.env.folder);
-                    return Ok(mount.open()?);
-                }
-            };
-            Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(backend)) })
+        let open = |mount: &SourceMount| match self.open_kept(dataset, mount)? {
+            Some(version) => Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(version)) }),
+            None => self.open_files(dataset, mount),
         };
         mounts.iter().map(open).collect()
+    }
+
+    /// The version that a home is to show, if the mount names one.
+    pub(super) fn open_kept(&self, dataset: &DatasetKey, home: &SourceMount) -> Result<Option<KeptVersion>, WorkError> {
+        let Some((root, uri)) = home.location.selection.version.clone() else { return Ok(None) };
+        let area = SourceMount { path: home.path.clone(), location: Location { uri, ..home.location.clone() } };
+        let (copy, area) = (self.open_files(dataset, home)?.backend, self.open_files(dataset, &area)?.backend);
+        let fetcher = blocks::Fetcher(self.link.clone(), self.blocks.clone());
+        Ok(Some(KeptVersion::new(root, copy, area, self.blocks.clone(), fetcher)))
+    }
+
+    fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
+        let share = || self.env.share.clone();
+        let is_engine = mount.location.uri == ENGINE_URI;
+        if is_engine && self.env.caches {
+            let engine = EngineBackend { engines: self.env.engines.clone(), uid: dataset.uid.clone() };
+            return Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(engine)) });
+        }
+        let backend = match Uri::parse(&mount.location.uri) {
+            _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
+            Ok(uri) if uri.is_claim() => {
+                ExportedBackend::claim(share(), &dataset.namespace, &uri).selecting(&mount.location)?
+            }
+            Ok(uri) if uri.is_folder() && !self.env.caches => {
+                ExportedBackend::folder(share(), &uri).selecting(&mount.location)?
+            }
+            _ => {
+                let mut mount = mount.clone();
+                mount.location.selection.link_boundary.clone_from(&self.env.folder);
+                return Ok(mount.open()?);
+            }
+        };
+        Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(backend)) })
     }
 
     /// Serves sources to another agent until cancelled.

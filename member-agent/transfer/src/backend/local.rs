@@ -122,6 +122,18 @@ impl LocalBackend {
         .await
     }
 
+    /// Makes `path` another name of a file of `from`. Returns whether that was possible.
+    pub(crate) async fn hard_link(
+        &self,
+        path: &RelativePath,
+        from: &Self,
+        file: &Found,
+    ) -> Result<bool, TransferError> {
+        let (origin, file, new) = (from.inner.root.clone(), file.clone(), path.clone());
+        self.run("link", path, move |inner, _| directory::hard_link(&origin, &file.path, &file.tag, &inner.root, &new))
+            .await
+    }
+
     /// Sends every entry except temporary files, which it returns.
     async fn list_visible(&self, visible: mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
         let (inner, (found, mut all)) = (self.inner.clone(), mpsc::channel::<Found>(LISTING_QUEUE));

@@ -16,6 +16,7 @@ use super::reuse::Candidates;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Found, Tag, Written};
+use crate::kept::Method;
 use crate::listing::Listed;
 
 /// Attempts at a file that keeps changing. One of a single part is cheap to read again.
@@ -202,6 +203,7 @@ impl Shared {
         if self.reuse(row, &file, attributes, candidates, true).await? {
             return Ok(Outcome::Reused);
         }
+        self.set_aside(&row.path, file.digest, Method::Link).await?;
         self.meter.copied(file.size);
         let Written { tag, checked } = self.target.put_checked(&row.path, &file, attributes, data).await?;
         if !self.trusts(checked) && !self.reads_back(&row.path, &tag, &file).await? {
@@ -216,6 +218,7 @@ impl Shared {
 
     async fn link(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
         let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
+        self.set_aside(&row.path, None, Method::Link).await?;
         let Written { tag, checked } = self.target.make_symlink_checked(&row.path, target).await?;
         // Symlinks stored as objects are verified like files. Native symlinks need no check.
         if !self.trusts(checked) && self.target.verify_detail() == Detail::Tags {

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::progress::{Clock, Progress};
 use crate::backend::StorageBackend;
+use crate::kept::{Inventory, Keep};
 use crate::location::{Location, SourceMount};
 use crate::{BlockStore, Journal, TransferError};
 
@@ -68,7 +69,7 @@ pub struct CopyJob {
     pub id: String,
     /// Where the data are.
     pub sources: Vec<SourceMount>,
-    /// The manifest that the sources must have, when they are a home. Its blocks are in the block store.
+    /// The manifest that the sources must have, if a certain version is copied. Its blocks are in the block store.
     pub source_root: Option<Root>,
     /// The directory or prefix of the new copy.
     pub target: Location,
@@ -94,6 +95,8 @@ pub struct CopyJob {
     pub dry_run: bool,
     /// Stop before the first byte if the plan reads more from the sources.
     pub max_bytes: Option<u64>,
+    /// The versions that a mirror must not lose, or that a check reads too.
+    pub keep: Option<Keep>,
 }
 
 impl CopyJob {
@@ -115,6 +118,7 @@ impl CopyJob {
             reports_failures: false,
             dry_run: false,
             max_bytes: None,
+            keep: None,
         }
     }
 
@@ -222,6 +226,9 @@ pub struct CopyReport {
     /// The first few paths of other people's files and directories at the target.
     #[serde(default)]
     pub foreign: Vec<String>,
+    /// What is left of [`CopyJob::keep`], after a check or a pass that has changed anything.
+    #[serde(default)]
+    pub inventory: Option<Inventory>,
 }
 
 impl CopyReport {

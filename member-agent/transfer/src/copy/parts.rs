@@ -10,6 +10,7 @@ use crate::TransferError;
 use crate::backend::{Attributes, Tag, Written};
 use crate::digest::{merge, part_value};
 use crate::journal::{Done, DonePart, Upload};
+use crate::kept::Method;
 use crate::listing::Listed;
 
 impl Shared {
@@ -66,6 +67,7 @@ impl Shared {
         let Written { tag: target_tag, checked } = match adopt {
             Some(tag) => Written { tag, checked: false },
             None => {
+                self.set_aside(&row.path, Some(digest), Method::Link).await?;
                 let receipts: Vec<_> = parts.iter().map(|part| part.receipt.clone()).collect();
                 let completed = self.target.complete_checked(&row.path, &upload, file, &receipts).await;
                 if completed.as_ref().is_err_and(TransferError::lost_part) {

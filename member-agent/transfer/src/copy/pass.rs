@@ -22,6 +22,8 @@ use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::journal::{Journal, Stage};
+use crate::kept::{Inventory, Keeper};
+use crate::listing::version::lacks_digests;
 use crate::listing::{Listing, OpenMount, built};
 use crate::{Access, Location, TransferError};
 
@@ -51,6 +53,7 @@ pub(super) async fn run(
     let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced);
     let shared = Arc::new(Shared {
         steps: Steps::create(&file("steps"))?,
+        keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
         previous: previous(&job, &ctx.journal)?,
         streams: Arc::new(Semaphore::new(job.streams)),
         memory: Arc::new(Semaphore::new(memory_units as usize)),
@@ -81,7 +84,7 @@ async fn list_source(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) ->
     // A prefix goes away with its last object. Only an explicit limit on deletions takes that for an empty source.
     let may_be_empty = matches!(job.mode, Mode::Mirror { max_delete: Some(_), .. })
         && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
-    let listing = match Listing::of_sources(&file("source"), sources).await {
+    let listing = match Listing::to_read(&file("source"), sources, job.source_root, &ctx.blocks).await {
         Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {
             Listing::create(&file("source"))?
         }
@@ -157,7 +160,8 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
         if !job.is_read_only() {
             directories::restrict(shared).await?;
         }
-        return shared.blocking(move |shared| report(shared, None, changes, None)).await;
+        let report = shared.blocking(move |shared| report(shared, None, changes, None)).await?;
+        return Ok(CopyReport { inventory: inventory(shared, job.source_root).await?, ..report });
     }
 
     shared.meter.phase(Phase::Verifying);
@@ -171,10 +175,19 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
         shared.journal.retain_intents(&shared.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;
         report(shared, Some(manifest), changes, stopped_by)
     };
-    let report = shared.blocking(verify).await?;
+    let mut report = shared.blocking(verify).await?;
+    if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
+        report.inventory = inventory(shared, Some(report.root)).await?;
+    }
     shared.meter.phase(Phase::Finishing);
     commit(shared, &report).await?;
     Ok(report)
+}
+
+/// What is left of the kept versions, given the manifest of the target.
+async fn inventory(shared: &Shared, base: Option<Root>) -> Result<Option<Inventory>, TransferError> {
+    let Some((keeper, base)) = shared.keeper.as_ref().zip(base) else { return Ok(None) };
+    Box::pin(keeper.inventory(&*shared.target, base, shared.job.mode == Mode::Check)).await.map(Some)
 }
 
 /// Carries out the planned writes. Returns whether there were any.
@@ -273,6 +286,7 @@ fn report(
         stopped_by,
         files: shared.listing.store_report(&shared.blocks)?,
         foreign: foreign.into_iter().map(|file| file.path).collect(),
+        inventory: None,
     })
 }
 
@@ -291,7 +305,10 @@ async fn commit(shared: &Arc<Shared>, report: &CopyReport) -> Result<(), Transfe
     if !report.is_complete() {
         return Ok(());
     }
-    if let Some(expected) = job.source_root.filter(|root| *root != report.root && Some(*root) != report.listed_root) {
+    if let Some(expected) = job.source_root.filter(|root| *root != report.root && Some(*root) != report.listed_root)
+// A scan may know some digests. Each was compared when its file was read.
+&& !lacks_digests(expected, &shared.blocks).await?
+    {
         return Err(TransferError::RootMismatch { backend: target.name().to_owned(), expected, found: report.root });
     }
     directories::restrict(shared).await?;

@@ -8,6 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::shared::Shared;
 use crate::TransferError;
+use crate::kept::Method;
 use crate::listing::Listed;
 
 /// Carries out the planned removals: those that are `in_the_way` of writes, or the others.
@@ -60,7 +61,11 @@ async fn remove_one(
         )?;
         return Ok(Some(path));
     }
-    if let Err(error) = shared.target.remove(&path).await {
+    let removal = async {
+        shared.set_aside(&path, None, Method::Link).await?;
+        shared.target.remove(&path).await
+    };
+    if let Err(error) = removal.await {
         shared.steps.keep(&path)?;
         return shared.report_refusal(&path, error).await.map(|()| None);
     }

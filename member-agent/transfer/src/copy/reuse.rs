@@ -15,6 +15,7 @@ use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Tag, Written};
 use crate::journal::DoneFile;
+use crate::kept::Method;
 use crate::listing::{Listed, tag_in};
 
 /// Where the contents of a file may be already.
@@ -212,6 +213,9 @@ impl Shared {
             (None, _) => None,
         };
         let Some(from) = from else { return Ok(false) };
+        if equal.is_none() {
+            self.set_aside(&from.path, None, Method::Copy).await?;
+        }
         let renamed = self.target.rename(&from.path, &from.tag, &row.path, file, attributes).await;
         let Some(written) = optional(renamed)? else { return Ok(false) };
         let is_verified = if holds_memory {

@@ -19,6 +19,7 @@ use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend, Tag};
 use crate::digest::{merge, part_value};
 use crate::journal::{Done, DoneFile, Journal};
+use crate::kept::{Keeper, Method};
 use crate::listing::{Listed, Listing, OpenMount};
 use crate::{Access, BlockStore, TransferError};
 
@@ -66,6 +67,7 @@ pub(super) struct Shared {
     /// What the target had when the pass began.
     pub(super) at_target: Listing,
     pub(super) steps: Steps,
+    pub(super) keeper: Option<Keeper>,
     /// What has been done.
     pub(super) tally: Mutex<Changes>,
 }
@@ -157,6 +159,21 @@ impl Shared {
         self.recorder.record(Done::File(DoneFile { path, entry, source_tag, target_tag })).await?;
         self.meter.file_done();
         Ok(())
+    }
+
+    /// Precedes every call that takes a file from its path at the target. `replacement` is the digest of what comes there.
+    pub(super) async fn set_aside(
+        &self,
+        path: &RelativePath,
+        replacement: Option<Digest>,
+        method: Method,
+    ) -> Result<(), TransferError> {
+        let Some(keeper) = &self.keeper else { return Ok(()) };
+        if !self.at_target.get(path)?.is_some_and(|there| matches!(there.entry, Entry::File(_))) {
+            return Ok(());
+        }
+        let recorded = self.journal.done_file(&self.job.id, path)?.filter(|_| !self.job.rereads());
+        Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
     }
 
     pub(super) fn mismatch(&self, path: &RelativePath) -> TransferError {

@@ -3,14 +3,39 @@
 
 use std::path::Path;
 
-use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
+use fluvial_base::manifest::{Entry, File, RelativePath, Root, walk};
 
-use super::{Listed, Listing, PAGE, Rows, path_at};
-use crate::backend::Tag;
+use super::{Listed, Listing, OpenMount, PAGE, Rows, path_at};
+use crate::backend::local::blocking;
+use crate::backend::{Detail, Tag};
 use crate::error::NAMED_PATHS;
 use crate::{BlockStore, TransferError};
 
+/// Whether any file of a version has no digest.
+pub(crate) async fn lacks_digests(root: Root, blocks: &BlockStore) -> Result<bool, TransferError> {
+    let mut entries = walk(root, blocks.getter()).flatten();
+    blocking(move || Ok(entries.any(|(_, entry)| matches!(entry, Entry::File(File { digest: None, .. }))))).await
+}
+
 impl Listing {
+    /// Lists sources from which all files, or those of a version, are to be read. A version without digests is recognised
+    /// by its times, which a store's listing lacks.
+    ///
+    /// # Errors
+    /// As [`Listing::of`].
+    pub async fn to_read(
+        file: &Path,
+        mounts: &[OpenMount],
+        root: Option<Root>,
+        blocks: &BlockStore,
+    ) -> Result<Self, TransferError> {
+        let is_partial = match root {
+            Some(root) => lacks_digests(root, blocks).await?,
+            None => false,
+        };
+        Self::list(file, mounts, is_partial.then_some(Detail::Full)).await
+    }
+
     /// A new listing in `file` with the entries of a version, and the tags that its files have in this one.
     ///
     /// # Errors
@@ -20,8 +45,9 @@ impl Listing {
         for entry in walk(root, blocks.getter()) {
             let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "list a version", source })?;
             let mut row = Listed { path, entry, tag: Tag(String::new()), mount: 0 };
-            if matches!(row.entry, Entry::File(_)) {
-                let fits = |there: &Listed| matches!(there.entry, Entry::File(file) if file.size == row.size());
+            if let Entry::File(wanted) = row.entry {
+                let has_time = |file: File| wanted.digest.is_some() || file.mtime_ns == wanted.mtime_ns;
+                let fits = |there: &Listed| matches!(there.entry, Entry::File(file) if file.size == wanted.size && has_time(file));
                 match found.seek(&row.path)?.filter(fits) {
                     Some(there) => (row.tag, row.mount) = (there.tag, there.mount),
                     None => row.mount = Listed::NOWHERE,

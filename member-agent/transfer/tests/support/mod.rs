@@ -4,6 +4,7 @@
 pub mod azurite;
 pub mod gcs;
 pub mod hdfs;
+pub mod kept;
 pub mod oss;
 pub mod proxy;
 pub mod recorded;

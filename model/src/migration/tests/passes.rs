@@ -3,8 +3,9 @@
 use super::*;
 use crate::kinds::MigrateVerify;
 use crate::kinds::datamigrate::Follow;
-use crate::report::PassResult;
+use crate::report::{Inventory, PassResult};
 use crate::transfer::Changes;
+use crate::versions::{Keeping, keeping};
 
 /// Plays the planner: stores each step's statuses and assignment.
 struct Run {
@@ -230,4 +231,47 @@ fn a_first_sync_of_an_unmounted_volume_does_not_empty_the_dataset() {
     empty.version.as_mut().unwrap().totals = Totals::default();
     run.step(None);
     assert_eq!((run.step(Some(empty)).0, run.known().files), (OperationPhase::Failed, 2));
+}
+
+/// Tags the version `full`, and returns what becomes of it.
+fn tag(run: &mut Run) -> Keeping {
+    let version = run.known().versions.iter_mut().find(|version| version.root == "full").unwrap();
+    version.tags = vec!["v".into()];
+    let version = version.clone();
+    keeping(&run.world.dataset, &version)
+}
+
+#[test]
+fn a_tag_during_a_pass_is_kept_or_reported() {
+    for (is_noticed, missing) in [(true, None), (true, Some("a".to_owned())), (false, None)] {
+        let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
+        run.step(None);
+        assert_eq!(run.work().keep(), None);
+        assert!(matches!(tag(&mut run), Keeping::Pending(_)));
+        let (mut report, is_kept) = (passed("next", Changes::default()), is_noticed && missing.is_none());
+        if is_noticed {
+            run.step(None);
+            run.step(None);
+            assert_eq!((run.work().pass_number(), &run.work().keep().unwrap().roots), (2, &vec!["full".to_owned()]));
+            assert!(matches!(tag(&mut run), Keeping::Pending(_)));
+            report.result.as_mut().unwrap().inventory =
+                Some(Inventory { bytes: 1, versions: vec![("full".into(), missing)] });
+        }
+        let (_, message) = run.step(Some(report));
+        assert_eq!((matches!(tag(&mut run), Keeping::Kept(_)), message.contains("is not kept")), (is_kept, !is_kept));
+    }
+}
+
+#[test]
+fn a_pass_waits_for_maintenance_and_its_failure_loses_no_tag() {
+    let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
+    tag(&mut run);
+    run.known().homes[0].keeping.maintenance = Some(Default::default());
+    assert_eq!(run.wait(0), OperationPhase::Pending);
+    run.known().homes[0].keeping.maintenance = None;
+    run.step(None);
+    assert!(crate::features::needed(&Work::Migrate(run.work().clone())).contains(&"kept-versions".to_owned()));
+    run.step(Some(MigrateReport { kept: true, ..failed("AccessDenied", false) }));
+    let home = &run.known().homes[0];
+    assert!(home.state == HomeState::Incomplete && home.holds("full") && home.keeping.pass.is_none());
 }

@@ -11,11 +11,11 @@ use std::sync::{Mutex, PoisonError};
 
 use fluvial_base::manifest::{File, RelativePath};
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, open, openat, renameat};
+use nix::fcntl::{AtFlags, OFlag, open, openat, renameat};
 use nix::sys::stat::{Mode, mkdirat};
-use nix::unistd::{UnlinkatFlags, geteuid, symlinkat, unlinkat};
+use nix::unistd::{UnlinkatFlags, geteuid, linkat, symlinkat, unlinkat};
 
-use super::files::{mtime_of, tag_of};
+use super::files::{mtime_of, tag_of, temporary_name};
 use super::write;
 use crate::backend::types::{Tag, Written, written_mode};
 
@@ -190,8 +190,31 @@ pub(super) fn rename(
         }
         return Ok(None);
     }
-    let is_same = target.metadata(new)?.is_some_and(|moved| {
-        (moved.ino(), moved.len(), mtime_of(&moved)) == (found.ino(), found.len(), mtime_of(&found))
-    });
+    let is_same = target.metadata(new)?.is_some_and(|moved| is_same_file(&moved, &found));
     is_same.then(|| write::finish(&opened, file, true).map(|tag| Written { tag, checked: true })).transpose()
+}
+
+/// Links the version `tag` of `from` into another tree. Returns false if that is not possible, or if the file has further
+/// names, through which it could still be written.
+pub(super) fn hard_link(
+    from_root: &Path,
+    from: &RelativePath,
+    tag: &Tag,
+    root: &Path,
+    to: &RelativePath,
+) -> io::Result<bool> {
+    let Some((source, old, opened)) = open_version(from_root, from, tag)? else { return Ok(false) };
+    let (found, (target, new), temporary) = (opened.metadata()?, Directory::holding(root, to, true)?, temporary_name());
+    if !is_changeable(&found) || linkat(&source.0, old, &target.0, temporary.as_str(), AtFlags::empty()).is_err() {
+        return Ok(false);
+    }
+    if !target.metadata(&temporary)?.is_some_and(|linked| is_same_file(&linked, &found)) {
+        return target.remove(&temporary).map(|()| false);
+    }
+    target.move_in(&target, &temporary, new, Some(&opened)).map(|()| true)
+}
+
+/// Compares all of a tag but the change time, which a new name changes.
+fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    (one.ino(), one.len(), mtime_of(one)) == (other.ino(), other.len(), mtime_of(other))
 }

@@ -1,0 +1,43 @@
+//! The versions that homes keep: what a pass is to keep, and the maintenance of an area.
+
+use fluvial_model::desired::{KeepWork, MigrateWork};
+use fluvial_model::manifest::Root;
+use fluvial_model::report::{KeepReport, Report};
+use fluvial_transfer::Location;
+use fluvial_transfer::kept::{Keep, maintain};
+
+use super::super::report::{self, WorkError};
+use super::context::WorkContext;
+use crate::ledger::Secrets;
+use crate::{blocks, locate};
+
+impl WorkContext {
+    async fn pulled_all(&self, roots: &[String]) -> Result<Vec<Root>, WorkError> {
+        let roots = roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>()?;
+        blocks::pull_all(&self.link, &self.blocks, &roots).await?;
+        Ok(roots)
+    }
+
+    /// The versions that a pass over `target` keeps or checks, with their blocks on this machine.
+    pub(super) async fn kept_by(&self, work: &MigrateWork, target: &Location) -> Result<Option<Keep>, WorkError> {
+        let Some(keep) = work.keep() else { return Ok(None) };
+        let area = Location { uri: keep.area.to_string(), ..target.clone() };
+        Ok(Some(Keep { area, roots: self.pulled_all(&keep.roots).await? }))
+    }
+
+    pub(super) async fn maintain_area(&self, work: &KeepWork, secrets: &Secrets) -> Result<Report, WorkError> {
+        let keep = Keep { area: locate::location(&work.area, secrets)?, roots: self.pulled_all(&work.roots).await? };
+        let (root, mut imports) = (work.root.parse()?, Vec::new());
+        for endpoint in &work.imports {
+            imports.extend(self.open_kept(&work.dataset, &locate::mount(endpoint, secrets)?)?);
+        }
+        if !imports.is_empty() {
+            blocks::pull(&self.link, &self.blocks, root).await?;
+        }
+        // Syncs wait for a collection, so it must not wait for copies to end.
+        let permits = if imports.is_empty() { &self.scans } else { &self.copies };
+        let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let inventory = maintain(&keep, root, &imports, &self.blocks).await?;
+        Ok(Report::Keep(KeepReport { inventory: Some(report::inventory(&inventory)), problem: None }))
+    }
+}

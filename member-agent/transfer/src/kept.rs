@@ -1,0 +1,21 @@
+//! Earlier versions that a copy keeps, at the cost of the files that differ.
+//!
+//! Each copy has an *area* elsewhere in its Storage, where files are named by their digests.
+//!
+//! Invariant: for each file of a kept version, the area has its digest or the copy has it at its path. A pass makes a file
+//! durable in the area before it replaces, renames or removes it, so this also holds after a crash. Empty files, links and
+//! directories need only the manifest.
+//!
+//! The hub never lets [`maintain`] and a pass work on one area together.
+
+mod area;
+mod index;
+mod keeper;
+mod maintenance;
+mod reader;
+
+pub(crate) use self::area::Method;
+pub(crate) use self::keeper::Keeper;
+pub use self::keeper::{Inventory, Keep};
+pub use self::maintenance::maintain;
+pub use self::reader::{BlockFetcher, KeptVersion};

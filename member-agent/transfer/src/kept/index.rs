@@ -1,0 +1,124 @@
+//! Scratch tables on disk: the files of the kept versions, and the digests that this run has stored. Calls block the thread.
+
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+
+use fluvial_base::manifest::{Change, Difference, Digest, Entry, File, RelativePath, Root, diff, walk};
+use rusqlite::{ToSql, params};
+use tempfile::TempDir;
+
+use crate::backend::Tag;
+use crate::listing::{Listed, Listing, PAGE};
+use crate::{BlockStore, TransferError};
+
+const SCHEMA: &str = "
+    CREATE TABLE needed (path TEXT, digest BLOB, PRIMARY KEY (path, digest)) WITHOUT ROWID;
+    CREATE TABLE stored (digest BLOB PRIMARY KEY) WITHOUT ROWID;";
+
+pub(super) struct Index {
+    tables: Listing,
+    blocks: BlockStore,
+    directory: TempDir,
+}
+
+impl Index {
+    pub(super) fn create(blocks: BlockStore) -> Result<Self, TransferError> {
+        let directory = blocks.scratch()?;
+        let tables = Listing::create(&directory.path().join("index"))?;
+        tables.with("index kept versions", |connection| connection.execute_batch(SCHEMA))?;
+        Ok(Self { tables, blocks, directory })
+    }
+
+    /// A file that is removed with the index.
+    pub(super) fn scratch_file(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// Records the files of these versions. Only the first is read whole.
+    pub(super) fn add_versions(&self, roots: &[Root]) -> Result<(), TransferError> {
+        let insert = |page: &[Listed]| {
+            self.tables.with("index kept versions", |connection| {
+                let transaction = connection.transaction()?;
+                for row in page {
+                    let values = params![row.path.as_str(), row.entry.digest().map(|digest| *digest.as_bytes())];
+                    transaction.prepare_cached("INSERT OR IGNORE INTO needed VALUES (?1, ?2)")?.execute(values)?;
+                }
+                transaction.commit()
+            })
+        };
+        let mut previous = None;
+        roots.iter().try_for_each(|root| self.visit_files(*root, previous.replace(*root), insert))
+    }
+
+    /// The files of `root` whose contents `base` does not have at their paths.
+    pub(super) fn differences(&self, root: Root, base: Root) -> Result<Listing, TransferError> {
+        let listing = Listing::create(&self.scratch_file("differences"))?;
+        self.visit_files(root, Some(base), |page| listing.put(page))?;
+        Ok(listing)
+    }
+
+    fn visit_files(
+        &self,
+        root: Root,
+        base: Option<Root>,
+        visit: impl Fn(&[Listed]) -> Result<(), TransferError>,
+    ) -> Result<(), TransferError> {
+        let unreadable = |source| TransferError::Manifest { op: "read a kept version", source };
+        let mut page = Vec::new();
+        let mut push = |path: RelativePath, entry: Entry| {
+            if matches!(entry, Entry::File(File { size: 1.., .. })) {
+                page.push(Listed { path, entry, tag: Tag(String::new()), mount: 0 });
+            }
+            if page.len() == PAGE { visit(&std::mem::take(&mut page)) } else { Ok(()) }
+        };
+        if let Some(base) = base {
+            let mut pushed = Ok(());
+            let mut compare = |Difference { path, change }| {
+                pushed = match change {
+                    Change::Added(entry) => push(path, entry),
+                    Change::Changed { before, after, .. } if before.digest() != after.digest() => push(path, after),
+                    _ => Ok(()),
+                };
+                if pushed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            };
+            let _ = diff(base, root, &self.blocks.getter(), &mut compare).map_err(unreadable)?;
+            pushed?;
+        } else {
+            for entry in walk(root, self.blocks.getter()) {
+                let (path, entry) = entry.map_err(unreadable)?;
+                push(path, entry)?;
+            }
+        }
+        visit(&page)
+    }
+
+    /// The contents that the versions have at a path.
+    pub(super) fn needed_at(&self, path: &RelativePath) -> Result<Vec<Digest>, TransferError> {
+        self.tables.with("look up kept files", |connection| {
+            let mut statement = connection.prepare_cached("SELECT digest FROM needed WHERE path = ?1")?;
+            statement.query_map([path.as_str()], |row| row.get(0).map(Digest::from_bytes))?.collect()
+        })
+    }
+
+    /// Whether any version has these contents anywhere. The first call sorts all digests.
+    pub(super) fn is_needed(&self, digest: Digest) -> Result<bool, TransferError> {
+        self.execute("CREATE INDEX IF NOT EXISTS by_digest ON needed (digest)", &[])?;
+        self.exists("SELECT 1 FROM needed WHERE digest = ?1", digest)
+    }
+
+    pub(super) fn is_stored(&self, digest: Digest) -> Result<bool, TransferError> {
+        self.exists("SELECT 1 FROM stored WHERE digest = ?1", digest)
+    }
+
+    pub(super) fn set_stored(&self, digest: Digest) -> Result<(), TransferError> {
+        self.execute("INSERT OR IGNORE INTO stored VALUES (?1)", params![digest.as_bytes()])
+    }
+
+    fn exists(&self, sql: &str, digest: Digest) -> Result<bool, TransferError> {
+        self.tables.with("look up kept files", |connection| connection.prepare_cached(sql)?.exists([digest.as_bytes()]))
+    }
+
+    fn execute(&self, sql: &str, values: &[&dyn ToSql]) -> Result<(), TransferError> {
+        self.tables.with("index kept versions", |connection| connection.prepare_cached(sql)?.execute(values).map(drop))
+    }
+}

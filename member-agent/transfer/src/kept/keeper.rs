@@ -1,0 +1,169 @@
+//! Sets aside the files of kept versions before a copy loses them, and finds out which versions are whole.
+
+use std::sync::Arc;
+
+use fluvial_base::manifest::{Digest, RelativePath, Root};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, MutexGuard, OnceCell};
+
+use super::area::{Area, Method, file_at, name_of};
+use super::index::Index;
+use crate::backend::StorageBackend;
+use crate::backend::local::blocking;
+use crate::journal::DoneFile;
+use crate::listing::{Listed, Listing};
+use crate::{BlockStore, Location, TransferError};
+
+/// Files of an area that are worked on together.
+pub(super) const CONCURRENT_FILES: usize = 16;
+
+/// The versions that a copy keeps.
+#[derive(Debug, Clone)]
+pub struct Keep {
+    /// Where their files are set aside.
+    pub area: Location,
+    /// Manifests with digests, oldest first. Their blocks are in the block store.
+    pub roots: Vec<Root>,
+}
+
+/// What a copy and its area were found to have.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// The size of the area.
+    pub bytes: u64,
+    /// Each version that was looked at, with the first file that it lacks.
+    pub versions: Vec<(Root, Option<String>)>,
+}
+
+/// One run's work on an area.
+pub(crate) struct Keeper {
+    pub(super) area: Area,
+    pub(super) index: Arc<Index>,
+    roots: Vec<Root>,
+    indexed: OnceCell<()>,
+    /// By the first byte of a digest, so that equal files are stored once.
+    locks: Vec<Mutex<()>>,
+}
+
+impl Keeper {
+    /// Makes no request.
+    pub(crate) fn open(keep: &Keep, blocks: &BlockStore) -> Result<Self, TransferError> {
+        Ok(Self {
+            area: Area::open(&keep.area)?,
+            index: Arc::new(Index::create(blocks.clone())?),
+            roots: keep.roots.clone(),
+            indexed: OnceCell::new(),
+            locks: (0..=u8::MAX).map(|_| Mutex::new(())).collect(),
+        })
+    }
+
+    /// Reads the manifests on first use: a pass that only adds files never does.
+    pub(super) async fn index_versions(&self) -> Result<(), TransferError> {
+        let add = || {
+            let (index, roots) = (self.index.clone(), self.roots.clone());
+            blocking(move || index.add_versions(&roots))
+        };
+        self.indexed.get_or_try_init(add).await.copied()
+    }
+
+    pub(super) async fn lock(&self, digest: Digest) -> MutexGuard<'_, ()> {
+        self.locks[usize::from(digest.as_bytes()[0])].lock().await
+    }
+
+    pub(super) async fn list(&self) -> Result<Listing, TransferError> {
+        self.area.list(&self.index.scratch_file("area")).await
+    }
+
+    /// Stores the copy's file if a kept version has it at this path, unless its `replacement` has the same contents. It is
+    /// read for its digest unless it is still as `recorded`.
+    pub(crate) async fn set_aside(
+        &self,
+        copy: &dyn StorageBackend,
+        path: &RelativePath,
+        recorded: Option<DoneFile>,
+        replacement: Option<Digest>,
+        method: Method,
+    ) -> Result<(), TransferError> {
+        self.index_versions().await?;
+        let mut needed = self.index.needed_at(path)?;
+        needed.retain(|digest| Some(*digest) != replacement);
+        if needed.is_empty() {
+            return Ok(());
+        }
+        let Some(found) = file_at(copy, path).await? else { return Ok(()) };
+        let digest = match recorded.filter(|done| done.target_tag == found.tag).and_then(|done| done.entry.digest()) {
+            Some(digest) => digest,
+            None => self.area.digest(copy, &found).await?,
+        };
+        let _lock = self.lock(digest).await;
+        if needed.contains(&digest) && !self.index.is_stored(digest)? {
+            self.area.store(copy, &found, digest, method).await?;
+            self.index.set_stored(digest)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the area has these contents, by reading them once. The caller holds the digest's lock.
+    pub(super) async fn has_verified(&self, digest: Digest) -> Result<bool, TransferError> {
+        if !self.index.is_stored(digest)? {
+            if self.area.verified(&*self.area.backend, &name_of(digest), digest).await?.is_none() {
+                return Ok(false);
+            }
+            self.index.set_stored(digest)?;
+        }
+        Ok(true)
+    }
+
+    /// The first file in which `root` differs from `base` that `has` denies.
+    pub(super) async fn first_missing<'a>(
+        &self,
+        root: Root,
+        base: Root,
+        has: impl Fn(Listed, Digest) -> BoxFuture<'a, Result<bool, TransferError>>,
+    ) -> Result<Option<String>, TransferError> {
+        let index = self.index.clone();
+        let differences = blocking(move || index.differences(root, base)).await?;
+        let mut page = differences.page(None)?;
+        while let Some(last) = page.last() {
+            let ask = |row: &Listed| match row.entry.digest() {
+                Some(digest) => has(row.clone(), digest),
+                None => std::future::ready(Ok(false)).boxed(),
+            };
+            let questions: Vec<_> = page.iter().map(ask).collect();
+            let answers = stream::iter(questions).buffered(CONCURRENT_FILES).try_collect::<Vec<bool>>().boxed();
+            if let Some(at) = answers.await?.iter().position(|has| !has) {
+                return Ok(Some(page[at].path.to_string()));
+            }
+            page = differences.page(Some(&last.path))?;
+        }
+        Ok(None)
+    }
+
+    /// Looks for the files in which each version differs from `base`, the manifest of the copy. The area's are read if
+    /// `reads` is set, and otherwise only listed.
+    pub(crate) async fn inventory(
+        &self,
+        copy: &dyn StorageBackend,
+        base: Root,
+        reads: bool,
+    ) -> Result<Inventory, TransferError> {
+        let stored = &self.list().await?;
+        let has = |row: Listed, digest| {
+            async move {
+                let _lock = self.lock(digest).await;
+                let is_listed = stored.get(&name_of(digest))?.is_some_and(|there| there.size() == row.size());
+                // The manifest of an incomplete pass leaves out files that the copy may still have.
+                Ok((is_listed && (!reads || self.has_verified(digest).await?))
+                    || self.area.verified(copy, &row.path, digest).await?.is_some())
+            }
+            .boxed()
+        };
+        let mut versions = Vec::new();
+        for root in &self.roots {
+            versions.push((*root, self.first_missing(*root, base, has).await?));
+        }
+        Ok(Inventory { bytes: stored.sums()?.bytes, versions })
+    }
+}

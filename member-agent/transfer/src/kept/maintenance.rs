@@ -1,0 +1,84 @@
+//! Work on an area between passes: removes what no version needs, and takes over versions from other copies.
+
+use fluvial_base::manifest::{Digest, RelativePath, Root};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+
+use super::area::{Method, name_of};
+use super::keeper::{CONCURRENT_FILES, Inventory, Keep, Keeper};
+use super::reader::KeptVersion;
+use crate::backend::local::blocking;
+use crate::listing::Listed;
+use crate::{BlockStore, TransferError};
+
+/// Leaves in the area only files of `keep.roots`, and adds those in which `imports` differ from `base`, the manifest of the
+/// area's copy. The inventory describes the imports.
+///
+/// # Errors
+/// Backend errors, or a missing block. The same call resumes.
+pub fn maintain<'a>(
+    keep: &'a Keep,
+    base: Root,
+    imports: &'a [KeptVersion],
+    blocks: &'a BlockStore,
+) -> BoxFuture<'a, Result<Inventory, TransferError>> {
+    async move {
+        let keeper = &Keeper::open(keep, blocks)?;
+        // Waits for calls that an abandoned run of this process left behind.
+        keeper.area.backend.target_state().await?;
+        if keep.roots.is_empty() {
+            return keeper.area.backend.remove_all().await.map(|()| Inventory::default());
+        }
+        collect_garbage(keeper).await?;
+        let mut versions = Vec::new();
+        for from in imports {
+            let has = |row: Listed, digest| import(keeper, from, row.path, digest).boxed();
+            versions.push((from.root, keeper.first_missing(from.root, base, has).await?));
+        }
+        Ok(Inventory { bytes: keeper.list().await?.sums()?.bytes, versions })
+    }
+    .boxed()
+}
+
+/// Contents that a kept version has stay even if the copy should have them too, since nobody has checked that.
+async fn collect_garbage(keeper: &Keeper) -> Result<(), TransferError> {
+    let (stored, area) = (keeper.list().await?, &keeper.area.backend);
+    let mut page = stored.page(None)?;
+    while let Some(last) = page.last().map(|row| row.path.clone()) {
+        keeper.index_versions().await?;
+        let index = keeper.index.clone();
+        let unneeded = blocking(move || {
+            let mut names = Vec::new();
+            for digest in page.iter().filter_map(|row| row.path.as_str().parse().ok()) {
+                names.extend((!index.is_needed(digest)?).then(|| name_of(digest)));
+            }
+            Ok(names)
+        })
+        .await?;
+        let removals: Vec<_> = unneeded.iter().map(|name| area.remove(name)).collect();
+        let removed = stream::iter(removals).buffer_unordered(CONCURRENT_FILES).try_collect::<()>().boxed();
+        removed.await?;
+        page = stored.page(Some(&last))?;
+    }
+    area.remove_leftovers().await
+}
+
+/// Returns whether the area has the file afterwards. It is read at its origin, which may be removed on this word.
+async fn import(
+    keeper: &Keeper,
+    from: &KeptVersion,
+    path: RelativePath,
+    digest: Digest,
+) -> Result<bool, TransferError> {
+    let _lock = keeper.lock(digest).await;
+    if keeper.has_verified(digest).await? {
+        return Ok(true);
+    }
+    let (origin, found) = match keeper.area.verified(&*from.area, &name_of(digest), digest).await? {
+        None => (&from.copy, keeper.area.verified(&*from.copy, &path, digest).await?),
+        found => (&from.area, found),
+    };
+    let Some(found) = found else { return Ok(false) };
+    keeper.area.store(&**origin, &found, digest, Method::Copy).await?;
+    keeper.index.set_stored(digest).map(|()| true)
+}

@@ -1,0 +1,263 @@
+//! A kept version as a read-only backend: its manifest gives the listing and the metadata, and the area or the copy the bytes.
+//!
+//! A pass may run meanwhile. It sets a file aside before replacing it, so a reader notes the tag at the copy first, then looks
+//! in the area, and reads the copy only under that tag. Against other writers, a file that is read in one piece is checked by
+//! its digest, and so is any file of the copy that has another time than in the version.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_base::manifest::{BlockHash, Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
+use quick_cache::sync::Cache;
+use tokio::sync::{Mutex, mpsc};
+
+use super::area::{file_at, is_gone, name_of};
+use crate::backend::local::blocking;
+use crate::backend::readonly::Source;
+use crate::backend::{Attributes, Detail, Found, StorageBackend, Tag};
+use crate::{BlockStore, TransferError};
+
+/// Files whose entries and places are remembered.
+const KNOWN_FILES: usize = 1024;
+/// A pass changes the tag of a file twice: when it links it, and when it replaces it.
+const ATTEMPTS: usize = 4;
+const HASH_STEP: u64 = 2 << 20;
+
+/// Brings manifest blocks into the block store.
+#[async_trait]
+pub trait BlockFetcher: Send + Sync + 'static {
+    /// Fetches one block.
+    async fn block(&self, hash: BlockHash) -> Result<(), TransferError>;
+    /// Fetches the missing blocks of a version.
+    async fn version(&self, root: Root) -> Result<(), TransferError>;
+}
+
+/// Where the contents of a file are.
+type Place = (Arc<dyn StorageBackend>, Found);
+
+/// One version, as a copy and its area have it.
+pub struct KeptVersion {
+    pub(super) root: Root,
+    pub(super) copy: Arc<dyn StorageBackend>,
+    pub(super) area: Arc<dyn StorageBackend>,
+    name: String,
+    blocks: BlockStore,
+    fetcher: Box<dyn BlockFetcher>,
+    entries: Cache<RelativePath, Entry>,
+    places: Cache<RelativePath, Place>,
+    /// They outlive a read that times out, so that the next one goes on with a large file.
+    hashers: Cache<(RelativePath, Tag), Arc<Mutex<blake3::Hasher>>>,
+}
+
+/// The tag is the digest, which stays the same when the file moves into the area.
+fn listed(path: RelativePath, entry: &Entry) -> Found {
+    let tag = Tag(entry.digest().map(|digest| digest.to_string()).unwrap_or_default());
+    Found { path, entry: entry.without_digest(), tag }
+}
+
+fn unreadable(source: ReadError) -> TransferError {
+    TransferError::Manifest { op: "read a kept version", source }
+}
+
+fn has_moved(error: &TransferError) -> bool {
+    is_gone(error) || matches!(error, TransferError::Changed { .. })
+}
+
+async fn if_equal(data: Bytes, digest: Digest) -> Result<Option<Bytes>, TransferError> {
+    blocking(move || Ok((Digest::of(&data) == digest).then_some(data))).await
+}
+
+impl KeptVersion {
+    /// Opens a version whose manifest has digests. Makes no request.
+    pub fn new(
+        root: Root,
+        copy: Arc<dyn StorageBackend>,
+        area: Arc<dyn StorageBackend>,
+        blocks: BlockStore,
+        fetcher: impl BlockFetcher,
+    ) -> Self {
+        Self {
+            name: format!("version {:.12} of {}", root.to_string(), copy.name()),
+            root,
+            copy,
+            area,
+            blocks,
+            fetcher: Box::new(fetcher),
+            entries: Cache::new(KNOWN_FILES),
+            places: Cache::new(KNOWN_FILES),
+            hashers: Cache::new(KNOWN_FILES),
+        }
+    }
+
+    fn missing(&self, path: &RelativePath) -> TransferError {
+        TransferError::NotFound { op: "read", backend: self.name.clone(), path: path.to_string() }
+    }
+
+    fn changed(&self, path: &RelativePath) -> TransferError {
+        TransferError::Changed { backend: self.name.clone(), path: path.to_string() }
+    }
+
+    async fn entry(&self, path: &RelativePath) -> Result<Entry, TransferError> {
+        let look_up = async {
+            let mut fetched = None;
+            loop {
+                let (root, at, get) = (self.root, path.clone(), self.blocks.getter());
+                match blocking(move || Ok(lookup(root, &at, &get))).await? {
+                    Err(ReadError::Missing { block }) if fetched.replace(block) != Some(block) => {
+                        self.fetcher.block(block).await?;
+                    }
+                    item => {
+                        return item.map_err(unreadable)?.map(|item| item.entry()).ok_or_else(|| self.missing(path));
+                    }
+                }
+            }
+        };
+        self.entries.get_or_insert_async(path, look_up).await
+    }
+
+    async fn file(&self, path: &RelativePath) -> Result<(File, Digest), TransferError> {
+        match self.entry(path).await? {
+            Entry::File(file @ File { digest: Some(digest), .. }) => Ok((file, digest)),
+            _ => Err(self.missing(path)),
+        }
+    }
+
+    async fn locate(&self, path: &RelativePath) -> Result<Place, TransferError> {
+        let (file, digest) = self.file(path).await?;
+        let fits = |found: &Found| found.entry.totals().bytes == file.size;
+        let in_copy = file_at(&*self.copy, path).await;
+        if let Some(found) = file_at(&*self.area, &name_of(digest)).await?.filter(fits) {
+            return Ok((self.area.clone(), found));
+        }
+        let found = in_copy?.filter(fits).ok_or_else(|| self.missing(path))?;
+        let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == file.mtime_ns);
+        if has_time || self.digest_in_copy(&found).await? == digest {
+            return Ok((self.copy.clone(), found));
+        }
+        Err(self.missing(path))
+    }
+
+    async fn digest_in_copy(&self, Found { path, tag, entry }: &Found) -> Result<Digest, TransferError> {
+        let (key, size) = ((path.clone(), tag.clone()), entry.totals().bytes);
+        let hasher = self.hashers.get_or_insert_with(&key, || Ok::<_, TransferError>(Arc::default()))?;
+        loop {
+            let mut hasher = hasher.clone().lock_owned().await;
+            let offset = hasher.count();
+            if offset >= size {
+                return Ok(Digest::from_bytes(*hasher.finalize().as_bytes()));
+            }
+            let data = self.copy.read(path, Some(tag), offset, HASH_STEP.min(size - offset)).await;
+            let data = data.map_err(|error| if has_moved(&error) { self.changed(path) } else { error })?;
+            if blocking(move || Ok(hasher.update(&data).count())).await? == offset {
+                return Err(self.missing(path));
+            }
+        }
+    }
+
+    async fn read_range(&self, path: &RelativePath, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        for _ in 0..ATTEMPTS {
+            let (backend, found) = match self.places.get_or_insert_async(path, self.locate(path)).await {
+                Err(TransferError::Changed { .. }) => continue,
+                place => place?,
+            };
+            match backend.read(&found.path, Some(&found.tag), offset, length).await {
+                Err(error) if has_moved(&error) => drop(self.places.remove(path)),
+                read => return read,
+            }
+        }
+        Err(self.changed(path))
+    }
+
+    /// Most files are still in the copy, and then cost one request.
+    async fn read_whole(&self, path: &RelativePath, size: u64, digest: Digest) -> Result<Bytes, TransferError> {
+        let failure = match self.copy.read(path, None, 0, size).await {
+            Ok(data) => match if_equal(data, digest).await? {
+                Some(data) => return Ok(data),
+                None => self.missing(path),
+            },
+            Err(error) => error,
+        };
+        match self.area.read(&name_of(digest), None, 0, size).await {
+            Ok(data) => if_equal(data, digest)
+                .await?
+                .ok_or_else(|| TransferError::DigestMismatch { backend: self.name.clone(), path: path.to_string() }),
+            Err(TransferError::NotFound { .. }) => Err(failure),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+#[async_trait]
+impl Source for KeptVersion {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Either the copy or the area may rightly be absent.
+    async fn probe(&self) -> Result<(), TransferError> {
+        match self.copy.probe(crate::Access::Read).await {
+            Err(TransferError::NotFound { .. }) => self.area.probe(crate::Access::Read).await,
+            probed => probed,
+        }
+    }
+
+    async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        self.fetcher.version(self.root).await?;
+        let entries = walk(self.root, self.blocks.getter());
+        blocking(move || {
+            for entry in entries {
+                let (path, entry) = entry.map_err(unreadable)?;
+                if found.blocking_send(listed(path, &entry)).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        Ok(listed(path.clone(), &self.entry(path).await?))
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        if path.is_root() {
+            return self.copy.directory_mode(path).await;
+        }
+        Ok(if let Entry::Directory { mode } = self.entry(path).await? { Some(mode) } else { None })
+    }
+
+    fn source_detail(&self) -> Detail {
+        self.copy.source_detail()
+    }
+
+    fn keeps_attributes(&self) -> bool {
+        self.copy.keeps_attributes()
+    }
+
+    /// Manifests have none, so these are the attributes of the object that has the contents.
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
+        let Some(digest) = self.entry(path).await?.digest() else { return Ok(Attributes::default()) };
+        let in_copy = self.copy.attributes(path).await;
+        match (self.area.attributes(&name_of(digest)).await, in_copy) {
+            (Err(TransferError::NotFound { .. }), Err(TransferError::NotFound { .. })) => Ok(Attributes::default()),
+            (Err(TransferError::NotFound { .. }), found) | (found, _) => found,
+        }
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        _: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let (file, digest) = self.file(path).await?;
+        match length.min(file.size.saturating_sub(offset)) {
+            0 => Ok(Bytes::new()),
+            length if length == file.size => self.read_whole(path, length, digest).await,
+            length => self.read_range(path, offset, length).await,
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! What passes set aside for kept versions, what is read back, and what maintenance removes and takes over.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+
+use fluvial_base::manifest::{Digest, RelativePath, Root};
+use fluvial_transfer::backend::TargetState;
+use fluvial_transfer::backend::readonly::Source as _;
+use fluvial_transfer::kept::{Inventory, Keep, maintain};
+use fluvial_transfer::{CopyJob, CopyReport, Location, copy};
+
+use crate::support::azurite::Azurite;
+use crate::support::kept::{area_of, assert_readable, open};
+use crate::support::*;
+
+const LARGE: u64 = 9 << 20;
+
+fn keep(target: &Location, roots: &[Root]) -> Keep {
+    Keep { area: area_of(target), roots: roots.to_vec() }
+}
+
+async fn sync(bench: &Bench, target: &Location, roots: &[Root]) -> CopyReport {
+    let job = CopyJob { keep: Some(keep(target, roots)), ..mirror(&local(&bench.path("source")), target, None) };
+    copy(job, bench.context()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_differing_contents_are_set_aside_handed_over_and_collected() {
+    let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
+    let places = [minio.location("m"), azurite.location("m"), local(&disk.path("m"))];
+    for (target, other) in places.iter().zip(places.iter().cycle().skip(1)) {
+        let bench = Bench::new();
+        let (source, blocks) = (bench.path("source"), bench.blocks());
+        for (name, data) in [("same", "same"), ("touched", "touched"), ("edited", "1"), ("twin", "1"), ("empty", "")] {
+            write(&source, name, data.as_bytes(), 0o644, 1);
+        }
+        write(&source, "large", &bytes(1, LARGE as usize), 0o644, 1);
+        let first = sync(&bench, target, &[]).await.root;
+        let reader = open(first, target, &blocks);
+        assert_readable(&reader, first, &blocks).await;
+
+        write(&source, "touched", b"touched", 0o600, 2);
+        write(&source, "edited", b"22", 0o644, 1);
+        write(&source, "large", &bytes(2, LARGE as usize), 0o644, 1);
+        ["twin", "empty"].into_iter().for_each(|name| fs::remove_file(source.join(name)).unwrap());
+        let second = sync(&bench, target, &[first]).await.root;
+        write(&source, "edited", b"333", 0o644, 1);
+        let third = sync(&bench, target, &[first, second]).await;
+        assert_eq!(
+            third.inventory,
+            Some(Inventory { bytes: LARGE + 3, versions: vec![(first, None), (second, None)] })
+        );
+        assert_readable(&reader, first, &blocks).await;
+
+        let successor = Location { uri: format!("{}-next", other.uri), ..other.clone() };
+        let base = copy(job("next", local(&source), successor.clone()), bench.context()).await.unwrap().root;
+        let taken = maintain(&keep(&successor, &[first]), base, &[reader], &blocks).await.unwrap();
+        assert_eq!(taken, Inventory { bytes: LARGE + 1, versions: vec![(first, None)] });
+        assert_readable(&open(first, &successor, &blocks), first, &blocks).await;
+
+        assert_eq!(maintain(&keep(target, &[second]), base, &[], &blocks).await.unwrap().bytes, 2);
+        assert_readable(&open(second, target, &blocks), second, &blocks).await;
+        maintain(&keep(target, &[]), base, &[], &blocks).await.unwrap();
+        assert_eq!(area_of(target).open_in_place().unwrap().target_state().await.unwrap(), TargetState::Absent);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_replaced_only_once_it_is_set_aside_and_a_lost_one_is_named() {
+    let bench = Bench::new();
+    let (source, target, area) = (bench.path("source"), local(&bench.path("m")), bench.path("m-area"));
+    ["a", "b"].into_iter().for_each(|name| write(&source, name, name.repeat(3).as_bytes(), 0o644, 1));
+    let first = sync(&bench, &target, &[]).await.root;
+    ["a", "b"].into_iter().for_each(|name| write(&source, name, b"new", 0o644, 2));
+
+    fs::write(&area, "in the way").unwrap();
+    assert!(!sync(&bench, &target, &[first]).await.is_complete());
+    assert_eq!(fs::read(bench.path("m/a")).unwrap(), b"aaa");
+    fs::remove_file(&area).unwrap();
+
+    fs::write(bench.path("m/b"), "BBB").unwrap();
+    let inode = fs::metadata(bench.path("m/a")).unwrap().ino();
+    let inventory = sync(&bench, &target, &[first]).await.inventory;
+    assert_eq!(inventory, Some(Inventory { bytes: 3, versions: vec![(first, Some("b".into()))] }));
+    assert_eq!(fs::metadata(area.join(Digest::of(b"aaa").to_string())).unwrap().ino(), inode);
+    assert_eq!(fs::metadata(area).unwrap().mode() & 0o777, 0o700);
+    let reader = open(first, &target, &bench.blocks());
+    for length in [1, 3] {
+        reader.read(&RelativePath::parse("b").unwrap(), None, 0, length).await.unwrap_err();
+    }
+}

@@ -1,0 +1,38 @@
+//! Opens kept versions.
+
+use async_trait::async_trait;
+use fluvial_base::manifest::{BlockHash, Digest, Entry, Root, walk};
+use fluvial_transfer::backend::readonly::Source as _;
+use fluvial_transfer::kept::{BlockFetcher, KeptVersion};
+use fluvial_transfer::{BlockStore, Location, TransferError};
+
+struct AllLocal;
+
+#[async_trait]
+impl BlockFetcher for AllLocal {
+    async fn block(&self, _: BlockHash) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn version(&self, _: Root) -> Result<(), TransferError> {
+        Ok(())
+    }
+}
+
+pub fn area_of(copy: &Location) -> Location {
+    Location { uri: format!("{}-area", copy.uri), ..copy.clone() }
+}
+
+pub fn open(root: Root, copy: &Location, blocks: &BlockStore) -> KeptVersion {
+    KeptVersion::new(root, copy.open().unwrap(), area_of(copy).open().unwrap(), blocks.clone(), AllLocal)
+}
+
+/// Reads every file whole, and in two ranges, which the reader itself does not check.
+pub async fn assert_readable(version: &KeptVersion, root: Root, blocks: &BlockStore) {
+    for (path, entry) in walk(root, blocks.getter()).map(Result::unwrap) {
+        let Entry::File(file) = entry else { continue };
+        let read = async |offset, length| version.read(&path, None, offset, length).await.unwrap();
+        let data = [read(0, 1).await, read(1, file.size).await].concat();
+        assert!(Some(Digest::of(&data)) == file.digest && read(0, file.size).await == data, "{path} of {root}");
+    }
+}
