@@ -13,6 +13,8 @@ use crate::names::{NameRule, label_key_problem, label_value_problem};
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The annotation in which the hub records the user who created an object.
 pub const CREATOR: &str = "fluvial.io/creator";
+/// The annotation in which the hub records the namespaces, joined by commas, whose snapshots the creator may restore.
+pub const RESTORE_SCOPE: &str = "fluvial.io/restore-scope";
 /// The annotation that says what a dataset holds.
 pub const DESCRIPTION: &str = "fluvial.io/description";
 /// The maximum total size of an object's annotations, as in Kubernetes.
@@ -100,8 +102,10 @@ impl ObjectMeta {
 
     /// Attributes an object that the hub makes to the creator of the one that asked for it.
     pub fn inherit_creator(&mut self, from: &Self) {
-        self.annotations.remove(CREATOR);
-        self.annotations.extend(from.creator().map(|creator| (CREATOR.to_owned(), creator.to_owned())));
+        for key in [CREATOR, RESTORE_SCOPE] {
+            self.annotations.remove(key);
+            self.annotations.extend(from.annotations.get(key).map(|value| (key.to_owned(), value.clone())));
+        }
     }
 
     /// Reports every rule that the metadata breaks.

@@ -364,6 +364,9 @@ pub struct RestoreWork {
     pub snapshot: String,
     /// Namespace and name of the dataset whose newest snapshot `latest` means.
     pub origin: (String, String),
+    /// The namespaces whose snapshots may be restored; all if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespaces: Option<Vec<String>>,
     /// Files and directories to restore; everything if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,

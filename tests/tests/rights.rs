@@ -258,3 +258,33 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
     let error = guest.fluvial(&["dataset", "ls", "open", "--root", &foreign]).unwrap_err();
     assert!(error.contains("has no version"), "{error}");
 }
+
+#[test]
+fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() {
+    let up = Up::start(1, &["a"]);
+    let (admin, folder) = (&up.api, up.folder());
+    let run = |who: &Api, line: &str| who.fluvial(&line.split(' ').collect::<Vec<_>>());
+    std::fs::create_dir(folder.join("source")).unwrap();
+    std::fs::write(folder.join("source/word"), "secret").unwrap();
+    admin.path_dataset("d", &folder.join("source"));
+    admin.path_storage("disk", "a", &folder.join("disk"));
+    let at = folder.display();
+    run(admin, &format!("repository create r --cluster a --uri {at}/r --password file:{at}/source/word")).unwrap();
+    run(admin, "backup d --repository r --name saved --wait").unwrap();
+    let saved = admin.get("databackup", "saved").unwrap();
+    let by_id = format!("--snapshot {}", saved["status"]["snapshot"]["id"].as_str().unwrap());
+    let restore = |who, choice: &str| run(who, &format!("restore e -n team --repository r --to disk --wait {choice}"));
+
+    admin.kubectl(&["create", "namespace", "team"]).unwrap();
+    let ann = user(admin, folder, &["ann"]);
+    let allow = |namespace| {
+        admin.kubectl(&["create", "rolebinding", "ann", "--clusterrole=edit", "--user=ann", "-n", namespace]).unwrap();
+        can(&ann, &["create", "datarestores", "-n", namespace], true);
+    };
+    allow("team");
+    refused(restore(&ann, "--from default/d"), "another namespace");
+    assert!(restore(&ann, &by_id).unwrap_err().contains("of namespace team"));
+    restore(admin, &by_id).unwrap();
+    allow("default");
+    restore(&ann, &format!("{by_id} --from default/d")).unwrap();
+}

@@ -3,7 +3,7 @@
 //! Invariant: clients cannot set, change or remove the annotation.
 
 use fluvial_api::kinds::{DATA_GROUP, FLUVIAL_GROUP};
-use fluvial_api::meta::CREATOR;
+use fluvial_api::meta::{CREATOR, RESTORE_SCOPE};
 use fluvial_api::resource::{KindInfo, Scope};
 use fluvial_hub_core::access::Caller;
 use http::Extensions;
@@ -14,18 +14,20 @@ pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Valu
     // On Kubernetes' own kinds, tools such as Terraform take an annotation that they did not set for drift.
     let is_recorded = info.scope == Scope::Namespaced && [DATA_GROUP, FLUVIAL_GROUP].contains(&info.group);
     let caller = extensions.get::<Caller>().and_then(Caller::user_info).filter(|_| is_recorded);
-    set(object, caller.map(|who| who.user));
+    annotate(object, CREATOR, caller.map(|who| who.user));
 }
 
-/// Carries the creator over to an updated object.
+/// Carries what is recorded of the creator over to an updated object.
 pub(super) fn keep(old: &Value, new: &mut Value) {
-    set(new, old["metadata"]["annotations"][CREATOR].as_str());
+    for key in [CREATOR, RESTORE_SCOPE] {
+        annotate(new, key, old["metadata"]["annotations"][key].as_str());
+    }
 }
 
-fn set(object: &mut Value, creator: Option<&str>) {
-    if let Some(creator) = creator {
-        object["metadata"]["annotations"][CREATOR] = creator.into();
+pub(super) fn annotate(object: &mut Value, key: &str, value: Option<&str>) {
+    if let Some(value) = value {
+        object["metadata"]["annotations"][key] = value.into();
     } else if let Some(Value::Object(annotations)) = object.pointer_mut("/metadata/annotations") {
-        annotations.remove(CREATOR);
+        annotations.remove(key);
     }
 }

@@ -30,6 +30,7 @@ mod ownership;
 pub mod patch;
 pub mod protobuf;
 pub mod read;
+mod restore_scope;
 pub mod reviews;
 mod scale;
 pub mod selection;

@@ -40,7 +40,7 @@ use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::state::ApiState;
-use super::{creator, explicit_defaults, grants, protobuf, scale};
+use super::{creator, explicit_defaults, grants, protobuf, restore_scope, scale};
 
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -169,6 +169,7 @@ async fn insert(
         admission::apply_defaults(info, &mut object, None);
         validate(target, &name, &object, None)?;
         grants::check(&parts.extensions, target, &object, None)?;
+        restore_scope::record(&parts.extensions, target, &mut object)?;
         manager
             .record(&Value::Null, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;

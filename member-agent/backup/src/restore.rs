@@ -38,6 +38,8 @@ pub struct Restore {
     pub snapshot: String,
     /// The dataset whose newest snapshot is meant by `latest`.
     pub dataset: Dataset,
+    /// The namespaces whose snapshots may be restored; all if unset. Those of other programs belong to none, and always may.
+    pub namespaces: Option<Vec<String>>,
     /// Files and directories to restore; everything if there are none.
     pub paths: Vec<RelativePath>,
     /// The directory or prefix to create.
@@ -115,6 +117,16 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     let indexed = repository.indexed()?;
     let at = repository.files.backend();
     let owner = Dataset::of_tags(&snapshot.tags);
+    if let (Some(owner), Some(allowed)) = (&owner, &job.namespaces)
+        && !allowed.contains(&owner.namespace)
+    {
+        let wanted = format!(
+            "{} of namespace {}; for another, name its dataset with --from",
+            job.snapshot,
+            allowed.join(" or ")
+        );
+        return Err(BackupError::NoSnapshot { backend: at.to_owned(), wanted });
+    }
     let entry = owner.as_ref().map(|owner| entry(&indexed, &snapshot, owner, at)).transpose()?.flatten();
     let top = top(&repository, &indexed, &snapshot, owner.as_ref())?;
     let mut summary = summarize(&snapshot);

@@ -17,6 +17,7 @@ use crate::kinds::{
     BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
     MigrateVerify, OperationPhase, Storage, StorageSpec,
 };
+use crate::meta::RESTORE_SCOPE;
 use crate::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
 use crate::report::{MigratePhase, Problem, RestoreReport};
 use crate::route::{self, Source};
@@ -136,6 +137,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
             pass: None,
         },
         snapshot: if spec.snapshot.is_empty() { "latest".to_owned() } else { spec.snapshot.clone() },
+        namespaces: metadata.annotations.get(RESTORE_SCOPE).map(|scope| scope.split(',').map(str::to_owned).collect()),
         origin: (namespace.to_owned(), name.to_owned()),
         paths: spec.paths.clone(),
     };
@@ -340,6 +342,7 @@ fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found
         dataset.metadata.annotations.remove(crate::dataset_controller::rescan::REQUESTED);
     }
     dataset.metadata.inherit_creator(metadata);
+    dataset.metadata.annotations.remove(RESTORE_SCOPE);
     dataset.metadata.generation = 1;
     dataset.metadata.creation_timestamp = Some(inputs.now);
     let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };

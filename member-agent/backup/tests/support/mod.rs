@@ -89,6 +89,7 @@ impl Bench {
 
     pub fn restore_job(&self, id: &str, snapshot: &str, paths: &[&str]) -> Restore {
         Restore {
+            namespaces: None,
             id: id.to_owned(),
             repository: self.target(),
             snapshot: snapshot.to_owned(),

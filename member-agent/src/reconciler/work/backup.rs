@@ -132,6 +132,7 @@ impl WorkContext {
             repository: target(location, secrets)?,
             snapshot: work.snapshot.clone(),
             dataset: Dataset { namespace: work.origin.0.clone(), name: work.origin.1.clone() },
+            namespaces: work.namespaces.clone(),
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             target: locate::location(&work.copy.target, secrets)?,
             streams: usize::try_from(work.copy.streams.max(1)).unwrap_or(usize::MAX),

@@ -1,0 +1,53 @@
+//! ① Limits a restore to the snapshots of namespaces in which its creator may restore. Repositories are shared by all.
+//!
+//! Only an agent can tell whose snapshot an id names, and a flow fills in its steps later. So the namespaces are recorded in an
+//! annotation, which steps and runs inherit. Whoever may restore in all namespaces gets none.
+//!
+//! Invariant: clients cannot set, change or remove the annotation.
+
+use std::collections::BTreeSet;
+
+use fluvial_api::access::ActionTarget;
+use fluvial_api::kinds::{DataFlow, DataRestore};
+use fluvial_api::meta::RESTORE_SCOPE;
+use fluvial_api::resource::Resource as _;
+use fluvial_hub_core::access::{Verb, authorize};
+use fluvial_hub_core::path::Target;
+use fluvial_hub_core::status::ApiError;
+use http::Extensions;
+use serde_json::Value;
+
+use super::checks::caller;
+use super::creator::annotate;
+
+/// Records the scope in a new restore, or in a flow that has one.
+///
+/// # Errors
+/// 403 if a `fromDataset` names a namespace in which the caller may not restore.
+pub(super) fn record(extensions: &Extensions, target: &Target, object: &mut Value) -> Result<(), ApiError> {
+    let (info, kind, own) = (&DataRestore::INFO, target.kind.info.kind, target.namespace_text());
+    let steps = object["spec"]["steps"].as_array().filter(|_| kind == DataFlow::INFO.kind).into_iter().flatten();
+    let restores: Vec<&Value> =
+        steps.filter(|step| step["kind"] == info.kind).chain((kind == info.kind).then_some(&*object)).collect();
+    if restores.is_empty() {
+        return Ok(());
+    }
+    let (caller, rights) = caller(extensions);
+    let may_restore_in = |namespace: &str| {
+        let on =
+            ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name: "" };
+        authorize(&rights, &caller, Verb::Create, on)
+    };
+    let mut namespaces = BTreeSet::from([own]);
+    for (namespace, _) in restores.iter().filter_map(|it| it["spec"]["fromDataset"].as_str()?.split_once('/')) {
+        if !namespace.contains("${") && namespaces.insert(namespace) {
+            may_restore_in(namespace).map_err(|denied| ApiError::Forbidden {
+                subject: None,
+                message: format!("restoring the snapshots of another namespace is forbidden: {denied}"),
+            })?;
+        }
+    }
+    let scope = may_restore_in("").is_err().then(|| Vec::from_iter(namespaces).join(","));
+    annotate(object, RESTORE_SCOPE, scope.as_deref());
+    Ok(())
+}
