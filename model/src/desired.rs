@@ -432,7 +432,8 @@ pub struct ProcessWork {
     /// Additional datasets mounted on that machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<ProcessMount>,
-    /// For pods: the number of the version that each pinned claim, `NAME` or `NAME@REF`, shows.
+    /// For pods: the number of the version that each pinned claim, `NAME` or `NAME@REF`, shows. The job's own
+    /// dataset has the empty key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub versions: BTreeMap<String, u64>,
     /// The path at which the process sees the dataset, or its `sub_path`.

@@ -152,6 +152,14 @@ fn mount_programs_and_classes_are_engines_in_yaml_alone() {
     assert_eq!(tree::difference(&fleet.source, &mounted.directory), "");
     assert_eq!(fs::write(mounted.directory.join("new"), "").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
     fleet.api.wait_until("cacheruntime", "class", "/status/master/readyReplicas", |ready| *ready == 1);
+    let pinned = fleet.mount("rclone@1", "a");
+    assert_eq!(tree::difference(&fleet.source, &pinned.directory), "");
+    pinned.end(&fleet.api);
+    let refused = fleet.api.fluvial(&["load", "class@1", "--wait"]).unwrap_err();
+    assert!(refused.contains("cache/webdav loads only the newest data"), "{refused}");
+    let directory = fleet.federation.folder().join("pinned");
+    let refused = fleet.api.fluvial(&["mount", "class@1", directory.to_str().unwrap(), "--detach"]).unwrap_err();
+    assert!(refused.contains("cache/webdav, which has only the newest data"), "{refused}");
 
     fleet.apply(&object("JindoRuntime", "jindo", &json!({})));
     fleet.apply(&object("Dataset", "jindo", &dataset));

@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
+use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
 use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
@@ -135,6 +136,49 @@ fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
     let small = ["cached", "changed", "dir/same", "CHANGED", "CHANGED"].concat().len();
     assert_eq!(held["status"]["nodes"][0]["media"][0]["cachedBytes"], 2 * LARGE + small, "{held}");
     pinned.end(api);
+}
+
+#[test]
+fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
+    let (mut fleet, minio) = (Federation::start(1, &["a"]), Minio::start());
+    fleet.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
+    fleet.add_member("b");
+    fleet
+        .api
+        .wait_until("cluster", "b", "/status/address", |address| address.as_str().is_some_and(|it| !it.is_empty()));
+    fleet.add_node("b", "worker");
+    let (api, folder) = (&fleet.api, fleet.folder());
+    minio.create_bucket("mirror");
+    // In a Storage, the source is out of the other cluster's reach.
+    fs::create_dir(folder.join("local")).unwrap();
+    api.path_storage("local", "a", &folder.join("local"));
+    api.s3_storage("cloud", "b", "mirror/data", &minio);
+    let source = dataset(api, &folder.join("local"));
+    run(api, "sync set --to cloud --wait").unwrap();
+    let near = Mounted::by(api, "set@1", "a", folder.join("near"));
+    let open = File::open(near.directory.join("large")).unwrap();
+    open.read_exact_at(&mut [0], 0).unwrap();
+    change(&source);
+    assert_eq!(read(&near, "changed"), "changed", "no scan has seen the change yet");
+    run(api, "sync set --to cloud --wait").unwrap();
+    write(&source, &["unsynced"], "");
+    run(api, "dataset rescan set").unwrap();
+    fs::remove_dir_all(&source).unwrap();
+    assert_first_version(&near);
+
+    let far = Mounted::with(api, "set@1", folder.join("far"), &["--cluster", "b", "--node", "worker"]);
+    assert_first_version(&far);
+    for version in [2, 1] {
+        run(api, &format!("placement create v{version} --dataset set@{version} --cluster b --wait --timeout 60s"))
+            .unwrap();
+    }
+    let second = Mounted::by(api, "set@2", "b", folder.join("second"));
+    assert_eq!(read(&second, "changed"), "CHANGED");
+    assert_first_version(&far);
+    drop(open);
+    for mount in [near, far, second] {
+        mount.end(api);
+    }
 }
 
 #[test]

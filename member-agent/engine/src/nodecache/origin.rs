@@ -163,7 +163,7 @@ impl Origin {
 
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let first = self.place();
-        let error = match self.read_from(&first, offset, length).await {
+        let mut error = match self.read_from(&first, offset, length).await {
             Err(error) if matches!(error, EngineError::Source { .. }) || self.file.digest.is_some() => error,
             read => return read,
         };
@@ -172,11 +172,17 @@ impl Origin {
         for sources in self.alternatives() {
             let Some(found) = Place::find(&sources, &self.file.path) else { continue };
             let other = Place { is_suspect, ..found };
-            if (is_suspect || !Arc::ptr_eq(&other.backend, &first.backend))
-                && let Ok(data) = self.read_from(&other, offset, length).await
-            {
-                *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(other);
-                return Ok(data);
+            if !is_suspect && Arc::ptr_eq(&other.backend, &first.backend) {
+                continue;
+            }
+            match self.read_from(&other, offset, length).await {
+                Ok(data) => {
+                    *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(other);
+                    return Ok(data);
+                }
+                // The reader waits for a copy that is out of reach.
+                Err(outage) if outage.is_transient() => error = outage,
+                Err(_) => {}
             }
         }
         Err(error)
