@@ -30,6 +30,7 @@ pub(crate) mod query;
 pub(crate) mod report;
 pub(crate) mod repository;
 pub(crate) mod search;
+mod shared_datasets;
 pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod sync;

@@ -4,9 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use fluvial_api::kinds::Dataset;
+use fluvial_api::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
 
+use super::shared_datasets;
 use crate::args::Namespace;
 use crate::client::{self, JSON, TABLE};
 use crate::kinds::{Kind, Kinds};
@@ -78,7 +81,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
         Form::Table | Form::Wide => {
             let mut shown = Vec::new();
             for kind in kinds {
-                let table = fetch(client, kind, which, TABLE).await?;
+                let table = fetch_visible(client, kind, which, TABLE).await?;
                 match text(&table, kind, which, form == Form::Wide, kinds.len() > 1) {
                     Some(text) => shown.push(text),
                     None if kinds.len() > 1 => {}
@@ -91,7 +94,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
             let form = if form == Form::Json { output::Form::Json } else { output::Form::Yaml };
             let mut items = Vec::new();
             for kind in kinds {
-                let mut found = fetch(client, kind, which, JSON).await?;
+                let mut found = fetch_visible(client, kind, which, JSON).await?;
                 if kind.is_secret() {
                     output::hide_secrets(&mut found);
                     each(&mut found, output::hide_secrets);
@@ -109,7 +112,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
         Form::Name => {
             let mut lines = String::new();
             for kind in kinds {
-                let table = fetch(client, kind, which, TABLE).await?;
+                let table = fetch_visible(client, kind, which, TABLE).await?;
                 for row in rows(&table) {
                     lines.push_str(&kind.object(meta(row, "name")));
                     lines.push('\n');
@@ -139,6 +142,27 @@ fn rows(table: &Value) -> impl Iterator<Item = &Value> {
 
 fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
     row.pointer("/object/metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// [`fetch`], except that a user who may not list datasets gets those that they may read.
+async fn fetch_visible(client: &Client, kind: &Kind, which: ObjectFilter<'_>, accept: &'static str) -> Result<Value> {
+    let lists_datasets = kind.kind == Dataset::INFO.kind && which.name.is_none();
+    let refusal = match fetch(client, kind, which, accept).await {
+        Err(error) if lists_datasets && client::is_forbidden(&error) => error,
+        fetched => return fetched,
+    };
+    let mut names = match shared_datasets::names(client).await {
+        Err(error) if client::is_forbidden(&error) => Vec::new(),
+        names => names?,
+    };
+    if names.is_empty() {
+        return Err(refusal);
+    }
+    names.retain(|(namespace, _)| which.namespace.is_none_or(|wanted| wanted == namespace));
+    if names.is_empty() {
+        anyhow::bail!("{refusal:#}; add -A for the datasets that you may read in other namespaces");
+    }
+    shared_datasets::list(client, kind, names, which.labels, accept).await
 }
 
 /// Fetches one object, or all pages of a list merged into one.
