@@ -97,6 +97,16 @@ fn enter(group: &Path, hierarchy: &Path, process: u32) -> io::Result<()> {
     fs::write(group.join("cgroup.procs"), process.to_string())
 }
 
+/// How many processes of a cgroup the kernel has killed for lack of memory.
+pub fn oom_kills(groups: &Path, name: &str) -> u64 {
+    let file = if is_unified(groups) { "memory.events" } else { "memory.oom_control" };
+    let count = |hierarchy: &PathBuf| {
+        let text = fs::read_to_string(hierarchy.join(name).join(file)).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())
+    };
+    hierarchies(groups).unwrap_or_default().iter().find_map(count).unwrap_or(0)
+}
+
 /// Removes an empty cgroup.
 pub fn remove(groups: &Path, name: &str) {
     for hierarchy in hierarchies(groups).unwrap_or_default() {

@@ -7,6 +7,7 @@
 //! Invariants: a started job is rerun only if it has retries left; a job is gone when [`Processes::remove`] returns.
 
 mod job_spec;
+mod links;
 pub mod log;
 mod supervise;
 

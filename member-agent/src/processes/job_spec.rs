@@ -2,7 +2,7 @@
 //!
 //! The image is ignored: programs come from the host. Pod-only features are rejected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use fluvial_model::desired::ProcessWork;
@@ -35,6 +35,12 @@ pub struct JobSpec {
     pub retries: u32,
     pub timeout_seconds: Option<u32>,
     pub limits: Limits,
+    /// The targets in `shows` that have only a part of their dataset.
+    #[serde(default)]
+    pub sub_path_mounts: Vec<PathBuf>,
+    /// Requested resources that a host neither reserves nor limits.
+    #[serde(default)]
+    pub ignored_resources: BTreeSet<String>,
 }
 
 /// Parent of the jobs' home directories. Unlike the dataset mount root, it is accessible to unprivileged users.
@@ -59,7 +65,10 @@ impl JobSpec {
         let first = (part(&work.directory, &work.sub_path), PathBuf::from(&work.mount_path));
         let others = work.others.iter();
         let others = others.map(|other| (part(&other.directory, &other.sub_path), PathBuf::from(&other.mount_path)));
+        let paths = work.others.iter().map(|other| (&other.sub_path, &other.mount_path));
+        let paths = paths.chain([(&work.sub_path, &work.mount_path)]);
         let orders = Self {
+            sub_path_mounts: paths.filter(|(sub_path, _)| !sub_path.is_empty()).map(|(_, at)| at.into()).collect(),
             shows: [first].into_iter().chain(others).collect(),
             own,
             user,
@@ -86,6 +95,7 @@ impl JobSpec {
             script: Some(script.source.clone()),
             environment: environment("script.env", script.env.as_deref().unwrap_or_default())?,
             limits: limits("script.resources", script.resources.as_ref())?,
+            ignored_resources: ignored(script.resources.as_ref()),
             ..self
         })
     }
@@ -126,6 +136,7 @@ impl JobSpec {
             command,
             environment: environment(&at("env"), &variables)?,
             limits: limits(&at("resources"), resources.as_ref())?,
+            ignored_resources: ignored(resources.as_ref()),
             working_directory: container.get("workingDir").and_then(Value::as_str).map(PathBuf::from),
             ..self
         })
@@ -151,7 +162,13 @@ fn environment(field: &str, variables: &[EnvVar]) -> Result<BTreeMap<String, Str
     variables.iter().map(read).collect()
 }
 
-/// Parses CPU and memory limits. Other resources, such as GPUs, are ignored: the job sees the host's.
+/// The resources other than CPU and memory, such as GPUs: the job sees the host's.
+fn ignored(resources: Option<&ResourceRequirements>) -> BTreeSet<String> {
+    let lists = ["limits", "requests"].into_iter().filter_map(|list| resources?.0.get(list)?.as_object());
+    lists.flat_map(Map::keys).filter(|name| !["cpu", "memory"].contains(&name.as_str())).cloned().collect()
+}
+
+/// Parses CPU and memory limits.
 fn limits(field: &str, resources: Option<&ResourceRequirements>) -> Result<Limits, Problem> {
     let Some(limits) = resources.and_then(|resources| resources.0.get("limits")) else { return Ok(Limits::default()) };
     let amount = |name: &str, read: fn(&Quantity) -> Option<u64>| match limits.get(name) {

@@ -7,7 +7,7 @@
 //! gain privileges, whichever host files the dataset mount shadows.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
@@ -15,6 +15,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use fluvial_certs::files::write_secret;
+use fluvial_model::display::human_bytes;
 use fluvial_model::report::{MAX_RESULT_BYTES, Problem, ProcessPhase, ProcessReport};
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::libc;
@@ -26,6 +27,7 @@ use nix::unistd::{Gid, Pid, Uid, chown};
 use secrecy::SecretString;
 
 use super::job_spec::JobSpec;
+use super::links;
 use super::log::trim;
 use crate::control_group;
 
@@ -163,15 +165,25 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         return Ok(over(stop));
     }
     enter(folder, orders)?;
+    let warnings = warnings(orders);
+    for warning in &warnings {
+        writeln!(&log, "fluvial: warning: {warning}")?;
+    }
+    let oom_kills = || control_group::oom_kills(Path::new(GROUPS), &group(folder));
     let mut pause = INITIAL_BACKOFF;
     loop {
         started += 1;
         write(folder, RUNS, &started.to_string())?;
+        let earlier_kills = oom_kills();
         let status = match once(folder, orders, &log, &mut look)? {
             Ok(status) => status,
             Err(stop) => return Ok(over(stop)),
         };
-        let message = describe(status, started);
+        let mut message = describe(status, started);
+        if let Some(limit) = orders.limits.memory_bytes.filter(|_| oom_kills() > earlier_kills) {
+            message += &format!("; a process ran out of memory: the job's memory limit is {}", human_bytes(limit));
+        }
+        message.extend(warnings.iter().flat_map(|warning| ["; warning: ", warning]));
         if status.success() {
             let result = result(folder)?;
             return Ok(Some(ProcessReport { phase: ProcessPhase::Done, message, result, problem: None }));
@@ -188,6 +200,14 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
             std::thread::sleep(POLL_INTERVAL);
         }
     }
+}
+
+/// What will not work as the job's author may expect. Its datasets must be mounted.
+fn warnings(orders: &JobSpec) -> Vec<String> {
+    let ignored =
+        |name: &String| format!("resource {name:?} is ignored on a host: the job gets whatever the machine has");
+    let links = orders.sub_path_mounts.iter().filter_map(|mount_path| links::warning(mount_path));
+    orders.ignored_resources.iter().map(ignored).chain(links).collect()
 }
 
 /// What the job wrote to `$FLUVIAL_RESULT`. The job controls that path and this process is root, so only a regular file without
@@ -246,7 +266,8 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
         chown(&own, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)))?;
     }
     for (from, to) in std::iter::once((&own, &orders.own)).chain(orders.shows.iter().map(|(from, to)| (from, to))) {
-        if fs::metadata(from)?.is_dir() {
+        let unusable = |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", to.display()));
+        if fs::metadata(from).map_err(unusable)?.is_dir() {
             fs::create_dir_all(to)?;
         } else {
             to.parent().map_or(Ok(()), fs::create_dir_all)?;
