@@ -15,6 +15,7 @@ mod fleet;
 mod history;
 mod logs;
 mod operations;
+mod usage;
 
 pub use fluvial_base::table::{Cell, Column, ColumnType, ComputedRow, Projection, Row, RowChanges, Rows, Table};
 
@@ -30,6 +31,8 @@ pub const TABLES: &[Table] = &[
     files::FILES,
     files::FILE_CHANGES,
     history::LINEAGE,
+    usage::USAGE,
+    usage::READERS,
     copies::COPIES,
     copies::HOMES,
     operations::SYNCS,
@@ -70,6 +73,7 @@ pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
         "Link" => of(value, fleet::of_link),
         "Placement" => of(value, caches::of_placement),
         "Storage" => of(value, fleet::of_storage),
+        _ if key.starts_with(crate::usage::PREFIX) => usage::of_record(value),
         _ => Vec::new(),
     }
 }

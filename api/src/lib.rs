@@ -25,4 +25,5 @@ pub mod selector;
 pub mod source_warnings;
 pub mod substitution;
 pub mod uri;
+pub mod usage;
 mod value_deserializer;

@@ -17,3 +17,4 @@ pub mod store;
 pub mod table;
 pub mod text;
 pub mod transfer;
+pub mod usage;

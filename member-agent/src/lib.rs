@@ -30,6 +30,7 @@
 //! | [`csi`] | the CSI driver | 1 |
 //! | [`reconciler`] | starts, stops and cleans up tasks to match the ledger | 1 and one for each work |
 //! | [`reads`] | serves files without a mount: to the hub, over S3 and over a local socket | 1 and one for each connection |
+//! | [`usage`] | sums reads and reports them | 1 |
 //! | [`metrics`] | serves Prometheus metrics | 1 and one for each scrape |
 //! | [`platform`] | the machine: node name, cache tiers, free space | |
 //! | [`run`] | wires everything together, for `up` and for `member run` | 1 (the agent's own report) |
@@ -65,6 +66,7 @@ pub mod run;
 pub mod share;
 pub mod stores;
 pub mod uplink;
+pub mod usage;
 pub mod volumes;
 pub mod workers;
 mod writes;

@@ -19,6 +19,7 @@ use fluvial_engine::Engine;
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::job;
 use fluvial_model::manifest::Root;
+use fluvial_model::usage::Consumer;
 use fluvial_mount::device::{self, FS_TYPE, MountLine};
 use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
 use fluvial_mount::write::spec::StagingSpec;
@@ -77,6 +78,8 @@ pub struct DesiredMount {
     pub content: MountContent,
     /// Whether it needs a [`guard`]. Pods and jobs do not: they use bind mounts, which never show the bare directory.
     pub guarded: bool,
+    /// Whom its reads are counted for.
+    pub consumer: Consumer,
 }
 
 /// A mount's status, for reports.
@@ -300,11 +303,11 @@ impl Mounts {
             entry.cancel.cancel();
         }
         let blocks = self.shared.data_dir.join("blocks");
-        let DesiredMount { id, uid, source, directory, content, guarded } = desired.clone();
+        let DesiredMount { id, uid, source, directory, content, guarded, consumer } = desired.clone();
         if guarded {
             self.guards().insert(id.clone(), (directory.clone(), source.clone()));
         }
-        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, content, guarded));
+        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, content, guarded).counted_for(consumer));
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();
         let supervisor = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };

@@ -35,6 +35,7 @@ use crate::ledger::{self, Ledger};
 use crate::mounts::VolumeHolds;
 use crate::platform::kubernetes::Kubernetes;
 use crate::stores::Stores;
+use crate::usage::Meter;
 use crate::workers::Workers;
 
 /// Time after startup within which all previous sessions have reconnected: maximum backoff plus session setup.
@@ -72,6 +73,7 @@ struct Shared {
     ledger: Ledger,
     blocks: BlockStore,
     link: HubLink,
+    meter: Arc<Meter>,
     denied: Denials,
     tasks: TaskTracker,
     ending: CancellationToken,
@@ -115,7 +117,7 @@ impl Nodes {
         kubernetes: Option<Kubernetes>,
         workers: Option<Arc<Workers>>,
     ) -> Self {
-        let Stores { ledger, blocks, link } = stores;
+        let Stores { ledger, blocks, link, meter } = stores;
         let shared = Shared {
             cluster: cluster.to_owned(),
             own: Mutex::default(),
@@ -125,6 +127,7 @@ impl Nodes {
             ledger,
             blocks,
             link,
+            meter,
             denied,
             tasks: TaskTracker::new(),
             ending: CancellationToken::new(),

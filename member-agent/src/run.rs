@@ -1,7 +1,7 @@
 //! Agent wiring, startup and shutdown, used in-process by `up` and by `member run`.
 //!
 //! All state is in the data directory: `agent.json` and the other identity files, `ledger.db`, `journal.db`, `blocks/`,
-//! `cache.db`, `mounts.sock` and, by default, `cache/`.
+//! `cache.db`, `usage.db`, `usage/`, `mounts.sock` and, by default, `cache/`.
 
 mod pod;
 
@@ -53,6 +53,7 @@ use crate::relay::{Claims, Relays, ReverseConnections, StaticExports};
 use crate::share::{RangeServer, Sharing};
 use crate::stores::Stores;
 use crate::uplink::{Logs, Uplink, UplinkState};
+use crate::usage::Meter;
 use crate::volumes::{self, Volumes};
 use crate::workers::Workers;
 
@@ -179,6 +180,7 @@ pub struct RunningAgent {
     volumes: Volumes,
     nodes: Nodes,
     server: Option<RunningServer>,
+    meter: Arc<Meter>,
 }
 
 /// The agent's opened stores and credentials.
@@ -251,7 +253,9 @@ impl Agent {
             let (channel, uplink_state) = (watch::Sender::new(None), watch::Sender::new(UplinkState::Connecting));
             let link = HubLink::new(channel.subscribe());
             let state = uplink_state.subscribe();
-            let stores = Stores { ledger: ledger.clone(), blocks: blocks.clone(), link: link.clone() };
+            let meter = Meter::new(&data_dir, link.clone(), agent.node.is_none());
+            let stores =
+                Stores { ledger: ledger.clone(), blocks: blocks.clone(), link: link.clone(), meter: meter.clone() };
             let volumes = Volumes::open(
                 &data_dir,
                 stores.clone(),
@@ -357,7 +361,7 @@ impl Agent {
             let works =
                 Arc::new(WorkContext::new(stores, journal, engine.clone(), mounts.clone(), volumes.clone(), peers));
             let read_endpoint = read_server.as_ref().map(|server| server.endpoint.clone());
-            let files = Arc::new(Files::new(works.clone(), link.clone(), blocks, read_endpoint));
+            let files = Arc::new(Files::new(works.clone(), link.clone(), blocks, read_endpoint, meter.clone()));
 
             let mut tasks = JoinSet::new();
             if let Some(server) = read_server {
@@ -398,6 +402,9 @@ impl Agent {
             tasks.spawn(profile.keep(reported, cancel.clone()).boxed());
             tasks.spawn(mounts.clone().run(listener, is_assigned, cancel.clone()).boxed());
             tasks.spawn(cancel.clone().run_until_cancelled_owned(garbage).map(drop).boxed());
+            let in_pods = volumes.clone();
+            let metering = meter.clone().run(move || in_pods.datasets());
+            tasks.spawn(cancel.clone().run_until_cancelled_owned(metering).map(drop).boxed());
             if let Some(driver) = driver {
                 tasks.spawn(driver.run(cancel.clone()).boxed());
                 let holds = nodes.clone().follow_holds(volumes.holds());
@@ -434,6 +441,7 @@ impl Agent {
                 volumes,
                 nodes,
                 server,
+                meter,
             })
         }
         .boxed()
@@ -585,6 +593,7 @@ impl RunningAgent {
                 let _ = fluvial_seams::spawn_blocking(move || processes.interrupt()).await;
                 self.mounts.unmount_all().await;
             }
+            self.meter.flush().await;
             self.cancel.cancel();
             self.volumes.ended().await;
             self.nodes.shutdown().await;

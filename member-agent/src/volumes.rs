@@ -25,6 +25,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::desired::{CacheWork, DatasetKey, Work};
 use fluvial_model::kinds::dataset::history::split_reference;
 use fluvial_model::manifest::Root;
+use fluvial_model::usage::Consumer;
 use fluvial_mount::device::MountLine;
 use fluvial_mount::serve::MountContent;
 use fluvial_transfer::BlockStore;
@@ -186,7 +187,7 @@ impl Volumes {
         engines: Engines,
         cancel: CancellationToken,
     ) -> Result<Self, Error> {
-        let Stores { ledger, blocks, link } = stores;
+        let Stores { ledger, blocks, link, .. } = stores;
         let file = data_dir.join(FILE);
         let known: Vec<Volume> = if file.exists() {
             let text = files::read_public(&file).map_err(Error::File)?;
@@ -400,6 +401,11 @@ impl Volumes {
         self.shared.has_mount(id)
     }
 
+    /// The datasets that pods on this machine have mounted.
+    pub(crate) fn datasets(&self) -> Vec<DatasetKey> {
+        self.shared.staged().values().map(|staged| staged.volume.dataset.clone()).collect()
+    }
+
     /// Whether the dataset is assigned to this cluster.
     #[must_use]
     pub fn has(&self, dataset: (&str, &str)) -> bool {
@@ -590,6 +596,7 @@ impl VolumeReconciler {
             directory: self.volume.directory.clone(),
             content: content.clone(),
             guarded: false,
+            consumer: Consumer::new(dataset, ""),
         });
         state.mark_changed();
         *view = Some((content, state));

@@ -219,6 +219,7 @@ async fn read_query_returns_data_or_a_problem() {
     let ask = |id, path: &str| Ask {
         id,
         question: Some(Question::ReadFile(ReadFile {
+            continued: false,
             sources: serde_json::to_vec(&[bed.endpoint("source")]).unwrap().into(),
             secrets: Default::default(),
             path: path.to_owned(),

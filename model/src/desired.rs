@@ -303,6 +303,9 @@ pub struct MountWork {
     pub dataset: DatasetKey,
     /// The uid of the DatasetMount.
     pub mount: String,
+    /// The user whom its reads are counted for, if known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reader: String,
     /// The version to mount; empty for a writable mount.
     pub root: String,
     /// It never shows another version, and reports a file that it cannot read.

@@ -14,6 +14,8 @@ pub const DIRECT_WRITES: &str = "direct-writes";
 pub const SYNC: &str = "sync";
 /// Files that are set aside for earlier versions, and copies of a chosen version.
 pub const KEPT_VERSIONS: &str = "kept-versions";
+/// Reads are counted and reported. No work needs it, but without it a cluster never counts as idle.
+pub const USAGE: &str = "usage";
 /// `include`, `exclude` and `followLinks` of a source.
 pub const SOURCE_FILTERS: &str = "source-filters";
 /// A source at the root of a dataset with others beside it.
@@ -22,7 +24,7 @@ pub const NESTED_SOURCES: &str = "nested-sources";
 pub const VERSIONS: &str = "versions";
 
 /// The features of this build.
-pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, VERSIONS];
+pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, USAGE, VERSIONS];
 
 /// The reason in a status when work waits for the upgrade of an agent.
 pub const AGENT_TOO_OLD: &str = "AgentTooOld";

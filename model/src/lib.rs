@@ -21,6 +21,7 @@ pub mod dependency;
 pub mod desired;
 mod endpoint;
 pub mod engines;
+pub mod expiry;
 pub mod features;
 pub mod job;
 mod json;
@@ -45,6 +46,6 @@ pub mod writes;
 use fluvial_api::substitution;
 pub use fluvial_api::{
     access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
-    schema, selector, uri,
+    schema, selector, uri, usage,
 };
 pub use fluvial_base::{audit, causes, file_report, manifest, source_filter, store, transfer};

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
+use crate::access::UserInfo;
 use crate::desired::DatasetKey;
 use crate::kinds::dataset::history::UnknownVersion;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
@@ -22,6 +23,9 @@ pub struct DatasetVersion {
     pub root: Root,
     /// Whether source files must have the recorded modification time. Copies in Storages may have their own.
     pub check_mtime: bool,
+    /// The user who reads, if the dataset records its readers.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reader: String,
 }
 
 impl DatasetVersion {
@@ -30,7 +34,14 @@ impl DatasetVersion {
     pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
         let meta = &dataset.metadata;
         let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
-        Self { dataset, root, check_mtime: source.root.is_none() }
+        Self { dataset, root, check_mtime: source.root.is_none(), reader: String::new() }
+    }
+
+    /// Names the reader, if `dataset` asks for that.
+    #[must_use]
+    pub fn read_by(self, dataset: &Dataset, user: Option<UserInfo<'_>>) -> Self {
+        let user = user.filter(|_| crate::usage::records_readers(&dataset.metadata));
+        Self { reader: user.map(|who| who.user.to_owned()).unwrap_or_default(), ..self }
     }
 
     /// Whether the file `found` at the source is still the `recorded` one.

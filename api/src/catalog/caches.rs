@@ -23,6 +23,10 @@ table! {
         reasons: Text "Why each cluster was chosen or not, as JSON." = json(&status.reasons);
         reference: Text "The number, tag or root of the version that it asks for." = non_empty(&placement.spec.version);
         creator: Text "The user who created it." = placement.metadata.creator();
+        expire_after_idle: Text "How long it may be unused, such as 30d." = placement.spec.expire_after_idle.as_ref();
+        idle_since: Time "Since when it is unused, if it can expire for that." = status.idle_since;
+        expires_at: Time "When it expires, unless use postpones that." = status.expires_at;
+        expired_at: Time "When it expired." = status.expired_at;
     }
 }
 

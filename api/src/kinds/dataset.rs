@@ -422,6 +422,7 @@ impl Resource for Dataset {
         annotations::validate_rescan(&self.metadata, errors);
         annotations::validate_history(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
+        crate::usage::validate_annotation(&self.metadata, errors);
         let spec = Path::root("spec");
         let mounts = spec.key("mounts");
         if self.spec.mounts.len() > MAX_MOUNTS {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,9 @@ use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::LabelSelector;
+
+/// The condition that says why a Placement has expired, or why it has not although no reads were reported.
+pub const EXPIRED: &str = "Expired";
 
 object!(
     /// A request to cache datasets in clusters.
@@ -41,6 +44,13 @@ pub struct PlacementSpec {
     /// that has recovered loses its assignment only after it has been back for as long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover_after: Option<String>,
+    /// When it expires. An expired Placement stays, but chooses no cluster until its spec changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub expires_at: Option<Timestamp>,
+    /// It expires once none of its datasets has been used in its clusters for this long, such as `30d` or `12h`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expire_after_idle: Option<String>,
     /// Never evict.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pinned: bool,
@@ -104,6 +114,18 @@ pub struct PlacementStatus {
     /// omitted.
     pub reasons: BTreeMap<String, String>,
     pub conditions: Vec<Condition>,
+    /// With `expireAfterIdle`: the last use, or the last change of the spec or the clusters. Refreshed every few minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub idle_since: Option<Timestamp>,
+    /// When it expires, unless further use postpones that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub expires_at: Option<Timestamp>,
+    /// When it expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub expired_at: Option<Timestamp>,
 }
 
 impl Resource for Placement {
@@ -122,6 +144,7 @@ impl Resource for Placement {
         columns: &[
             PrinterColumn { name: "Datasets", kind: "integer", pointer: "/status/datasets", priority: 0 },
             PrinterColumn { name: "Clusters", kind: "string", pointer: "/status/clusters", priority: 0 },
+            PrinterColumn { name: "Expires", kind: "string", pointer: "/status/expiresAt", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
         ],
         secret: false,
@@ -165,6 +188,15 @@ impl Resource for Placement {
                 "must be a duration from 1s to 366 days, such as 5m or 1h",
             );
         }
+        if let Some(text) = &self.spec.expire_after_idle
+            && self.expire_after_idle().is_none()
+        {
+            errors.invalid(
+                &spec.key("expireAfterIdle"),
+                text,
+                "must be a duration from 1s to 3660d, such as 30d or 12h",
+            );
+        }
         for (i, path) in self.spec.paths.iter().enumerate() {
             let trimmed = path.trim_matches('/');
             let bad = |part: &str| part.is_empty() || part == "." || part == ".." || part.contains('\0');
@@ -176,6 +208,21 @@ impl Resource for Placement {
 }
 
 impl Placement {
+    /// Whether it has expired, and its spec has not changed since.
+    #[must_use]
+    pub fn is_expired(&self) -> bool {
+        self.status
+            .as_ref()
+            .is_some_and(|it| it.expired_at.is_some() && it.observed_generation == self.metadata.generation)
+    }
+
+    /// The parsed `expireAfterIdle`, if it is set and valid.
+    #[must_use]
+    pub fn expire_after_idle(&self) -> Option<SignedDuration> {
+        let after = crate::display::parse_duration(self.spec.expire_after_idle.as_ref()?)?;
+        (SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24)).contains(&after).then_some(after)
+    }
+
     /// The parsed `failoverAfter`, if it is set and valid.
     #[must_use]
     pub fn failover_after(&self) -> Option<SignedDuration> {

@@ -103,8 +103,8 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// The additional write for a deletion, if any: deleting a user revokes their certificates, and deleting a dataset ends
-/// its share, which would otherwise apply to a new dataset of that name until garbage collection.
+/// The additional writes for a deletion: deleting a user revokes their certificates, and deleting a dataset ends
+/// its share and its usage, which would otherwise apply to a new dataset of that name until garbage collection.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -113,20 +113,22 @@ pub async fn deletion_side_effect(
     info: &KindInfo,
     object: &Value,
     now: Timestamp,
-) -> Result<Option<Op>, StoreError> {
+) -> Result<Vec<Op>, StoreError> {
     let meta = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
     if is::<User>(info) {
-        return revoke_user(&*objects.store, meta("name"), now).await.map(Some);
+        return revoke_user(&*objects.store, meta("name"), now).await.map(|op| vec![op]);
     }
     if !is::<Dataset>(info) {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let key = RoleBinding::INFO.key(meta("namespace"), &format!("{SHARE_PREFIX}{}", meta("name")));
     let stored = objects.store.get(&key, Consistency::Linearizable).await?;
     let binding = stored.and_then(|kv| RoleBinding::from_bytes(&kv.value).ok());
     let is_owned =
         |binding: RoleBinding| matches!(&binding.metadata.owner_references[..], [owner] if owner.uid == meta("uid"));
-    Ok(binding.is_some_and(is_owned).then_some(Op::Delete { key }))
+    let mut ops = crate::usage::deletions(objects, meta("namespace"), meta("name")).await?;
+    ops.extend(binding.is_some_and(is_owned).then_some(Op::Delete { key }));
+    Ok(ops)
 }
 
 /// Whether nothing is wrong except that referenced objects do not exist.

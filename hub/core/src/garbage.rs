@@ -118,6 +118,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
     }
     delete_expired_tokens(objects, now).await?;
+    crate::usage::collect_garbage(objects).await?;
     Ok(collected)
 }
 

@@ -23,4 +23,5 @@ pub mod revocations;
 pub mod rights;
 pub mod status;
 pub mod stored;
+pub mod usage;
 pub mod vault;

@@ -35,6 +35,7 @@ use fluvial_hub_core::status::ApiError;
 use fluvial_model::kinds::Cluster;
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::OperationRegistration;
+use fluvial_model::usage;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
@@ -256,6 +257,14 @@ impl AgentService for Sessions {
         let kept = self.registrar(&objects, &cluster).retain(&names, &operations).await;
         let let_go = kept.map_err(|error| api_status(&error))?;
         Ok(Response::new(v1::KeptOffers { let_go }))
+    }
+
+    async fn report_usage(&self, request: Request<v1::UsageReport>) -> Result<Response<v1::UsageStored>, Status> {
+        let cluster = caller(&request)?;
+        let batch = usage::decode(&request.get_ref().batch, self.context.issuer.clock.now());
+        let batch = batch.map_err(Status::invalid_argument)?;
+        let stored = fluvial_hub_core::usage::record(&self.context.objects, &cluster, &batch).await;
+        stored.map(|()| Response::new(v1::UsageStored {})).map_err(|error| api_status(&error))
     }
 
     async fn admit_node(&self, request: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {

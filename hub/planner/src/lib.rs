@@ -13,6 +13,7 @@ mod cluster;
 mod context;
 mod dataset;
 mod event;
+mod expiry;
 mod failures;
 mod gather;
 mod informer;

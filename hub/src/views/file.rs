@@ -6,9 +6,10 @@
 use std::ops::Range;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use fluvial_hub_core::access::Caller;
 use fluvial_model::kinds::Dataset;
 use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root};
 use fluvial_model::reads::http::Answer;
@@ -69,6 +70,7 @@ pub(super) async fn read(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
     Query(query): Query<FileQuery>,
+    Extension(caller): Extension<Caller>,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -87,7 +89,7 @@ pub(super) async fn read(
         Answer::Unsatisfiable => StatusCode::RANGE_NOT_SATISFIABLE,
     };
     let body = match answer.body(&file).filter(|range| method == Method::GET && !range.is_empty()) {
-        Some(range) => body(&state, &dataset, root, &path, file, range, &query.cluster).await?,
+        Some(range) => body(&state, &dataset, root, &path, file, range, (&caller, &query.cluster)).await?,
         None => Body::empty(),
     };
     Ok((status, AppendHeaders(answer.headers(&file)), [("fluvial-root", root.to_string())], body).into_response())
@@ -101,13 +103,13 @@ async fn body(
     path: &RelativePath,
     file: File,
     range: Range<u64>,
-    preferred: &str,
+    (caller, preferred): (&Caller, &str),
 ) -> Result<Body, ApiError> {
     let digest = file.digest.filter(|_| range == (0..file.size));
     let client = Client { cluster: preferred, ..Client::default() };
     let mut failure = None;
     for Candidate { cluster, source, .. } in candidates(&state.objects, dataset, root, client).await? {
-        let mut version = DatasetVersion::new(dataset, root, &source);
+        let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
         // Prefer the digest to the mtime, unless the path may name a different file on that machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
         let request = v1::ReadFile {
@@ -153,6 +155,7 @@ impl Reading {
         if data.len() > length as usize {
             return Err(FileError::Long);
         }
+        self.request.continued = true;
         self.left.start += data.len() as u64;
         if let Some(digest) = self.digest {
             self.hasher.update(&data);

@@ -36,6 +36,7 @@ use crate::raw;
 use crate::siblings::{BATCH, SMALL_BYTES, Siblings};
 use crate::table::{self, Found, OpenFile, Table};
 use crate::tree::{Tree, Versions};
+use crate::usage::Counter;
 
 /// Inode number bits for the pre-order index within a version.
 const PREORDER_BITS: u32 = 40;
@@ -82,6 +83,7 @@ struct Shared {
     table: Arc<Mutex<Table>>,
     /// Handles inherited from the previous process, by the id of their open request.
     inherited: Mutex<HashMap<u64, u64>>,
+    usage: Arc<Counter>,
 }
 
 /// The file system.
@@ -97,6 +99,10 @@ pub struct DatasetFs {
 pub struct Probe(Arc<Shared>);
 
 impl Probe {
+    pub(crate) fn usage(&self) -> &Arc<Counter> {
+        &self.0.usage
+    }
+
     /// How complete files are read, as far as it is known.
     #[must_use]
     pub fn mode(&self) -> Mode {
@@ -139,14 +145,15 @@ impl Shared {
 
     /// Fast path for opening a complete file that is already registered with the kernel. Otherwise returns the reply
     /// unused.
-    fn opened_again(&self, request: u64, inode: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
+    fn opened_again(&self, request: u64, inode: u64, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
         let Some((opened, backing)) = self.opens().again(inode) else { return Some(reply) };
+        self.usage.add(1, size);
         self.answer(request, inode, opened, Some(backing), reply);
         None
     }
 
     /// Replies to an open, using passthrough if the file is complete and the inode is not already open without it.
-    fn opened(&self, request: u64, inode: u64, opened: Opened, reply: ReplyOpen) {
+    fn opened(&self, request: u64, inode: u64, size: u64, opened: Opened, reply: ReplyOpen) {
         let opened = Arc::new(opened);
         let backing = {
             let mut all = self.opens();
@@ -168,6 +175,8 @@ impl Shared {
             }
             backing
         };
+        // Passthrough reads are invisible here, so the whole file counts.
+        self.usage.add(1, if backing.is_some() { size } else { 0 });
         self.answer(request, inode, opened, backing, reply);
     }
 
@@ -254,6 +263,7 @@ impl DatasetFs {
             next_handle: AtomicU64::new((u64::from(std::process::id()) << 32) | 1),
             device: kernel.device,
             table: kernel.table,
+            usage: Arc::default(),
             inherited: Mutex::new(kernel.found.files.iter().map(|(handle, open)| (open.request, *handle)).collect()),
         };
         let made = Self { shared: Arc::new(shared), requests, runtime, owner };
@@ -366,10 +376,10 @@ impl DatasetFs {
             match open.opened.get_or_try_init(file).await.map(|opened| opened.contents.clone()) {
                 Ok(Contents::Complete(file)) => {
                     if let Some(reply) = reply.take() {
-                        read_complete(&file, offset, length, reply);
+                        read_complete(&file, offset, length, reply, &shared.usage);
                     }
                 }
-                Ok(Contents::Partial(contents)) => read_partial(contents, offset, length, reply).await,
+                Ok(Contents::Partial(contents)) => read_partial(contents, offset, length, reply, &shared.usage).await,
                 Err(error) => reply.fail(errno(&error)),
             }
         });
@@ -465,17 +475,17 @@ fn unreadable(error: &ReadError) -> Errno {
     Errno::EIO
 }
 
-fn read_complete(file: &File, offset: u64, length: u32, reply: ReplyData) {
-    match read_file(file, offset, length) {
+fn read_complete(file: &File, offset: u64, length: u32, reply: ReplyData, usage: &Counter) {
+    match read_file(file, offset, length).inspect(|data| usage.add(0, data.len() as u64)) {
         Ok(data) => reply.data(&data),
         Err(error) => reply.error(errno(&error)),
     }
 }
 
-async fn read_partial(contents: Arc<dyn ReadAt>, offset: u64, length: u32, reply: Pending<ReplyData>) {
+async fn read_partial(contents: Arc<dyn ReadAt>, offset: u64, length: u32, reply: Pending<ReplyData>, usage: &Counter) {
     let read = contents.read_at(offset, length).await;
     let Some(reply) = reply.take() else { return };
-    match read {
+    match read.inspect(|data| usage.add(0, data.len() as u64)) {
         Ok(data) => reply.data(&data),
         Err(error) => {
             tracing::warn!(%error, offset, length, "read failed");
@@ -541,7 +551,7 @@ impl Filesystem for DatasetFs {
             Ok(found) => found,
             Err(error) => return reply.error(error),
         };
-        let Some(reply) = self.shared.opened_again(request, ino.0, reply) else { return };
+        let Some(reply) = self.shared.opened_again(request, ino.0, size, reply) else { return };
         if size <= SMALL_BYTES {
             self.fetch_siblings(&inode);
         }
@@ -550,7 +560,7 @@ impl Filesystem for DatasetFs {
             let opened = shared.files.open(inode.tree.root, &inode.place.path, size).await;
             let Some(reply) = reply.take() else { return };
             match opened {
-                Ok(opened) => shared.opened(request, ino.0, opened, reply),
+                Ok(opened) => shared.opened(request, ino.0, size, opened, reply),
                 Err(error) => {
                     tracing::warn!(path = inode.place.path.as_str(), %error, "open failed");
                     reply.error(errno(&error));
@@ -580,10 +590,11 @@ impl Filesystem for DatasetFs {
             };
         };
         match &opened.contents {
-            Contents::Complete(file) => read_complete(file, offset, length, reply),
+            Contents::Complete(file) => read_complete(file, offset, length, reply, &self.shared.usage),
             Contents::Partial(contents) => {
                 let (contents, reply) = (contents.clone(), self.requests.track(req, &[], reply));
-                self.runtime.spawn(async move { read_partial(contents, offset, length, reply).await });
+                let usage = self.shared.usage.clone();
+                self.runtime.spawn(async move { read_partial(contents, offset, length, reply, &usage).await });
             }
         }
     }

@@ -21,6 +21,7 @@
 //! | [`machine`] | agent, CLI | identifies the machine and its view of mounts |
 //! | [`client`] | mount | asks the agent for contents |
 //! | [`wire`] | both | the messages between the two, with attached file descriptors |
+//! | [`usage`] | both | counts reads, and hands the counts to the agent |
 //! | [`serve`] | agent | answers from the engine |
 //! | [`mod@write`] | mount | writable mounts: the live sources instead of a version |
 //!
@@ -44,6 +45,7 @@ pub mod serve;
 mod siblings;
 mod table;
 pub mod tree;
+pub mod usage;
 pub mod wire;
 pub mod write;
 

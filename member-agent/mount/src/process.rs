@@ -29,6 +29,7 @@ use crate::guard;
 use crate::lock_file::MountLock;
 use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
+use crate::usage::{Counter, Spool};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
 use crate::write::debounce::WriteNotifier;
 use crate::write::fs::{WritableFs, WritableFsProbe};
@@ -41,6 +42,8 @@ pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT: Duration = Duration::from_secs(10);
 /// Interval for releasing closed files.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the agent is told what was read.
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between attempts to open the write targets of a cutover.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay between connection attempts.
@@ -96,6 +99,9 @@ struct Process {
     device_number: Option<String>,
     /// Whether it has unmounted, and only serves what is still open.
     unmounted: bool,
+    /// Whether the agent of the latest connection knows the mount.
+    is_assigned: bool,
+    spool: Option<Arc<Spool>>,
     guarded: bool,
     nodes: Nodes,
     versions: Arc<Versions>,
@@ -121,6 +127,13 @@ struct PendingWriteTargets {
 }
 
 impl Served {
+    fn usage(&self) -> &Arc<Counter> {
+        match self {
+            Self::Versions(probe) => probe.usage(),
+            Self::WriteTargets(probe, ..) => probe.usage(),
+        }
+    }
+
     fn mode(&self) -> Mode {
         match self {
             Self::Versions(probe) => probe.mode(),
@@ -150,15 +163,25 @@ struct RunningSession {
 /// See [`ProcessError`].
 pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), ProcessError>> {
     async move {
-        let claimed = MountLock::take(socket.parent().unwrap_or(Path::new(".")), &mount).await;
+        let data_dir = socket.parent().unwrap_or(Path::new("."));
+        let claimed = MountLock::take(data_dir, &mount).await;
         let claim = claimed.map_err(|source| ProcessError::MountLock { mount: mount.clone(), source })?;
         let connected = connect(&socket, &mount, false, &[]).await;
         let connection =
             connected.map_err(|source| ProcessError::Agent { socket: socket.display().to_string(), source })?;
         let welcome = wire::receive(&connection).await.ok().flatten().ok_or(ProcessError::NoWelcome)?;
         let Received { message, file } = welcome;
-        let FromAgent::Welcome { directory, source, blocks, versions: numbered, init, targets, for_all, guarded } =
-            message
+        let FromAgent::Welcome {
+            directory,
+            source,
+            blocks,
+            versions: numbered,
+            init,
+            targets,
+            for_all,
+            guarded,
+            consumer,
+        } = message
         else {
             return Err(ProcessError::NoWelcome);
         };
@@ -227,12 +250,15 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             probe.notify_by(notifier.clone());
         }
         let listed = device::mounted_at(&directory).ok().flatten().filter(|line| line.fs_type == device::FS_TYPE);
+        let spool = consumer.map(|consumer| Arc::new(Spool::new(data_dir, *consumer, served.usage().clone())));
         let process = Process {
             socket_path: socket,
             mount,
             directory: directory.clone(),
             device_number: listed.map(|line| line.device),
             unmounted: false,
+            is_assigned: true,
+            spool,
             guarded,
             nodes,
             versions,
@@ -362,6 +388,9 @@ impl Process {
             // Report a write at startup, in case the previous process had unreported writes.
             Served::WriteTargets(_, write_notifier, _) => sweeping.spawn(gather(write_notifier, written.clone())),
         };
+        if let Some(spool) = &self.spool {
+            sweeping.spawn(spool_usage(self.served.clone(), spool.clone()));
+        }
         loop {
             if let Some(socket) = connection.take() {
                 self.announce(&socket).await;
@@ -376,8 +405,9 @@ impl Process {
                 self.client.disconnected();
                 alone_since = Instant::now();
             }
-            // A user's mount is left to a successor. The bind mounts of pods and jobs still need this process.
-            if self.unmounted && self.guarded {
+            // A user's mount is left to a successor. The bind mounts of pods and jobs still need this process,
+            // unless the agent has forgotten the mount and would never answer.
+            if self.unmounted && (self.guarded || !self.is_assigned) {
                 drop(claim);
                 self.client.abandon();
                 return self.ended(None, end.await).await;
@@ -387,6 +417,8 @@ impl Process {
                 ended = &mut end => return self.ended(None, ended).await,
                 connected = reconnect => connection = connected.ok(),
             }
+            // Until a new connection brings a welcome.
+            self.is_assigned &= connection.is_none();
             if connection.is_none() {
                 tokio::time::sleep(PAUSE).await;
             }
@@ -435,6 +467,7 @@ impl Process {
             match self.client.answered(received) {
                 Some(FromAgent::Version(version)) => self.show(version),
                 Some(FromAgent::Welcome { versions, targets, .. }) => {
+                    self.is_assigned = true;
                     versions.into_iter().for_each(|version| self.show(version));
                     pending = PendingWriteTargets { count: targets.map_or(0, |(_, count)| count), specs: Vec::new() };
                 }
@@ -493,7 +526,15 @@ impl Process {
         });
     }
 
+    async fn flush_usage(&self) {
+        if let Some(spool) = self.spool.clone() {
+            let _ = fluvial_seams::spawn_blocking(move || spool.write()).await;
+        }
+    }
+
     async fn remove_mount(&mut self) {
+        // An agent that shuts down makes its last report as soon as the mount is gone.
+        self.flush_usage().await;
         let (directory, number) = (self.directory.clone(), self.device_number.clone());
         let unmount = move || device::unmount_if(&directory, |line| Some(&line.device) == number.as_ref());
         let unmounted = fluvial_seams::spawn_blocking(unmount).await;
@@ -508,6 +549,7 @@ impl Process {
         socket: Option<&UnixSeqpacket>,
         ended: Result<io::Result<()>, oneshot::error::RecvError>,
     ) -> Result<(), ProcessError> {
+        self.flush_usage().await;
         let failure = match ended {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error),
@@ -521,6 +563,19 @@ impl Process {
             None => Ok(()),
             Some(source) => Err(ProcessError::Mount { directory: self.directory.display().to_string(), source }),
         }
+    }
+}
+
+/// Periodically hands the counts to the agent, until aborted.
+async fn spool_usage(served: Served, spool: Arc<Spool>) {
+    loop {
+        tokio::time::sleep(USAGE_INTERVAL).await;
+        // A file that stays open may be read by passthrough or from the page cache at any time.
+        if matches!(&served, Served::Versions(probe) if probe.open_files() > 0) {
+            served.usage().add(0, 0);
+        }
+        let spool = spool.clone();
+        let _ = fluvial_seams::spawn_blocking(move || spool.write_if_collected()).await;
     }
 }
 

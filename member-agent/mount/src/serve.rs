@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::usage::Consumer;
 use fluvial_engine::{Contents, Engine, EngineError};
 use futures::FutureExt as _;
 use futures::StreamExt as _;
@@ -72,6 +73,7 @@ pub struct Slot {
     pub blocks: PathBuf,
     /// Whether it has a [guard](crate::guard) beneath it.
     pub guarded: bool,
+    consumer: Option<Box<Consumer>>,
     /// The versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
     /// Where a writable mount writes.
@@ -139,6 +141,7 @@ impl Slot {
             source,
             blocks,
             guarded,
+            consumer: None,
             versions: watch::Sender::new(versions),
             targets: watch::Sender::new(targets),
             writes,
@@ -146,6 +149,12 @@ impl Slot {
             state: watch::Sender::new(SlotState::default()),
             takeover: Mutex::default(),
         }
+    }
+
+    /// Has the mount count its reads.
+    #[must_use]
+    pub fn counted_for(self, consumer: Consumer) -> Self {
+        Self { consumer: Some(Box::new(consumer)), ..self }
     }
 
     /// Whether the mount is writable.
@@ -409,6 +418,7 @@ impl Connection {
             versions,
             init,
             guarded: slot.guarded,
+            consumer: slot.consumer.clone(),
             targets: slot.writes.as_ref().map(|(staging, _)| (staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|(_, for_all)| *for_all),
         };

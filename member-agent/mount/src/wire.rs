@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::usage::Consumer;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_seqpacket::UnixSeqpacket;
@@ -176,6 +177,9 @@ pub enum FromAgent {
         /// Whether to put a [guard](crate::guard) beneath the mount.
         #[serde(default)]
         guarded: bool,
+        /// Whom to count reads for. An agent that collects no [usage](crate::usage) leaves it out.
+        #[serde(default)]
+        consumer: Option<Box<Consumer>>,
     },
     /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
     #[serde(rename = "Homes")]

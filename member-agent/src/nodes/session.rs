@@ -151,6 +151,16 @@ impl AgentService for Nodes {
         Err(Status::unimplemented("only a cluster's agent can register datasets"))
     }
 
+    async fn report_usage(&self, request: Request<v1::UsageReport>) -> Result<Response<v1::UsageStored>, Status> {
+        let only = match caller(&self.shared.cluster, &request)? {
+            Caller::Node(_) => None,
+            Caller::Reader(dataset) => Some(dataset),
+            Caller::Exporter(_) => return Err(permission_denied(&self.shared.cluster)),
+        };
+        self.shared.meter.receive(request.get_ref(), only.as_deref()).await?;
+        Ok(Response::new(v1::UsageStored {}))
+    }
+
     async fn admit_node(&self, _: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         Err(Status::unimplemented("only a cluster's agent can admit nodes"))
     }

@@ -5,7 +5,7 @@ use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,8 @@ use fluvial_model::desired::{DatasetKey, Endpoint};
 use fluvial_model::manifest::{File, RelativePath};
 use fluvial_model::reads::{DatasetVersion, ReadEndpoint};
 use fluvial_model::report::Problem;
+use fluvial_model::usage::Consumer;
+use fluvial_mount::usage::Counter;
 use fluvial_proto::v1::{CheckStorage, ReadFile};
 use fluvial_transfer::BlockStore;
 use quick_cache::sync::Cache;
@@ -29,6 +31,7 @@ use crate::ledger::Secrets;
 use crate::locate;
 use crate::reconciler::work::{CachedAt, WorkContext};
 use crate::share::Sharing;
+use crate::usage::Meter;
 use crate::writes::Writes;
 
 /// Datasets whose sources stay open, with their connections.
@@ -43,6 +46,7 @@ pub struct Files {
     pub(crate) writes: Writes,
     works: Arc<WorkContext>,
     trees: Trees,
+    meter: Arc<Meter>,
     locations: LocationTables,
     /// By the hash of dataset, endpoints and secrets.
     sources: Cache<blake3::Hash, Arc<Sources>>,
@@ -54,6 +58,7 @@ pub struct Files {
 /// One version of a dataset.
 pub(super) struct View {
     pub version: DatasetVersion,
+    pub usage: Arc<Counter>,
     files: Arc<Files>,
     endpoints: Vec<Endpoint>,
     secrets: Secrets,
@@ -68,6 +73,8 @@ pub(super) struct Reader {
     view: Arc<View>,
     cached: Option<OpenFile>,
     nodes: Option<Arc<Sharing>>,
+    /// Whether its open has been counted, which the first successful read does.
+    is_counted: AtomicBool,
 }
 
 fn parse<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, ReadError> {
@@ -80,6 +87,7 @@ impl Files {
         link: HubLink,
         blocks: BlockStore,
         endpoint: Option<ReadEndpoint>,
+        meter: Arc<Meter>,
     ) -> Self {
         let (trees, sources) = (Trees::new(link, blocks), Cache::new(OPEN_DATASETS));
         let (cache_bytes, peer_bytes, source_bytes) = Default::default();
@@ -88,6 +96,7 @@ impl Files {
             writes: Writes::new(works.clone()),
             works,
             trees,
+            meter,
             locations: LocationTables::new(),
             sources,
             cache_bytes,
@@ -109,8 +118,10 @@ impl Files {
         sources: &[u8],
         secrets: HashMap<String, String>,
     ) -> Result<Arc<View>, ReadError> {
+        let version: DatasetVersion = parse("version", version)?;
         Ok(Arc::new(View {
-            version: parse("version", version)?,
+            usage: self.meter.counter(Consumer::new(&version.dataset, &version.reader)),
+            version,
             files: self.clone(),
             endpoints: parse("sources", sources)?,
             secrets: Secrets(secrets.into_iter().collect()),
@@ -132,7 +143,7 @@ impl Files {
 
     /// Answers the hub's request for a range.
     pub(crate) async fn read_file(self: &Arc<Self>, request: ReadFile) -> Result<Bytes, Problem> {
-        let ReadFile { sources, secrets, path, offset, length, version } = request;
+        let ReadFile { sources, secrets, path, offset, length, version, continued } = request;
         let read = async {
             let path = locate::path(&path)?;
             if version.is_empty() {
@@ -145,7 +156,8 @@ impl Files {
             let view = self.view(&version, &sources, secrets)?;
             let (path, file) = view.stat(path.as_str()).await?;
             let end = offset.saturating_add(length.into()).min(file.size);
-            view.open(path, file).await.read(offset..end).await
+            let reader = Reader { is_counted: continued.into(), ..view.open(path, file).await };
+            reader.read(offset..end).await
         };
         read.await.map_err(ReadError::into_problem)
     }
@@ -195,7 +207,7 @@ impl View {
             Some(CachedAt::Nodes(nodes)) => (None, Some(nodes)),
             None => (None, None),
         };
-        Reader { path, file, view: self.clone(), cached, nodes }
+        Reader { path, file, view: self.clone(), cached, nodes, is_counted: false.into() }
     }
 
     /// The [location table](fluvial_engine::Engine::locations), if this machine caches the version and the local user `uid`
@@ -216,6 +228,12 @@ impl View {
 }
 
 impl Reader {
+    /// Counts served bytes in a metric and in the dataset's usage.
+    fn count(&self, metric: &AtomicU64, bytes: u64) {
+        metric.fetch_add(bytes, Ordering::Relaxed);
+        self.view.usage.add((!self.is_counted.swap(true, Ordering::Relaxed)).into(), bytes);
+    }
+
     fn contents(&self) -> Option<&Contents> {
         self.cached.as_ref().map(|open| &open.contents)
     }
@@ -241,7 +259,7 @@ impl Reader {
         if data.len() as u64 != length {
             return Err(ReadError::changed(&self.path));
         }
-        counter.fetch_add(length, Ordering::Relaxed);
+        self.count(counter, length);
         Ok(data)
     }
 
@@ -304,6 +322,6 @@ impl Reader {
         // Through /proc a descriptor can be reopened with the file's own permissions, bypassing those of its directories.
         let is_safe = |found: fs::Metadata| uid == 0 || uid == found.uid() || found.mode() & 0o022 == 0;
         let file = file.filter(|file| file.metadata().is_ok_and(is_safe));
-        Ok(file.inspect(|_| _ = counter.fetch_add(self.file.size, Ordering::Relaxed)))
+        Ok(file.inspect(|_| self.count(counter, self.file.size)))
     }
 }

@@ -28,6 +28,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a request may take, and one that fetches a whole file.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+/// Limits a client's own count, so that a wrong one does not overflow sums in SQL.
+const MAX_REPORTED_BYTES: u64 = 1 << 44;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -43,6 +45,11 @@ struct Request {
     /// Asks for the location table of the dataset instead of a file.
     #[serde(default)]
     locations: bool,
+    /// With `locations`: what the client has read through the table since its last such request.
+    #[serde(default)]
+    opens: u32,
+    #[serde(default)]
+    bytes_read: u64,
 }
 
 /// Serves a connection until the client closes it or is idle.
@@ -73,7 +80,7 @@ async fn open(
     grants: &Grants,
     budget: &Arc<Semaphore>,
 ) -> Result<(Value, Option<Arc<File>>), ReadError> {
-    let Request { access_key_id, secret_access_key, namespace, dataset, path, root, fetch, locations } = request;
+    let Request { access_key_id, secret_access_key, namespace, dataset, path, root, fetch, locations, .. } = request;
     let expected = grants.secret_key(&access_key_id).await?;
     // These hashes compare in constant time.
     if blake3::hash(expected.expose_secret().as_bytes()) != blake3::hash(secret_access_key.as_bytes()) {
@@ -81,7 +88,11 @@ async fn open(
     }
     let view = grants.view(&access_key_id, &namespace, &dataset, &root.unwrap_or_default()).await?;
     if locations {
-        return Ok((json!({ "root": view.version.root }), view.locations(uid).await?));
+        let table = view.locations(uid).await?;
+        if table.is_some() {
+            view.usage.add(request.opens.into(), request.bytes_read.min(MAX_REPORTED_BYTES));
+        }
+        return Ok((json!({ "root": view.version.root }), table));
     }
     let (path, file) = view.stat(&path).await?;
     let reader = view.open(path, file).await;

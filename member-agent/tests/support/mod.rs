@@ -454,6 +454,10 @@ impl AgentService for Service {
         Err(Status::unimplemented("no test registers datasets with this hub"))
     }
 
+    async fn report_usage(&self, _: Request<UsageReport>) -> Result<Response<UsageStored>, Status> {
+        Err(Status::unimplemented("this hub keeps no usage"))
+    }
+
     async fn admit_node(&self, _: Request<AdmitNodeRequest>) -> Result<Response<JoinResponse>, Status> {
         Err(Status::unimplemented("no test admits nodes through this hub"))
     }

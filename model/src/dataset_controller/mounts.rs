@@ -72,6 +72,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
                     let work = Work::Mount(MountWork {
                         dataset: key(&dataset),
                         mount: mount.metadata.uid.clone(),
+                        reader: mount.metadata.creator().unwrap_or_default().to_owned(),
                         root: String::new(),
                         directory: mount.spec.directory.clone(),
                         node: mount.spec.node.clone(),
@@ -109,6 +110,7 @@ fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str,
     MountWork {
         dataset: key(inputs.dataset),
         mount: mount.metadata.uid.clone(),
+        reader: mount.metadata.creator().unwrap_or_default().to_owned(),
         root: root.to_owned(),
         directory: mount.spec.directory.clone(),
         node: mount.spec.node.clone(),
@@ -148,6 +150,7 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster) -> Option<Work> {
     let paused = Box::new(Work::Mount(MountWork {
         dataset,
         mount: mount.metadata.uid.clone(),
+        reader: String::new(),
         root: String::new(),
         directory: mount.spec.directory.clone(),
         node: mount.spec.node.clone(),

@@ -14,6 +14,7 @@ use fluvial_api::resource::Resource as _;
 use fluvial_api::selector::LabelSelector;
 use fluvial_base::cache::CachePhase;
 use http::Method;
+use jiff::Timestamp;
 use kube::Client;
 use tokio::time::Instant;
 
@@ -75,6 +76,12 @@ pub struct Create {
     /// Fetch nothing ahead: cache files when they are read or loaded.
     #[arg(long, conflicts_with_all = ["paths", "pinned"])]
     on_demand: bool,
+    /// Release the caches at this time: 2030-01-31 (at 00:00 UTC), 2030-01-31T18:00:00Z, or from now, such as 7d.
+    #[arg(long, value_name = "TIME", value_parser = future_time)]
+    expires_at: Option<Timestamp>,
+    /// Release the caches once they have been unused for this long, such as 30d.
+    #[arg(long, value_name = "DURATION")]
+    expire_after_idle: Option<String>,
     /// Never evict.
     #[arg(long)]
     pinned: bool,
@@ -88,6 +95,18 @@ pub struct Create {
     timeout: Duration,
     #[command(flatten)]
     print: output::CreateOutput,
+}
+
+fn future_time(text: &str) -> Result<Timestamp, String> {
+    let now = Timestamp::now();
+    // A bare number could be meant as a year.
+    let from_now = duration(text).ok().filter(|_| text.ends_with(char::is_alphabetic));
+    let from_now = from_now.and_then(|it| Timestamp::from_second(now.as_second() + 1).ok()?.checked_add(it).ok());
+    match from_now.or_else(|| text.parse().ok()).or_else(|| format!("{text}T00:00:00Z").parse().ok()) {
+        Some(time) if time > now => Ok(time),
+        Some(time) => Err(format!("{time} has already passed")),
+        None => Err("write a date (2030-01-31), a time (2030-01-31T18:00:00Z) or a duration (7d)".to_owned()),
+    }
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
@@ -108,6 +127,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         },
         paths: arguments.paths,
         failover_after: arguments.failover_after,
+        expires_at: arguments.expires_at,
+        expire_after_idle: arguments.expire_after_idle,
         pinned: arguments.pinned,
     };
     // Without --wait a placement may be meant for datasets and clusters that come later.
@@ -258,6 +279,9 @@ async fn cache_progress(
     let status = placement.status.clone().unwrap_or_default();
     if status.observed_generation != placement.metadata.generation {
         return Ok(Err(Incomplete::Waiting("no placement decision yet".to_owned())));
+    }
+    if let Some(time) = status.expired_at {
+        bail!("placement \"{}\" expired at {time}", placement.metadata.name);
     }
     if status.clusters.is_empty() || status.datasets == 0 {
         let reasons: Vec<String> = status.reasons.iter().map(|(cluster, why)| format!("{cluster}: {why}")).collect();

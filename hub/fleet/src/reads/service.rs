@@ -101,7 +101,9 @@ impl ReadService for ReadCalls {
         })?;
         Ok(Response::new(ReadGrant {
             secrets: secrets(&self.objects, &source.endpoints).await.map_err(unavailable)?,
-            version: json!(DatasetVersion::new(&dataset, root, source)).to_string().into(),
+            version: json!(DatasetVersion::new(&dataset, root, source).read_by(&dataset, caller.user_info()))
+                .to_string()
+                .into(),
             sources: json!(source.endpoints).to_string().into(),
             may_list: self.may_get(&caller, "tree", &namespace, &name).is_ok(),
             ..grant

@@ -113,6 +113,7 @@ fn mount_name(operation: &DataProcess, number: usize) -> String {
 fn mount_of(context: &PlannerContext, operation: &DataProcess, number: usize, spec: DatasetMountSpec) -> DatasetMount {
     let mut mount = DatasetMount::new(&operation.metadata.namespace, &mount_name(operation, number), spec);
     begin(&mut mount.metadata, context.clock.now());
+    mount.metadata.inherit_creator(&operation.metadata);
     mount.metadata.owner_references = vec![OwnerReference { controller: Some(true), ..operation.as_owner() }];
     mount
 }

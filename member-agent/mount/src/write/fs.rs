@@ -365,6 +365,7 @@ impl Filesystem for WritableFs {
         let permit = self.acquire();
         self.call([ino], reply, move |shared, reply| {
             let read = shared.file(ino, fh).and_then(|file| file.read(offset, size));
+            let read = read.inspect(|data| shared.usage.add(0, data.len() as u64));
             respond!(reply, read, |data: Vec<u8>| reply.data(&data));
             drop(permit);
         });

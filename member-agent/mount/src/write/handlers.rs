@@ -17,6 +17,7 @@ use fuser::{
 use nix::libc;
 use tokio::sync::Semaphore;
 
+use crate::usage::Counter;
 use crate::write::backend::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Time, WritableBackend, errno,
 };
@@ -48,6 +49,7 @@ pub(super) struct Shared {
     pub(super) transfers: Arc<Semaphore>,
     pub(super) write_notifier: Arc<WriteNotifier>,
     pub(super) gate: Arc<Gate>,
+    pub(super) usage: Arc<Counter>,
     notifier: OnceLock<Notifier>,
     forgetting: AtomicBool,
 }
@@ -59,6 +61,10 @@ pub struct WritableFsProbe(Arc<Shared>);
 impl WritableFsProbe {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self(shared)
+    }
+
+    pub(crate) fn usage(&self) -> &Arc<Counter> {
+        &self.0.usage
     }
 
     /// Open files.
@@ -111,6 +117,7 @@ impl Shared {
             transfers: Arc::new(Semaphore::new(transfers)),
             write_notifier,
             gate: Arc::default(),
+            usage: Arc::default(),
             notifier: OnceLock::new(),
             forgetting: AtomicBool::new(false),
         }
@@ -213,6 +220,9 @@ impl Shared {
         } else {
             self.targets().open(&self.path(ino)?, how)?
         };
+        if !how.write {
+            self.usage.add(1, 0);
+        }
         self.add(ino.0, file, how)
     }
 

@@ -98,7 +98,7 @@ impl WorkContext {
         volumes: Volumes,
         env: TaskEnvironment,
     ) -> Self {
-        let Stores { ledger, blocks, link } = stores;
+        let Stores { ledger, blocks, link, .. } = stores;
         let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
         let followed = Arc::default();
         Self {

@@ -8,6 +8,7 @@ use std::path::Path;
 use fluvial_model::desired::MountWork;
 use fluvial_model::engines::Access;
 use fluvial_model::report::{MountReport, Report};
+use fluvial_model::usage::Consumer;
 use fluvial_mount::guard;
 use fluvial_mount::serve::MountContent;
 
@@ -20,6 +21,7 @@ use crate::mounts::{self, DesiredMount};
 impl WorkContext {
     /// Maintains the mount and reports status changes until cancelled.
     pub(super) async fn mount_engine(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, WorkError> {
+        super::mount::check_privileges(work)?;
         let (engines, uid) = (&self.env.engines, &work.dataset.uid);
         let directory = mounts::resolve(Path::new(&work.directory)).await?;
         // Only the job reaches its mount, and it runs as an unprivileged user.
@@ -46,6 +48,7 @@ impl WorkContext {
                         directory: directory.clone(),
                         content: MountContent::WriteTargets { targets, staging, for_all },
                         guarded: mounts::needs_guard(&directory),
+                        consumer: Consumer::new(&work.dataset, &work.reader),
                     }));
                 }
                 current = Some(serving.clone());

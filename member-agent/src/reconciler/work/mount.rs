@@ -4,6 +4,7 @@ use std::path::Path;
 
 use fluvial_model::desired::MountWork;
 use fluvial_model::report::{MountReport, Problem, Report};
+use fluvial_model::usage::Consumer;
 use fluvial_mount::device;
 use fluvial_mount::serve::MountContent;
 
@@ -12,6 +13,16 @@ use super::context::WorkContext;
 use crate::ledger::Secrets;
 use crate::mounts::{self, DesiredMount};
 use crate::{blocks, locate};
+
+/// Fails for good if this agent cannot mount.
+pub(super) fn check_privileges(work: &MountWork) -> Result<(), WorkError> {
+    device::check_privileges().map_err(|error| {
+        let is_for_job = Path::new(&work.directory).starts_with(fluvial_model::job::MOUNTS);
+        let context = if is_for_job { "a job on a host reads through a mount, but " } else { "" };
+        let message = format!("{context}{error}");
+        WorkError::Problem(Problem { reason: "CannotMount".to_owned(), message, retrying: false })
+    })
+}
 
 impl WorkContext {
     /// Maintains a mount and reports status changes until cancelled.
@@ -22,7 +33,7 @@ impl WorkContext {
         work: &MountWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        device::check_privileges().map_err(|error| WorkError::new("CannotMount", &error, false))?;
+        check_privileges(work)?;
         self.restore_guard(id, work).await?;
         let content = if work.write_targets.is_empty() {
             let root = work.root.parse()?;
@@ -49,6 +60,7 @@ impl WorkContext {
             directory: mounts::resolve(Path::new(&work.directory)).await?,
             content,
             guarded: mounts::needs_guard(Path::new(&work.directory)),
+            consumer: Consumer::new(&work.dataset, &work.reader),
         };
         let mut state = self.mounts.set_desired(&desired);
         loop {

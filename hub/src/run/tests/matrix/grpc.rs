@@ -33,6 +33,7 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("AgentService/OfferOperation", AGENTS, Code::InvalidArgument),
     ("AgentService/KeepOffers", AGENTS, Code::Ok),
     ("AgentService/AdmitNode", AGENTS, Code::InvalidArgument),
+    ("AgentService/ReportUsage", AGENTS, Code::InvalidArgument),
     ("ReadService/Authorize", AGENTS, Code::InvalidArgument),
     ("ReadService/ListReadable", AGENTS, Code::InvalidArgument),
     ("NodeService/RenewNode", NODES, Code::InvalidArgument),

@@ -1,0 +1,45 @@
+//! ② The tables of what was read, and by whom.
+
+use fluvial_base::table::{Row, Rows};
+use jiff::civil::Date;
+
+use super::declare::table;
+use crate::kinds::DATA_GROUP;
+use crate::usage::{Total, Usage};
+
+table! {
+    USAGE = "usage", "What was read, by dataset, cluster and day. The last day of use is always kept.",
+    rows: [Rows::DATASET],
+    indexes: [[namespace, dataset, cluster, day]],
+    fn day_row(usage: &Usage, day: Date, total: &Total) {
+        namespace: Text "The dataset's namespace." = &usage.namespace;
+        dataset: Text "Its name." = &usage.dataset;
+        cluster: Text "The cluster that served the reads." = &usage.cluster;
+        day: Text "The day in UTC, as `date()` writes it: 2030-01-31." = day.to_string();
+        bytes_read: Integer "Bytes read. A file opened by passthrough counts whole." = total.counts.bytes_read;
+        opens: Integer "Files opened, and requests for files." = total.counts.opens;
+        last_used_at: Time "The last use on that day." = total.last_used_at;
+    }
+}
+
+table! {
+    READERS = "readers", "Who read the datasets that have the annotation `fluvial.io/record-readers`.",
+    // Not by name: a share does not reveal the other readers.
+    rows: [Rows::namespaced(DATA_GROUP, "datasets")],
+    indexes: [[namespace, dataset, cluster, reader]],
+    fn reader_row(usage: &Usage, reader: &str, total: &Total) {
+        namespace: Text "The dataset's namespace." = &usage.namespace;
+        dataset: Text "Its name." = &usage.dataset;
+        cluster: Text "The cluster that served the reads." = &usage.cluster;
+        reader: Text "The user; for a mount or a job, its creator." = reader;
+        bytes_read: Integer "Bytes read in all." = total.counts.bytes_read;
+        opens: Integer "Files opened, and requests for files." = total.counts.opens;
+        last_used_at: Time "The user's last use." = total.last_used_at;
+    }
+}
+
+pub(super) fn of_record(value: &[u8]) -> Vec<Row> {
+    let usage = Usage::from_bytes(value).unwrap_or_default();
+    let days = usage.days.iter().map(|(day, total)| day_row(&usage, *day, total));
+    days.chain(usage.readers.iter().map(|(reader, total)| reader_row(&usage, reader, total))).collect()
+}

@@ -1,0 +1,184 @@
+//! ② What one cluster has read of one dataset, as the store keeps it for the tables `usage` and `readers`.
+//!
+//! It is not an API object, so a write wakes no watcher and no controller. Invariants: a record is bounded; its newest
+//! day is never dropped; a batch counts once.
+
+use std::collections::{BTreeMap, VecDeque};
+
+pub use fluvial_base::usage::{Batch, Consumer, Counts, Entry, MAX_ENTRIES, REPORT_INTERVAL};
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::Offset;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::meta::ObjectMeta;
+
+/// Followed by `NAMESPACE/DATASET/CLUSTER`, the key of a record.
+pub const PREFIX: &str = "/usage/";
+/// The Dataset annotation that, if `true`, has its readers recorded.
+pub const RECORD_READERS: &str = "fluvial.io/record-readers";
+/// Days with reads in a record.
+const MAX_DAYS: usize = 92;
+/// Readers in a record.
+const MAX_READERS: usize = 256;
+/// Batches that a record remembers. An agent repeats only its latest, but a slow hub may write an earlier one late.
+const MAX_BATCHES: usize = 8;
+
+/// The prefix of a dataset's records.
+#[must_use]
+pub fn prefix_of(namespace: &str, dataset: &str) -> String {
+    format!("{PREFIX}{namespace}/{dataset}/")
+}
+
+/// Decodes a batch that has just been [received](Batch::received).
+///
+/// # Errors
+/// If it is malformed or too large.
+pub fn decode(json: &[u8], now: Timestamp) -> Result<Batch, String> {
+    let batch = serde_json::from_slice::<Batch>(json).map_err(|error| error.to_string());
+    batch.and_then(|batch| batch.received(now)).map_err(|why| format!("the usage report is not valid: {why}"))
+}
+
+/// Whether a dataset asks for its readers to be recorded.
+#[must_use]
+pub fn records_readers(dataset: &ObjectMeta) -> bool {
+    dataset.annotations.get(RECORD_READERS).is_some_and(|value| value == "true")
+}
+
+pub(crate) fn validate_annotation(dataset: &ObjectMeta, errors: &mut FieldErrors) {
+    if let Some(value) = dataset.annotations.get(RECORD_READERS).filter(|value| value.parse::<bool>().is_err()) {
+        errors.invalid(&Path::root("metadata").key("annotations").key(RECORD_READERS), value, "must be true or false");
+    }
+}
+
+/// The reads of one day or one user.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Total {
+    pub counts: Counts,
+    pub last_used_at: Timestamp,
+}
+
+impl Total {
+    fn add(&mut self, counts: Counts, at: Timestamp) {
+        self.counts += counts;
+        self.last_used_at = self.last_used_at.max(at);
+    }
+}
+
+/// One cluster's use of one dataset.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Usage {
+    pub namespace: String,
+    pub dataset: String,
+    pub uid: String,
+    pub cluster: String,
+    /// By day in UTC.
+    pub days: BTreeMap<Date, Total>,
+    pub readers: BTreeMap<String, Total>,
+    /// When pods last had it mounted. Kept current only while a Placement of the dataset can expire when idle.
+    mounted_at: Option<Timestamp>,
+    batches: VecDeque<String>,
+}
+
+impl Usage {
+    /// A record without reads.
+    #[must_use]
+    pub fn new(dataset: &ObjectMeta, cluster: &str) -> Self {
+        Self {
+            namespace: dataset.namespace.clone(),
+            dataset: dataset.name.clone(),
+            uid: dataset.uid.clone(),
+            cluster: cluster.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Decodes a stored record.
+    #[must_use]
+    pub fn from_bytes(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok()
+    }
+
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("strings, numbers and times serialize to JSON")
+    }
+
+    /// When the dataset was last read, or mounted in a pod.
+    #[must_use]
+    pub fn last_active(&self) -> Option<Timestamp> {
+        self.days.last_key_value().map(|(_, total)| total.last_used_at).max(self.mounted_at)
+    }
+
+    /// Adds what a [received](Batch::received) batch says about the dataset. Returns false if it was added before.
+    pub fn add(&mut self, dataset: &ObjectMeta, batch: &Batch) -> bool {
+        if self.batches.contains(&batch.id) {
+            return false;
+        }
+        self.batches.push_front(batch.id.clone());
+        self.batches.truncate(MAX_BATCHES);
+        for Entry { consumer, counts, at } in batch.entries.iter().filter(|it| it.consumer.dataset.uid == dataset.uid) {
+            // The agent's clock may have been set forward since the read.
+            let at = dataset.creation_timestamp.unwrap_or_default().max(*at).min(batch.sent_at);
+            let at = Timestamp::from_second(at.as_second()).unwrap_or(at);
+            let Some(counts) = *counts else {
+                self.mounted_at = self.mounted_at.max(Some(at));
+                continue;
+            };
+            self.days.entry(Offset::UTC.to_datetime(at).date()).or_default().add(counts, at);
+            if records_readers(dataset) && !consumer.reader.is_empty() {
+                self.readers.entry(consumer.reader.clone()).or_default().add(counts, at);
+            }
+        }
+        keep_newest(&mut self.days, MAX_DAYS);
+        keep_newest(&mut self.readers, MAX_READERS);
+        true
+    }
+}
+
+fn keep_newest<K: Ord>(totals: &mut BTreeMap<K, Total>, limit: usize) {
+    if totals.len() > limit {
+        let mut all = Vec::from_iter(std::mem::take(totals));
+        all.sort_by_key(|(_, total)| total.last_used_at);
+        totals.extend(all.into_iter().rev().take(limit));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::cache::DatasetKey;
+
+    use super::*;
+
+    const READ: Counts = Counts { bytes_read: 5, opens: 1 };
+
+    fn batch(day: i64) -> Batch {
+        let at = Timestamp::from_second(day * 86_400).unwrap();
+        let consumer = Consumer::new(&DatasetKey::default(), &format!("user{day}"));
+        Batch { id: day.to_string(), sent_at: at, entries: vec![Entry { consumer, counts: Some(READ), at }] }
+    }
+
+    #[test]
+    fn a_repeated_batch_counts_once() {
+        let (mut usage, dataset) = (Usage::default(), ObjectMeta::default());
+        assert_eq!([1, 1, 2, 1].map(|day| usage.add(&dataset, &batch(day))), [true, false, true, false]);
+        assert_eq!(usage.days.values().map(|total| total.counts).collect::<Vec<_>>(), [READ; 2]);
+        assert!(usage.readers.is_empty());
+    }
+
+    #[test]
+    fn history_is_bounded_and_keeps_the_last_use() {
+        let (mut usage, mut dataset) = (Usage::default(), ObjectMeta::default());
+        dataset.annotations.insert(RECORD_READERS.into(), "true".into());
+        for day in (1..=300).chain([0]) {
+            usage.add(&dataset, &batch(day));
+        }
+        assert_eq!((usage.days.len(), usage.readers.len()), (MAX_DAYS, MAX_READERS));
+        assert_eq!(usage.last_active(), Some(batch(300).sent_at));
+        assert!(usage.readers.contains_key("user300") && !usage.readers.contains_key("user0"));
+        assert_eq!(Usage::from_bytes(&usage.to_bytes()), Some(usage));
+    }
+}

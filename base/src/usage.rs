@@ -1,0 +1,115 @@
+//! ⑦ Sums of reads, as mounts, nodes and agents pass them on towards the hub.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::cache::DatasetKey;
+
+/// The longest time for which a connected agent holds back the reads of a dataset.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(20);
+/// Entries in one batch.
+pub const MAX_ENTRIES: usize = 500;
+/// The length of any name or id in a batch.
+const MAX_NAME_BYTES: usize = 512;
+
+/// The dataset and user that reads are counted for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Consumer {
+    pub dataset: DatasetKey,
+    /// Empty if the user is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reader: String,
+}
+
+impl Consumer {
+    /// A user whose name does not fit into a batch counts as unknown.
+    #[must_use]
+    pub fn new(dataset: &DatasetKey, reader: &str) -> Self {
+        let reader = if reader.len() <= MAX_NAME_BYTES { reader } else { "" };
+        Self { dataset: dataset.clone(), reader: reader.to_owned() }
+    }
+}
+
+/// How much was read. Both are zero for a file that only stays open.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Counts {
+    pub bytes_read: u64,
+    pub opens: u64,
+}
+
+impl std::ops::AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.bytes_read = self.bytes_read.saturating_add(other.bytes_read);
+        self.opens = self.opens.saturating_add(other.opens);
+    }
+}
+
+/// The reads of one consumer, up to a time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub consumer: Consumer,
+    /// `None` says only that pods have the dataset mounted.
+    pub counts: Option<Counts>,
+    pub at: Timestamp,
+}
+
+/// Entries that are sent again, under the same id, until their receiver confirms them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Batch {
+    pub id: String,
+    /// The sender's clock at this attempt.
+    pub sent_at: Timestamp,
+    pub entries: Vec<Entry>,
+}
+
+impl Batch {
+    /// Checks a batch that has just arrived, and converts its times to the receiver's clock.
+    ///
+    /// # Errors
+    /// If it exceeds a limit.
+    pub fn received(mut self, now: Timestamp) -> Result<Self, String> {
+        if self.entries.len() > MAX_ENTRIES {
+            return Err(format!("it has {} entries; at most {MAX_ENTRIES} are allowed", self.entries.len()));
+        }
+        let consumers = self.entries.iter().map(|entry| &entry.consumer);
+        let names = consumers.flat_map(|it| [&it.dataset.namespace, &it.dataset.name, &it.dataset.uid, &it.reader]);
+        if let Some(name) = names.chain([&self.id]).find(|name| name.len() > MAX_NAME_BYTES) {
+            return Err(format!("it has a name of {} bytes; at most {MAX_NAME_BYTES} are allowed", name.len()));
+        }
+        for entry in &mut self.entries {
+            entry.at = now.checked_sub(self.sent_at.duration_since(entry.at)).unwrap_or(now).min(now);
+        }
+        Ok(Self { sent_at: now, ..self })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn time(seconds: i64) -> Timestamp {
+        Timestamp::from_second(seconds).unwrap()
+    }
+
+    fn batch(sent_at: i64, at: i64, entries: usize) -> Batch {
+        let entry = Entry { consumer: Consumer::default(), counts: None, at: time(at) };
+        Batch { id: "b".into(), sent_at: time(sent_at), entries: vec![entry; entries] }
+    }
+
+    #[test]
+    fn only_the_age_of_an_entry_is_taken_from_the_senders_clock() {
+        for (sent_at, at, expected) in [(10, 7, 997), (90_000, 89_997, 997), (10, 50, 1000)] {
+            assert_eq!(batch(sent_at, at, 1).received(time(1000)).unwrap().entries[0].at, time(expected));
+        }
+    }
+
+    #[test]
+    fn oversized_batches_are_refused() {
+        assert!(batch(0, 0, MAX_ENTRIES + 1).received(time(0)).is_err());
+        assert!(Batch { id: "x".repeat(513), ..batch(0, 0, 1) }.received(time(0)).is_err());
+    }
+}

@@ -1,0 +1,62 @@
+//! ③ Gathers what the expiry of a Placement depends on.
+
+use std::collections::BTreeSet;
+
+use fluvial_hub_core::objects::{ObjectError, visit_all};
+use fluvial_model::expiry::{self, Inputs};
+use fluvial_model::kinds::{Placement, PlacementStatus};
+use fluvial_model::usage::{self, Usage};
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+
+use super::context::PlannerContext;
+use super::informer::{DatasetName, InformerCache, NamespacedName};
+
+/// For more datasets than this, the usage of the whole namespace is listed.
+const MAX_SINGLE_LISTS: usize = 64;
+
+/// See [`expiry::apply`].
+pub(super) async fn apply(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    key: &NamespacedName,
+    placement: &Placement,
+    status: &mut PlacementStatus,
+) -> Result<Option<Timestamp>, ObjectError> {
+    let (now, clusters) = (context.clock.now(), &informer.clusters);
+    let leading_since = informer.synced_at.and_then(|at| now.checked_sub(at.elapsed()).ok()).unwrap_or(now);
+    let mut inputs = Inputs { placement, clusters, last_active: None, mount: None, leading_since, now };
+    // Any change of a cluster reconciles all Placements, so usage is read only when a timer has run out.
+    let timers = [
+        informer.decisions.get(key).and_then(|decision| decision.requeue_at),
+        placement.status.as_ref().and_then(|status| status.expires_at),
+    ];
+    let may_become_idle = placement.spec.expire_after_idle.is_some() && !placement.is_expired();
+    if may_become_idle && timers.into_iter().flatten().any(|at| at <= now) {
+        let namespace = &key.0;
+        let names = informer.datasets.chosen(namespace, &placement.spec.datasets).names();
+        let datasets: BTreeSet<&str> = names.iter().map(DatasetName::name).collect();
+        let is_placed = |dataset: &str, cluster: &String| {
+            datasets.contains(dataset) && status.clusters.binary_search(cluster).is_ok()
+        };
+        let mounts = informer.mounts.range((namespace.clone(), String::new())..);
+        inputs.mount = mounts
+            .take_while(|(named, _)| named.0 == *namespace)
+            .map(|(_, at)| &at.value)
+            .find(|mount| is_placed(&mount.spec.dataset, &mount.spec.cluster));
+        let prefixes = if datasets.len() > MAX_SINGLE_LISTS {
+            vec![format!("{}{namespace}/", usage::PREFIX)]
+        } else {
+            datasets.iter().map(|dataset| usage::prefix_of(namespace, dataset)).collect()
+        };
+        for prefix in prefixes {
+            let listed = visit_all(&*context.objects.store, &prefix, Consistency::Stale, |page| {
+                let records = page.iter().filter_map(|kv| Usage::from_bytes(&kv.value));
+                let placed = records.filter(|usage| is_placed(&usage.dataset, &usage.cluster));
+                inputs.last_active = placed.filter_map(|usage| usage.last_active()).chain(inputs.last_active).max();
+            });
+            listed.await.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
+        }
+    }
+    Ok(expiry::apply(&inputs, status))
+}

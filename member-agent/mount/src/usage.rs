@@ -1,0 +1,109 @@
+//! Counts reads, and hands a mount's counts to the agent through files in its data directory.
+//!
+//! Files, unlike messages, outlast both processes, and an agent that does not know them ignores them. Each has a unique
+//! name and is never changed. While the agent is away, a running mount leaves one file and keeps counting in memory.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
+use std::{fs, io};
+
+use fluvial_base::usage::{Consumer, Counts};
+
+/// The spool directory, in the agent's data directory.
+const FOLDER: &str = "usage";
+/// The extension of complete files.
+const EXTENSION: &str = "json";
+
+/// Counts without locks, allocations or system calls.
+#[derive(Debug, Default)]
+pub struct Counter {
+    bytes_read: AtomicU64,
+    opens: AtomicU64,
+    is_used: AtomicBool,
+}
+
+impl Counter {
+    /// Records a use, even if both numbers are zero.
+    pub fn add(&self, opens: u64, bytes_read: u64) {
+        self.opens.fetch_add(opens, Ordering::Relaxed);
+        self.bytes_read.fetch_add(bytes_read, Ordering::Relaxed);
+        self.is_used.store(true, Ordering::Release);
+    }
+
+    /// The counts since the last call, if there was any use.
+    pub fn take(&self) -> Option<Counts> {
+        self.is_used.swap(false, Ordering::Acquire).then(|| Counts {
+            bytes_read: self.bytes_read.swap(0, Ordering::Relaxed),
+            opens: self.opens.swap(0, Ordering::Relaxed),
+        })
+    }
+}
+
+/// Writes a mount's counts to the spool directory. Its calls block.
+pub(crate) struct Spool {
+    folder: PathBuf,
+    consumer: Consumer,
+    counter: Arc<Counter>,
+    last_file: Mutex<Option<PathBuf>>,
+}
+
+impl Spool {
+    pub(crate) fn new(data_dir: &Path, consumer: Consumer, counter: Arc<Counter>) -> Self {
+        Self { folder: data_dir.join(FOLDER), consumer, counter, last_file: Mutex::default() }
+    }
+
+    /// Writes the new counts, if the agent has collected the previous ones.
+    pub(crate) fn write_if_collected(&self) {
+        let last_file = self.last_file.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if !last_file.is_some_and(|path| path.exists()) {
+            self.write();
+        }
+    }
+
+    /// Writes the new counts. After a failure they stay in the counter.
+    pub(crate) fn write(&self) {
+        let mut last_file = self.last_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(counts) = self.counter.take() else { return };
+        let now = SystemTime::now();
+        let nanos = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
+        let partial = self.folder.join(format!("{}-{nanos:x}", std::process::id()));
+        let complete = partial.with_extension(EXTENSION);
+        let write = || -> io::Result<()> {
+            fs::create_dir_all(&self.folder)?;
+            fs::write(&partial, serde_json::to_vec(&(now, &self.consumer, counts))?)?;
+            fs::rename(&partial, &complete)
+        };
+        match write() {
+            Ok(()) => *last_file = Some(complete),
+            Err(error) => {
+                tracing::debug!(%error, "cannot pass on the mount's usage yet");
+                let _ = fs::remove_file(&partial);
+                self.counter.add(counts.opens, counts.bytes_read);
+            }
+        }
+    }
+}
+
+/// Passes the name, time and contents of each spooled file to `store`, and then deletes the file. Blocks.
+///
+/// # Errors
+/// The first error of `store`. Its file is passed again by the next call, as is one that cannot be deleted.
+pub fn collect<E>(
+    data_dir: &Path,
+    mut store: impl FnMut(&str, SystemTime, Consumer, Counts) -> Result<(), E>,
+) -> Result<(), E> {
+    let files = fs::read_dir(data_dir.join(FOLDER)).into_iter().flatten().flatten();
+    for file in files.filter(|file| file.path().extension().is_some_and(|found| found == EXTENSION)) {
+        let Ok(json) = fs::read(file.path()) else {
+            continue;
+        };
+        // A power failure can leave an empty file.
+        if let Ok((time, consumer, counts)) = serde_json::from_slice(&json) {
+            store(&file.file_name().to_string_lossy(), time, consumer, counts)?;
+        }
+        let _ = fs::remove_file(file.path());
+    }
+    Ok(())
+}
