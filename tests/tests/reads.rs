@@ -1,6 +1,6 @@
 //! Reading without a mount: through the hub, from an agent's S3 endpoint, and by descriptors from its socket.
 
-mod client;
+pub(crate) mod client;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

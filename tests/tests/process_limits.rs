@@ -1,0 +1,95 @@
+//! What a job is told when a host cannot give it what it asks for.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
+use std::process::Command;
+
+use fluvial_tests::federation::{Api, DEADLINE, Federation, Process};
+use fluvial_tests::promise::promised;
+use serde_json::{Value, json};
+
+/// A member `a` with the dataset `model`, laid out like a Hugging Face cache.
+fn start() -> Federation {
+    let federation = Federation::start(1, &["a"]);
+    let source = federation.folder().join("source");
+    for directory in ["blobs", "snapshots/main"] {
+        fs::create_dir_all(source.join(directory)).unwrap();
+    }
+    fs::write(source.join("blobs/1"), "weights").unwrap();
+    std::os::unix::fs::symlink("../../blobs/1", source.join("snapshots/main/weights")).unwrap();
+    federation.api.path_dataset("model", &source);
+    federation
+}
+
+/// Runs a script, and returns its phase and message.
+fn outcome(api: &Api, name: &str, sub_path: &str, limits: &Value, source: &str) -> String {
+    let script = json!({ "source": source, "resources": { "limits": limits } });
+    let dataset = json!({ "name": "model", "mountPath": "/mnt", "subPath": sub_path });
+    let process = json!({
+        "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataProcess", "metadata": { "name": name },
+        "spec": { "dataset": dataset, "processor": { "script": script } },
+    });
+    api.create(&process.to_string()).unwrap();
+    api.wait_until("dataprocess", name, "/status/phase", |phase| phase == "Complete" || phase == "Failed");
+    let status = &api.get("dataprocess", name).unwrap()["status"];
+    format!("{}: {}", status["phase"].as_str().unwrap(), status["message"].as_str().unwrap())
+}
+
+#[test]
+fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
+    promised("processes/warnings");
+    let federation = start();
+    let api = &federation.api;
+    let limit = json!({ "memory": "64Mi" });
+    let large = outcome(api, "large", "blobs", &limit, "dd if=/dev/zero of=/dev/null bs=256M count=1");
+    assert!(large.starts_with("Failed") && large.contains("memory limit is 64"), "{large}");
+    let killed = outcome(api, "killed", "blobs", &limit, "kill -9 $$");
+    assert_eq!(killed, "Failed: it was terminated by SIGKILL");
+
+    let warned = outcome(api, "warned", "snapshots/main", &json!({ "nvidia.com/gpu": 1 }), "true");
+    assert!(warned.starts_with("Complete"), "{warned}");
+    for text in [warned, api.fluvial(&["op", "logs", "warned"]).unwrap()] {
+        assert!(text.contains("nvidia.com/gpu") && text.contains("/mnt/weights"), "{text}");
+    }
+}
+
+#[test]
+fn a_job_fails_at_once_on_an_agent_that_cannot_mount() {
+    promised("processes/needs-root");
+    let mut federation = start();
+    federation.kill_member("a");
+    let mut agent = Command::new("setpriv");
+    agent.args(["--bounding-set=-sys_admin", "--inh-caps=-sys_admin"]).arg(federation.api.command().get_program());
+    agent.args(["member", "run", "--data-dir"]).arg(federation.member_dir("a"));
+    let _agent = Process::start(&mut agent, &federation.folder().join("unprivileged.log"));
+
+    let ended = outcome(&federation.api, "job", "blobs", &json!({}), "true");
+
+    assert!(ended.starts_with("Failed") && ended.contains("a job on a host") && ended.contains("as root"), "{ended}");
+}
+
+#[test]
+fn an_open_in_the_mount_of_an_ended_job_does_not_wait() {
+    let mut federation = start();
+    let api = &federation.api.clone();
+    api.fluvial(&["process", "model", "--name=job", "--mount-path=/mnt", "--", "sleep", "600"]).unwrap();
+    api.wait_until("dataprocess", "job", "/status/reason", |reason| reason == "Running");
+    let mounts = api.query("select directory from mounts").unwrap();
+    let directory = std::path::Path::new(mounts[0]["directory"].as_str().unwrap());
+    // This keeps the file system alive, as an `open` does that began just before the unmount.
+    let inside = File::open(directory).unwrap();
+    let open = || {
+        let (path, (sender, ended)) =
+            (format!("/proc/self/fd/{}/blobs/1", inside.as_raw_fd()), std::sync::mpsc::channel());
+        std::thread::spawn(move || sender.send(File::open(path).is_ok()));
+        ended.recv_timeout(DEADLINE).expect("the open should not wait")
+    };
+    api.fluvial(&["op", "cancel", "job"]).unwrap();
+    fluvial_tests::wait::wait_for(DEADLINE, "the unmount", || {
+        (!directory.join("blobs").exists()).then_some(()).ok_or(())
+    });
+    open();
+    federation.kill_member("a");
+    federation.run_member("a");
+    open();
+}
