@@ -40,6 +40,13 @@ def cli(*arguments):
     return subprocess.check_output([find_program(), *arguments], text=True, timeout=90)
 
 
+def refusal(*arguments):
+    """The error of a command that must fail."""
+    done = subprocess.run([find_program(), *arguments], capture_output=True, text=True, timeout=90)
+    assert done.returncode != 0, done.stdout
+    return done.stderr
+
+
 @contextmanager
 def running(command, log, **options):
     with open(log, "wb") as output, subprocess.Popen(command, stdout=output, stderr=output, **options) as process:

@@ -4,7 +4,6 @@ import os
 import re
 from pathlib import Path
 
-import pandas as pd
 import psutil
 import pytest
 from support import needs_root, until
@@ -40,8 +39,6 @@ def test_manual():
 
 
 def test_readme(capsys):
-    os.mkdir("trips")
-    pd.DataFrame({"fare": [12.5]}).to_parquet("trips/2026.parquet")
     run_page("README.md")
     assert "12.5" in capsys.readouterr().out
 

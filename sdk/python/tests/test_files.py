@@ -2,7 +2,9 @@ import errno
 import io
 import mmap
 import os
+import pickle
 import random
+import shutil
 import threading
 from pathlib import Path
 
@@ -12,7 +14,7 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from support import Files, needs_root, optional, s3fs, until
+from support import Files, cli, needs_root, optional, s3fs, until
 
 import fluvial
 from fluvial._fs import agent, session, short_circuit
@@ -319,3 +321,57 @@ def test_cached_files_are_read_without_the_agent_until_they_are_evicted(fleet, c
         assert requests == [] and path.resolve().is_relative_to(fleet.data_dir)
         path.resolve().unlink()
     assert dataset.read_bytes("a b") == b"cached a b" and requests == ["a b"]
+
+
+def test_an_open_file_notices_that_its_source_is_rewritten(client, source):
+    (source / "large").write_bytes(LARGE)
+    with client.create_dataset("changing", source).open("large") as file:
+        file.read(10)
+        (source / "large").write_bytes(LARGE[::-1])
+        with pytest.raises(fluvial.SourceChanged):
+            file.read()
+
+
+@pytest.mark.parametrize("cut", [[], ["_connect_socket"]])
+def test_files_work_in_chained_urls_and_can_be_pickled(client, source, tmp_path, monkeypatch, cut):
+    cut_off(monkeypatch, *cut)
+    shutil.make_archive(source / "all", "tar", source, "train")
+    dataset = client.create_dataset("chained", source)
+    assert len(pd.read_csv(f"tar://train/numbers.txt::{dataset.url('all.tar')}")) == 2
+    for cache in ("blockcache", "filecache", "simplecache") * 2:
+        options = {cache: {"cache_storage": str(tmp_path / cache)}}
+        with fsspec.open(f"{cache}::{dataset.url('readme')}", **options) as file:
+            assert file.read() == b"hello"
+    with dataset.open("readme") as file:
+        file.read(2)
+        assert pickle.loads(pickle.dumps(file)).read() == b"llo"
+        (source / "other").touch()
+        later = dataset.open("readme")
+        dataset.rescan()
+        assert later.read() == b"hello"
+
+
+def test_a_hugging_face_snapshot_is_read_through_its_links(client, tmp_path):
+    snapshot = tmp_path / "model/snapshots/rev"
+    for directory in (snapshot, tmp_path / "model/blobs"):
+        directory.mkdir(parents=True)
+    (tmp_path / "model/blobs/0a").write_text("{}")
+    for name, target in {"config.json": "../../blobs/0a", "alias": "config.json", "all": "../../blobs"}.items():
+        (snapshot / name).symlink_to(target)
+    alone = client.create_dataset("snapshot", snapshot, follow_links=True)
+    (snapshot / "loop").symlink_to("..")
+    (snapshot / "dangling").symlink_to("../nothing")
+    whole = client.create_dataset("model", tmp_path / "model")
+    assert "copied 2 files" in cli("dataset", "cp", "model:snapshots/rev", tmp_path / "copy", "-n", client.namespace)
+    with alone.as_file("") as first, whole.as_file("snapshots/rev") as second:
+        for path in (first, second, tmp_path / "copy"):
+            assert {(path / name).read_text() for name in ("config.json", "alias", "all/0a")} == {"{}"}
+
+
+def test_misspelt_names_are_named(dataset):
+    with pytest.raises(FileNotFoundError, match="fluvial://NAMESPACE/DATASET/PATH"):
+        pd.read_csv("fluvial://numbers/flat.csv")
+    with pytest.raises(fluvial.NotFound, match="'numbers' has no '/trian'"):
+        dataset.preload("trian").run()
+    with pytest.raises(fluvial.ApiError, match="typo"):
+        dataset.process("true", volumes={"/out": "typo"}).run()

@@ -1,6 +1,8 @@
 import dataclasses
 import os
 import random
+import runpy
+import subprocess
 import sys
 import threading
 import venv
@@ -166,3 +168,18 @@ def test_sync_verify_and_cutover(dataset, storage, source):
     assert dataset.rescan().read_bytes("added") == b"new"
     dataset.cutover(undo=True).run().wait()
     assert "added" not in dataset.ls()
+
+
+def test_modules_beside_the_script_travel_with_a_function(client, tmp_path, monkeypatch):
+    (tmp_path / "beside.py").write_text("def answer(): return 42")
+    (tmp_path / "main.py").write_text("import beside\ndef early(_): return beside.answer()\ndef late(_): import beside")
+    monkeypatch.syspath_prepend(tmp_path)
+    script = runpy.run_path(tmp_path / "main.py", run_name="__main__")
+
+    def errors(function):
+        source = client.flow("any").process(function).to_manifest()["spec"]["processor"]["script"]["source"]
+        env = {"FLUVIAL_DATA": "/", "FLUVIAL_RESULT": tmp_path / "result"}
+        return subprocess.run([sys.executable, "-I"], input=source, env=env, text=True, capture_output=True).stderr
+
+    assert errors(script["early"]) == "" and (tmp_path / "result").read_text() == "42"
+    assert "include=[beside]" in errors(script["late"])

@@ -5,7 +5,7 @@
     accuracy = run.wait(progress=True).result()
 
 `AsyncClient` has the same names. `LocalFleet` starts a hub on this machine, and every library that uses fsspec reads
-`fluvial://NAMESPACE/DATASET/PATH`.
+and writes `fluvial://NAMESPACE/DATASET/PATH`.
 """
 
 from ._async.client import AsyncClient, AsyncEvent
@@ -29,6 +29,7 @@ from ._sync.objects import Objects
 from ._sync.resource import Resource
 from ._sync.run import Run
 from ._version import __version__
+from ._versions import Job, Lineage, Version
 from .errors import (
     AlreadyExists,
     ApiError,
@@ -38,13 +39,16 @@ from .errors import (
     FluvialWarning,
     Forbidden,
     Invalid,
+    NoSuchVersion,
     NotFound,
     NotReady,
     OperationCancelled,
     OperationFailed,
+    SourceChanged,
     Timeout,
     Unauthorized,
     Unavailable,
+    VersionGone,
 )
 from .triggers import Cron, OnEvent
 
@@ -76,8 +80,11 @@ __all__ = [
     "FluvialWarning",
     "Forbidden",
     "Invalid",
+    "Job",
+    "Lineage",
     "LocalFleet",
     "Mount",
+    "NoSuchVersion",
     "NotFound",
     "NotReady",
     "Objects",
@@ -91,10 +98,13 @@ __all__ = [
     "Resource",
     "Run",
     "S3Access",
+    "SourceChanged",
     "StepOptions",
     "Storage",
     "Timeout",
     "Unauthorized",
     "Unavailable",
+    "Version",
+    "VersionGone",
     "__version__",
 ]

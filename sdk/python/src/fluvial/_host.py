@@ -1,11 +1,14 @@
 """What this machine has: its identity as agents report it, and mounted datasets."""
 
+import json
 import os
 import re
 from pathlib import Path
 from typing import NamedTuple
 
 JOB_MOUNTS = "/run/fluvial/processes/"
+# The variable that tells a process step which version it has at which mount path, in JSON.
+VERSIONS = "FLUVIAL_VERSIONS"
 
 
 class MountPoint(NamedTuple):
@@ -74,7 +77,16 @@ def socket_mount(dataset_uid: str) -> Path | None:
     return next((one.directory for one in _usable_mount_points() if f"/{dataset_uid}/mount" in one.subtree), None)
 
 
-def volume(namespace: str, name: str) -> Path | None:
-    """The dataset's volume, if this is a pod or a process step. The hub has no object for such a mount."""
-    inside = "KUBERNETES_SERVICE_HOST" in os.environ or "FLUVIAL_RESULT" in os.environ
-    return next(reversed(dataset_mounts(namespace, name)), None) if inside else None
+def volume(namespace: str, name: str, ref: str | None = None) -> Path | None:
+    """The volume of `NAME` or `NAME@REF`, if this is a pod or a process step. The hub has no object for it."""
+    if "FLUVIAL_RESULT" in os.environ:
+        # All of a step's inputs stay at one version, so only the step can say which were asked for by one.
+        asked = {Path(path).resolve(): one for path, one in json.loads(os.environ.get(VERSIONS, "{}")).items()}
+        found = [path for path in dataset_mounts(namespace, name) if asked.get(path) == ref]
+        found.sort(key=lambda path: path == Path(os.environ.get("FLUVIAL_DATA", "/data")))
+    elif "KUBERNETES_SERVICE_HOST" in os.environ:
+        # The ID of a volume that stays at a version is `REF@ID`.
+        found = [path for path, uid in dataset_mounts(namespace, name).items() if uid.rpartition("@")[0] == (ref or "")]
+    else:
+        return None
+    return found[-1] if found else None

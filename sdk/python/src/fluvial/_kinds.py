@@ -44,6 +44,8 @@ def _segment(what: str, name: str) -> str:
 
 
 SECRET = Kind("v1", "Secret", "secrets")
+ROLE = Kind("rbac.authorization.k8s.io/v1", "Role", "roles")
+ROLE_BINDING = Kind("rbac.authorization.k8s.io/v1", "RoleBinding", "rolebindings")
 CLUSTER = Kind(FLUVIAL, "Cluster", "clusters", namespaced=False)
 STORAGE = Kind(FLUVIAL, "Storage", "storages", namespaced=False)
 REPOSITORY = Kind(FLUVIAL, "BackupRepository", "backuprepositories", namespaced=False)

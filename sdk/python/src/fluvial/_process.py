@@ -88,6 +88,23 @@ def _own_package(function: Callable[..., Any]) -> list[ModuleType]:
     return [sys.modules.get(package, sys.modules[name])]
 
 
+def _neighbours(function: Callable[..., Any]) -> list[ModuleType]:
+    """The loaded modules and packages beside the script or notebook. Only what the function uses of them is sent."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    home = Path(os.path.abspath(getattr(function, "__globals__", {}).get("__file__", "notebook"))).parent
+    if not _own_package(function) and getattr(function, "__module__", None) != "__main__":
+        return []
+    found = []
+    for name, module in sys.modules.copy().items():
+        # A lazy module would load on any other access.
+        file = vars(module).get("__file__") if type(module) is ModuleType else None
+        stem = os.path.join(home, *name.split("."))
+        if file in (f"{stem}.py", os.path.join(stem, "__init__.py")) and module.__name__ == name:
+            found.append(module)
+    return found
+
+
 def _pack(
     function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any], include: Sequence[ModuleType]
 ) -> str:
@@ -101,7 +118,8 @@ def _pack(
     buffer = io.BytesIO()
     with _registry_lock:
         registered = cloudpickle.list_registry_pickle_by_value()
-        modules = {module for module in (*_own_package(function), *include) if module.__name__ not in registered}
+        sent = (*_own_package(function), *_neighbours(function), *include)
+        modules = {module for module in sent if module.__name__ not in registered}
         for module in modules:
             cloudpickle.register_pickle_by_value(module)
         try:

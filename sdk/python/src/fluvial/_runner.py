@@ -60,8 +60,15 @@ def main(version: str, libraries: str, call: str) -> None:
         archive.write(base64.b64decode(libraries))
         archive.flush()
         sys.path.insert(0, archive.name)
-        function, args, kwargs = pickle.loads(zlib.decompress(base64.b64decode(call)))
-        value = function(Path(os.environ["FLUVIAL_DATA"]), *args, **kwargs)
+        try:
+            function, args, kwargs = pickle.loads(zlib.decompress(base64.b64decode(call)))
+            value = function(Path(os.environ["FLUVIAL_DATA"]), *args, **kwargs)
+        except ModuleNotFoundError as error:
+            error.msg = (
+                f"{error.msg} in the cluster: install it there or, if it is your own, import it outside the function "
+                f"and pass include=[{error.name}]"
+            )
+            raise
         if hasattr(value, "cr_frame"):
             import asyncio
 

@@ -29,6 +29,12 @@ def name_of(value: str | Named) -> str:
     return value.name
 
 
+def dataset_reference(value: str | Named) -> str:
+    """`NAME`, or `NAME@REF` for what `Dataset.at` returns."""
+    pinned = getattr(value, "pinned", None)
+    return f"{name_of(value)}@{pinned.number}" if pinned else name_of(value)
+
+
 def is_uri(value: object) -> bool:
     return isinstance(value, str) and _URI.match(value) is not None
 

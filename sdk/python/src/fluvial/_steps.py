@@ -46,6 +46,12 @@ class Step:
     spec: Json
     control: Json
 
+    def datasets(self) -> list[str]:
+        """Its own dataset, and those of a process's volumes."""
+        volumes = self.spec.get("processor", {}).get("script", {}).get("volumes", [])
+        claims = [one["persistentVolumeClaim"]["claimName"] for one in volumes if "persistentVolumeClaim" in one]
+        return [self.dataset, *(claim.partition("@")[0] for claim in claims)]
+
 
 def append(
     steps: Sequence[Step], verb: str, kind: kinds.Kind, dataset: str, spec: Json, options: StepOptions

@@ -5,6 +5,7 @@ import os
 import random
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime
 from types import ModuleType
 from typing import Any, TypeAlias, TypeVar
 
@@ -13,6 +14,8 @@ StrPath: TypeAlias = str | os.PathLike[str]
 T = TypeVar("T")
 
 sleep = time.sleep
+
+_exit_calls: set[tuple[int, Callable[[], None]]] = set()
 
 
 async def async_sleep(seconds: float) -> None:
@@ -38,6 +41,21 @@ def backoff(first: float = 0.1, longest: float = 2.0) -> Iterator[float]:
     while True:
         yield first * jitter.uniform(0.75, 1)
         first = min(first * 1.4, longest)
+
+
+def at_exit(function: Callable[[], None]) -> None:
+    """Calls a function once when this process ends. Workers of `multiprocessing` would skip `atexit`."""
+    if (key := (os.getpid(), function)) not in _exit_calls:
+        from multiprocessing.util import Finalize
+
+        _exit_calls.add(key)
+        Finalize(None, function, exitpriority=0)
+
+
+def parse_time(text: str) -> datetime:
+    """Python 3.10 reads neither the `Z` nor nanoseconds."""
+    seconds, _, fraction = text.removesuffix("Z").partition(".")
+    return datetime.fromisoformat(f"{seconds}.{fraction[:6]:0<6}+00:00")
 
 
 def require(module: str, extra: str) -> ModuleType:

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping
+from errno import EIO
 
 
 class FluvialError(Exception):
@@ -76,6 +77,22 @@ class AlreadyExists(Conflict):
     """The name is taken."""
 
 
+class NoSuchVersion(NotFound, OSError):
+    """The dataset has no such version. It is no `FileNotFoundError`, which `glob` would take for an empty result."""
+
+
+class VersionGone(ApiError, OSError):
+    """The version is known, but no copy of its files is left."""
+
+    errno = EIO
+
+
+class SourceChanged(Conflict, OSError):
+    """A file has changed at its source, and is no longer that of the version being read."""
+
+    errno = EIO
+
+
 class Unavailable(ApiError):
     """The hub is unreachable or overloaded. Trying again later may help."""
 
@@ -84,6 +101,9 @@ class FluvialWarning(UserWarning):
     """A warning from the hub, such as that copies of a deleted dataset remain."""
 
 
+_BY_REASON: dict[str, type[ApiError]] = {
+    error.__name__: error for error in (AlreadyExists, NoSuchVersion, SourceChanged, VersionGone)
+}
 _BY_CODE: dict[int, type[ApiError]] = {
     401: Unauthorized,
     403: Forbidden,
@@ -101,7 +121,11 @@ def from_response(code: int, body: bytes | str) -> ApiError:
         message, reason = status["message"], status.get("reason", "")
         causes = (status.get("details") or {}).get("causes") or []
         fields = {cause["field"]: cause["message"] for cause in causes if cause.get("field")}
+        if any(cause.get("reason") == "NoSuchVersion" for cause in causes):
+            reason = "NoSuchVersion"
     except (ValueError, KeyError, TypeError, AttributeError):
         message, reason, fields = f"the server answered with HTTP status {code}", "", {}
-    error = AlreadyExists if reason == "AlreadyExists" else _BY_CODE.get(code, ApiError)
+    error = _BY_REASON.get(reason) or _BY_CODE.get(code, ApiError)
+    if error is SourceChanged and "rescan" in message and "rescan()" not in message:
+        message += ", or call the dataset's rescan()"
     return error(message, reason, code, fields)

@@ -15,10 +15,22 @@ from .. import _kinds as kinds
 from .._config import Options
 from .._passwords import repository_password
 from .._query import Parameter, QueryResult, bind
-from .._specs import Backend, BackendOptions, Named, Selector, location_uri, mounts, name_of, selector_text
+from .._specs import (
+    Backend,
+    BackendOptions,
+    Named,
+    Selector,
+    dataset_reference,
+    is_uri,
+    location_uri,
+    mounts,
+    name_of,
+    selector_text,
+)
 from .._util import Json, StrPath, as_list, compact, merged
+from .._versions import split_reference
 from ..errors import Forbidden, NotFound
-from .dataset import AsyncDataset
+from .dataset import DESCRIPTION, AsyncDataset
 from .flow import AsyncFlow
 from .infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
 from .resource import AsyncResource
@@ -100,8 +112,10 @@ class AsyncClient:
         await self._hub.close()
 
     async def get_dataset(self, name: str, namespace: str | None = None) -> AsyncDataset:
-        """Raises `NotFound` if there is none."""
-        return await AsyncDataset._get(self._hub, kinds.DATASET, namespace or self.namespace, name)
+        """Raises `NotFound` if there is none. `NAME@REF` gives one version, as `Dataset.at` does."""
+        name, ref = split_reference(name) if isinstance(name, str) else (name, None)
+        dataset = await AsyncDataset._get(self._hub, kinds.DATASET, namespace or self.namespace, name)
+        return await dataset.at(ref) if ref else dataset
 
     async def list_datasets(
         self, namespace: str | None = None, *, labels: Selector | None = None
@@ -119,6 +133,7 @@ class AsyncClient:
         exclude: str | Iterable[str] = (),
         follow_links: bool = False,
         writable: bool = False,
+        description: str | None = None,
         labels: Mapping[str, str] | None = None,
         rescan_every: str | None = None,
         spec: Mapping[str, Any] | None = None,
@@ -137,7 +152,9 @@ class AsyncClient:
             include: Take only files that match one of these patterns, as in `.gitignore`, such as `*.parquet`.
             exclude: Leave out the files and directories that match, such as `.git`.
             follow_links: In directories, take what symbolic links point to, as a Hugging Face snapshot needs.
-            writable: Mounts and processes may write to the source.
+            writable: Programs, mounts and processes may write to the source. A missing directory is created, if a
+                member runs on this machine.
+            description: What it holds, for the catalog and its search.
             labels: For selectors.
             rescan_every: An interval such as `10m`.
             spec: More fields of the spec, as in YAML.
@@ -159,8 +176,17 @@ class AsyncClient:
             name,
             merged(fields, spec or {}),
             labels=dict(labels or {}),
-            annotations=compact(**{"fluvial.io/rescan-every": rescan_every}),
+            annotations=compact(**{"fluvial.io/rescan-every": rescan_every, DESCRIPTION: description}),
         )
+        given = source.values() if isinstance(source, Mapping) else [source]
+        folders = [Path(one).expanduser() for one in given if one and not is_uri(one)]
+        if writable and (missing := [folder for folder in folders if not folder.exists()]):
+            # Otherwise the scan reports what is missing.
+            with suppress(Forbidden, OSError):
+                for folder in (
+                    missing if await AsyncDataset(self._hub, kinds.DATASET, manifest)._local_clusters() else []
+                ):
+                    folder.mkdir(parents=True, exist_ok=True)
         return await AsyncDataset._create(
             self._hub, kinds.DATASET, manifest, backend, exist_ok=exist_ok, wait=timeout if wait else None
         )
@@ -308,8 +334,18 @@ class AsyncClient:
                 return {"selector": {"matchLabels": dict(given)}}
             return {"names": [given] if isinstance(given, str) else [name_of(one) for one in given]}
 
+        versions: set[str | None] = set()
+        if not isinstance(datasets, Mapping):
+            named = [
+                split_reference(dataset_reference(one))
+                for one in ([datasets] if isinstance(datasets, str) else datasets)
+            ]
+            datasets, versions = [name for name, _ in named], {version for _, version in named}
+        if len(versions) > 1:
+            raise ValueError("the datasets of a placement must name the same version, or none: make one for each")
         spec = compact(
             datasets=choice(datasets),
+            version=next(iter(versions), None),
             clusters=choice(clusters) | compact(count=count, spreadBy=spread_by),
             paths=as_list(paths),
             pinned=pinned,
@@ -320,7 +356,7 @@ class AsyncClient:
 
     def flow(self, dataset: str, namespace: str | None = None) -> AsyncFlow:
         """Begins a flow on a dataset that need not exist yet, such as one to restore."""
-        return AsyncFlow(self._hub, namespace or self.namespace, name_of(dataset))
+        return AsyncFlow(self._hub, namespace or self.namespace, dataset_reference(dataset))
 
     async def get_run(self, name: str, namespace: str | None = None) -> AsyncRun:
         """The flow or operation of this name, whatever its kind."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+import warnings
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import asdict
@@ -14,27 +15,37 @@ from typing import IO, TYPE_CHECKING, Any
 from .. import _host
 from .. import _kinds as kinds
 from .._fs.agent import S3Access
+from .._fs.changes import flush, wait_for_scan
 from .._fs.filesystem import FluvialFileSystem
 from .._fs.session import expire_views
-from .._specs import Named, name_of
+from .._specs import Named, dataset_reference, name_of
 from .._util import Json, StrPath, as_list, async_call, compact
-from ..errors import Forbidden, NotFound
+from .._versions import Job, Lineage, Ref, Version, reference
+from ..errors import FluvialWarning, Forbidden, NotFound
 from .flow import AsyncFlow, AsyncSteps
 from .infrastructure import AsyncMount, AsyncPlacement
 from .objects import AsyncObjects
 from .resource import AsyncResource
+from .shares import change_shares, subjects
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 # Other clusters get this long to try a source that one could not read.
 UNREADABLE_SECONDS = 5.0
+DESCRIPTION = "fluvial.io/description"
 
 
 class AsyncDataset(AsyncResource, AsyncSteps):
-    """A versioned tree of files. `migrate`, `preload`, `process`, `backup` and `restore` begin a flow."""
+    """A versioned tree of files. `migrate`, `preload`, `process`, `backup` and `restore` begin a flow.
 
-    _shown = ("phase", "files", "size")
+    Attributes:
+        pinned: The version that `at` has chosen. Without one, it follows the current version.
+
+    """
+
+    _shown: tuple[str, ...] = ("phase", "files", "size")
+    pinned: Version | None = None
 
     @property
     def phase(self) -> str:
@@ -43,18 +54,28 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     @property
     def version(self) -> str | None:
-        """The root hash of the current version, once the sources are scanned."""
-        return self.status.get("root")
+        """The root hash of its version, once the sources are scanned."""
+        return self.pinned.root if self.pinned else self.status.get("root")
+
+    @property
+    def version_number(self) -> int | None:
+        """The number of that version. Unlike the hash, it stays the same when the dataset is copied."""
+        return self.pinned.number if self.pinned else self.status.get("version") or None
+
+    @property
+    def description(self) -> str:
+        """What it holds. Change it with `describe`."""
+        return str(self.manifest["metadata"].get("annotations", {}).get(DESCRIPTION, ""))
 
     @property
     def files(self) -> int:
         """The number of files."""
-        return int(self.status.get("files", 0))
+        return self.pinned.files if self.pinned else int(self.status.get("files", 0))
 
     @property
     def size(self) -> int:
         """The total size in bytes."""
-        return int(self.status.get("totalBytes", 0))
+        return self.pinned.size if self.pinned else int(self.status.get("totalBytes", 0))
 
     @property
     def copies(self) -> list[Json]:
@@ -76,9 +97,15 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         """The objects of a dataset that has a VineyardRuntime and is mounted here."""
         return AsyncDatasetObjects(self.uid)
 
-    def url(self, path: str = "") -> str:
-        """`fluvial://NAMESPACE/NAME/PATH`, for every library that uses fsspec."""
-        return f"fluvial://{self.namespace}/{self.name}/{os.fspath(path).lstrip('/')}".rstrip("/")
+    def url(self, path: str = "", *, version: Ref | None = None) -> str:
+        """`fluvial://NAMESPACE/NAME/PATH` for all that use fsspec, with `@VERSION` if one is given or pinned."""
+        return f"fluvial://{self.fs_path(path, version=version)}"
+
+    def fs_path(self, path: str = "", *, version: Ref | None = None) -> str:
+        """The `url` without `fluvial://`, as PyArrow wants it beside `filesystem=dataset.fs`."""
+        # Libraries cache by URL, and a dataset that is created again has the same numbers for other files.
+        ref = self.pinned.root if self.pinned and version is None else self._ref(version)
+        return f"{self.namespace}/{self.name}{f'@{ref}' if ref else ''}/{os.fspath(path).lstrip('/')}".rstrip("/")
 
     async def ls(self, path: str = "") -> list[str]:
         """The entries of a directory, as paths in the dataset."""
@@ -92,6 +119,15 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         """A file's contents, or the slice `[start:end]` of them."""
         return await async_call(self.fs.cat_file, self.url(path), start, end)
 
+    async def write_bytes(self, path: str, data: bytes) -> None:
+        """Creates or replaces a file of a writable dataset."""
+        await async_call(self.fs.pipe_file, self.url(path), data)
+
+    async def flush(self, *, timeout: float = 600) -> Self:
+        """Waits until the current version has everything that was written without a mount, by any process."""
+        await async_call(wait_for_scan, self.fs._session.hub, self._path, None, timeout)
+        return await self._changed()
+
     async def open(self, path: str, mode: str = "rb") -> IO[Any]:
         """An ordinary, seekable file object. Only the parts that are read are fetched."""
         file: IO[Any] = await async_call(self.fs.open, self.url(path), mode)
@@ -99,14 +135,14 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     @asynccontextmanager
     async def as_file(self, path: str) -> AsyncIterator[Path]:
-        """A real file, for libraries that use mmap. See `FluvialFileSystem.as_file`."""
+        """A real file or directory, for libraries that need one. See `FluvialFileSystem.as_file`."""
         with ExitStack() as stack:
             yield await async_call(stack.enter_context, self.fs.as_file(self.url(path)))
 
     async def s3(self, *, ttl: int = 3600, cluster: str | Named | None = None) -> S3Access:
         """A read-only S3 endpoint for the dataset, with keys that last `ttl` seconds."""
         query = {"machine": _host.machine() or None, "ttlSeconds": ttl, "cluster": cluster and name_of(cluster)}
-        answer = (await self._hub.send("POST", f"{self._path}/access", query=query)).json()
+        answer = await self._call("POST", "access", version=self._ref(), **query)
         if not answer["items"]:
             raise self._not_ready("no agent serves S3; start one with `fluvial member run --s3-listen IP:PORT`")
         return S3Access._parse(answer, answer["items"][0])
@@ -121,6 +157,69 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         await self._until_usable(timeout, await self._request_work("rescan-requested"))
         return self
 
+    async def at(self, version: Ref) -> Self:
+        """The dataset at one version: a number, a tag, or a root hash or its start. Raises `NoSuchVersion`.
+
+        Its reads, URLs, mounts, placements and flows keep that version, also if the tag is moved.
+        """
+        found = await self._call("GET", "versions", version=reference(version))
+        dataset = type(self)(self._hub, self._kind, self.manifest)
+        dataset.pinned, dataset._shown = Version._parse(found["items"][0]), ("version_number", "files", "size")
+        return dataset
+
+    async def versions(self) -> list[Version]:
+        """Its history, oldest first."""
+        return [Version._parse(item) for item in (await self._call("GET", "versions"))["items"]]
+
+    async def tag(self, name: str, version: Ref | None = None, *, force: bool = False) -> Version:
+        """Names a version, by default its own, and keeps its files. It warns if no storage can keep them.
+
+        With `force`, a tag of that name is moved.
+        """
+        answer = await self._call("PUT", "tags", tag=name, version=self._ref(version), force=force)
+        if warning := answer.get("warning"):
+            warnings.warn(warning, FluvialWarning, stacklevel=2)
+        await self._changed()
+        return Version._parse(answer)
+
+    async def untag(self, name: str) -> Self:
+        """Removes a tag. The files that only its version has may then be deleted."""
+        await self._call("DELETE", "tags", tag=name)
+        return await self._changed()
+
+    async def rollback(self, version: Ref | None = None) -> Self:
+        """Makes an earlier version the current one, and the dataset read-only, until `release`."""
+        await self._call("PUT", "rollback", version=self._ref(version))
+        return await self._changed()
+
+    async def release(self) -> Self:
+        """Ends a rollback: the dataset follows its sources again."""
+        await self._call("DELETE", "rollback")
+        return await self._changed()
+
+    async def lineage(self, version: Ref | None = None) -> Lineage:
+        """The jobs that made a version, and those that used it. Default: the pinned version, else all."""
+        answer = await self._call("GET", "lineage", version=self._ref(version))
+        return Lineage(*([Job._parse(job) for job in answer.get(side, [])] for side in ("upstream", "downstream")))
+
+    async def describe(self, description: str | None) -> Self:
+        """Sets the description that the catalog shows and searches. `None` removes it."""
+        return await self.patch({"metadata": {"annotations": {DESCRIPTION: description}}})
+
+    async def share(self, *users: str, groups: str | Iterable[str] = ()) -> list[str]:
+        """Lets users and groups read and mount it. Returns all with whom it is shared."""
+        self._require_whole("share")
+        return await change_shares(self, subjects(users, groups), [])
+
+    async def unshare(self, *users: str, groups: str | Iterable[str] = ()) -> list[str]:
+        """Undoes `share`. Their mounts stay."""
+        return await change_shares(self, [], subjects(users, groups))
+
+    async def delete(self, *, wait: bool = True, timeout: float = 600) -> None:
+        """Deletes the dataset, if it still exists. Its sources and its copies in storages stay."""
+        self._require_whole("delete")
+        await super().delete(wait=wait, timeout=timeout)
+
     async def place(
         self, *clusters: str | Named, paths: str | Iterable[str] = (), pinned: bool = False
     ) -> AsyncPlacement:
@@ -134,8 +233,10 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             with suppress(Forbidden):
                 await AsyncResource._get(self._hub, kinds.CLUSTER, "", name)
         spec: Json = {"datasets": {"names": [self.name]}, "clusters": {"names": names}}
-        spec |= {"paths": as_list(paths), "pinned": pinned}
-        name = f"{self.name[:50]}-{self.uid[-8:]}"
+        spec |= {"paths": as_list(paths), "pinned": pinned, **compact(version=self._ref())}
+        suffix = f"-v{self.pinned.number}" if self.pinned else ""
+        name = f"{self.name[: 50 - len(suffix)]}-{self.uid[-8:]}{suffix}"
+        await self._flush_own_writes()
         with suppress(NotFound):
             placement = await AsyncPlacement._get(self._hub, kinds.PLACEMENT, self.namespace, name)
             return await placement.patch({"spec": spec})
@@ -145,7 +246,15 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def caches(self) -> dict[str, Mapping[str, Any]]:
         """The state of its cache in each cluster, with `phase`, `cachedBytes` and `cachedFraction`."""
         found = await AsyncResource._list(self._hub, kinds.CACHE, self.namespace)
-        return {cache.spec["cluster"]: cache.status for cache in found if cache.spec["dataset"] == self.name}
+        caches = {cache.spec["cluster"]: cache.status for cache in found if cache.spec["dataset"] == self.name}
+        if not self.pinned:
+            return caches
+        return {
+            cluster: {**one, "cachedFraction": one["cachedBytes"] / self.size if self.size else 1.0}
+            for cluster, status in caches.items()
+            for one in status.get("versions", [])
+            if one.get("version") == self.pinned.number
+        }
 
     async def create_runtime(
         self,
@@ -189,6 +298,8 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
         """
         path = Path(os.path.abspath(os.path.expanduser(directory)))
+        read_only = read_only or self.pinned is not None
+        await self._flush_own_writes()
         for mount in [] if cluster else await self._local_mounts():
             if mount.path == path and mount.spec.get("readOnly", False) == read_only:
                 return mount
@@ -196,6 +307,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             raise FileExistsError(f"{path} is not empty, and a mount would hide its files")
         member = name_of(cluster) if cluster else await self._best_local_cluster()
         spec = {"dataset": self.name, "cluster": member, "directory": str(path), "readOnly": read_only}
+        spec |= compact(version=self._ref())
         manifest = kinds.MOUNT.manifest(self.namespace, None, spec, generateName=f"{self.name[:50]}-")
         try:
             mount = await AsyncMount._create(self._hub, kinds.MOUNT, manifest, wait=timeout)
@@ -209,17 +321,36 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     async def path(self) -> Path:
         """Where the dataset is mounted on this machine or in this pod. Raises `NotReady` if it is not."""
-        if volume := _host.volume(self.namespace, self.name) or _host.socket_mount(self.uid):
+        if volume := _host.volume(self.namespace, self.name, self._ref()) or _host.socket_mount(self.uid):
             return volume
         if mounts := await self._local_mounts():
             return mounts[0].path
         raise self._not_ready("it is not mounted here; call mount(), or read it with open() or url()", "NotMounted")
 
     def _flow(self) -> AsyncFlow:
-        return AsyncFlow(self._hub, self.namespace, self.name)
+        return AsyncFlow(self._hub, self.namespace, dataset_reference(self))
+
+    def _ref(self, version: Ref | None = None) -> str | None:
+        version = self.pinned if version is None else version
+        return None if version is None else reference(version)
+
+    def _require_whole(self, method: str) -> None:
+        if self.pinned:
+            raise ValueError(f"{method}() applies to all versions: call it on the dataset, not on what at() returns")
+
+    async def _flush_own_writes(self) -> None:
+        await async_call(flush, self._hub.config.server, self._path)
+
+    async def _call(self, method: str, part: str, **query: Any) -> Json:
+        await self._flush_own_writes()
+        return dict((await self._hub.send(method, f"{self._path}/{part}", query=query)).json())
+
+    async def _changed(self) -> Self:
+        expire_views()
+        return await self.refresh()
 
     def _relative(self, paths: list[str]) -> list[str]:
-        prefix = f"{self.namespace}/{self.name}/"
+        prefix = f"{self.fs_path()}/"
         return [path.removeprefix(prefix) for path in paths if path.startswith(prefix)]
 
     async def _local_clusters(self) -> list[str]:
@@ -232,6 +363,11 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         with suppress(Forbidden):
             caches = await self.caches()
         engines = {engine["cluster"] for engine in (await self.refresh()).status.get("engines", [])}
+        if self.pinned:
+            # A copy in a directory is reached only by its own cluster.
+            kept_in = (await self._call("GET", "versions", version=self._ref()))["items"][0]["keptIn"]
+            keepers = {copy["cluster"] for copy in self.copies if copy["storage"] in kept_in}
+            clusters = [name for name in clusters if name in keepers or name in caches] or clusters
         return max(sorted(clusters), key=lambda name: (name in engines, caches.get(name, {}).get("cachedBytes", 0)))
 
     async def _local_mounts(self) -> list[AsyncMount]:
@@ -241,6 +377,8 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             return []
         mounts = [m for m in mounts if m.spec["dataset"] == self.name and m.status.get("phase") == "Mounted"]
         mounts = [m for m in mounts if not _host.is_job_mount(m.path)]
+        number = self.pinned and self.pinned.number
+        mounts = [m for m in mounts if (m.status.get("version", 0) if m.spec.get("version") else None) == number]
         clusters = await self._local_clusters() if mounts else []
         here = _host.dataset_mounts(self.namespace, self.name).values()
         return [m for m in mounts if m.uid in here or (m.spec["cluster"] in clusters and not m.spec.get("node"))]

@@ -5,15 +5,17 @@ from __future__ import annotations
 import os
 import time
 import warnings
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .. import _host
 from .. import _kinds as kinds
+from .._fs.changes import SCAN_SECONDS
 from .._fs.session import expire_views
 from .._specs import selects
 from .._util import Json, async_sleep
-from ..errors import FluvialWarning, NotFound, Timeout, Unavailable
+from ..errors import FluvialWarning, Forbidden, NotFound, Timeout, Unavailable
 from .objects import SOCKET_NAME
 from .resource import AsyncResource
 
@@ -140,10 +142,16 @@ class AsyncPlacement(AsyncResource):
         for name in names:
             for cluster in self.clusters:
                 cache = await AsyncResource._get(self._hub, kinds.CACHE, self.namespace, f"{name}.{cluster}")
-                if (covered := cache.status.get("paths")) and not paths.issubset(covered):
+                status, why = cache.status, cache._waiting_for()
+                if self.spec.get("version"):
+                    own = [one for one in status.get("versions", []) if self.name in one.get("placements", [])]
+                    status, why = (own[0], own[0].get("message", "")) if own else ({}, "")
+                    if status.get("phase") == "Failed" and why.startswith(("NoSuchVersion", "VersionGone")):
+                        raise self._not_ready(why, why.partition(":")[0])
+                if (covered := status.get("paths")) and not paths.issubset(covered):
                     return f"{name} in {cluster} has not begun to cache these paths"
-                if (phase := cache.status.get("phase", "Pending")) != "Ready":
-                    problem = f"{name} in {cluster} is {phase} {cache._waiting_for()}".strip()
+                if (phase := status.get("phase", "Pending")) != "Ready":
+                    problem = f"{name} in {cluster} is {phase} {why}".strip()
                     if phase == "Partial":
                         raise self._not_ready(problem, "NoSpace")
                     return problem
@@ -170,14 +178,31 @@ class AsyncMount(AsyncResource):
         await self.delete()
 
     async def delete(self, *, wait: bool = True, timeout: float = 60) -> None:
-        """Unmounts the dataset. Open files stay usable."""
+        """Unmounts the dataset. Open files stay usable. It waits until what was written can be read."""
         deadline = time.monotonic() + timeout
         await super().delete(wait=wait, timeout=timeout)
         while wait and self._is_mounted_here():
             if time.monotonic() > deadline:
                 raise Timeout(f"{self.path} is still mounted after {timeout:g} s: its agent may be down")
             await async_sleep(0.05)
+        if wait and self.status.get("mode") == "read-write" and self.status.get("phase") == "Mounted":
+            with suppress(Forbidden, NotFound):
+                await self._scan_writes()
         expire_views()
+
+    async def _scan_writes(self) -> None:
+        dataset = await AsyncResource._get(self._hub, kinds.DATASET, self.namespace, self.spec["dataset"])
+        # An engine stops with its last mount, and a restored version is not replaced without cause.
+        if dataset.status.get("engines") or not dataset.status.get("scannedRoot"):
+            return
+        request = await dataset._request_work("rescan-requested")
+        async for _ in dataset._poll("scanned", SCAN_SECONDS):
+            # A later request covers this one.
+            latest = dataset.manifest["metadata"].get("annotations", {}).get("fluvial.io/rescan-requested")
+            if dataset.status.get("rescanHandled") in (request, latest):
+                return
+            if (scanned := dataset._condition("Scanned")).get("reason") == "SourceUnreadable":
+                raise dataset._not_ready(scanned["message"], "SourceUnreadable")
 
     def _is_mounted_here(self) -> bool:
         if _host.is_occupied_by(self.uid):

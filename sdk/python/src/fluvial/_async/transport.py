@@ -72,7 +72,7 @@ class AsyncTransport:
         self,
         method: str,
         path: str,
-        body: Mapping[str, Any] | None = None,
+        body: Mapping[str, Any] | bytes | None = None,
         query: Mapping[str, Any] | None = None,
         *,
         headers: Mapping[str, str] | None = None,
@@ -85,11 +85,13 @@ class AsyncTransport:
             await self._verify()
         timeout = timeout or self.timeout
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        if isinstance(body, bytes):
+            media_type = "application/octet-stream"
         pool = self._pool()
         request = pool.build_request(
             method,
             path,
-            content=None if body is None else json.dumps(body, allow_nan=False),
+            content=body if body is None or isinstance(body, bytes) else json.dumps(body, allow_nan=False),
             params=compact(**query or {}),
             headers={"Content-Type": media_type, **(headers or {}), **await async_call(self.config.headers)},
             timeout=httpx2.Timeout(timeout, connect=min(timeout, 10)),

@@ -1,5 +1,6 @@
-"""Reading files.
+"""Reading and writing files.
 
 `filesystem` adapts fsspec to a `session`, which gives a `view` of each dataset: a local mount, or a version on the hub.
 A version is read through the `agent` that is nearest, and through the hub if none can be reached.
+Without a mount, writes go to the dataset's `source`. `latest` reads those `changes` there until a version has them.
 """

@@ -167,9 +167,13 @@ class Agent:
         reply, descriptor = self._request(fields, FETCH_SECONDS if fetch else READ_SECONDS)
         return (reply["size"], descriptor) if "size" in reply else None
 
-    def locations(self, root: str) -> int | None:
-        """A descriptor of the version's location table, if this user may open the agent's cache directly."""
-        return self._request(f'"root":"{root}","path":"","locations":true', READ_SECONDS)[1]
+    def locations(self, root: str, opens: int, bytes_read: int) -> int | None:
+        """A descriptor of the version's location table, if this user may open the agent's cache directly.
+
+        The request also reports what was read through the table, which the agent cannot see.
+        """
+        usage = f'"opens":{opens},"bytesRead":{bytes_read}'
+        return self._request(f'"root":"{root}","path":"","locations":true,{usage}', READ_SECONDS)[1]
 
     def _request(self, fields: str, timeout: float) -> tuple[Json, int | None]:
         def exchange(connection: socket.socket) -> tuple[Json, int | None]:

@@ -6,7 +6,10 @@ import os
 from collections.abc import Callable
 from typing import Any
 
+from fsspec.spec import AbstractBufferedFile
+
 from .._util import require
+from ..errors import SourceChanged
 from .parquet import ColumnPrefetcher
 
 MIN_READAHEAD = 64 << 10
@@ -20,11 +23,47 @@ def _allocate(size: int) -> Any:
     return require("pyarrow", "arrow").allocate_buffer(size)
 
 
+def _reopen(open_again: Callable[[], io.IOBase], position: int) -> io.IOBase:
+    (file := open_again()).seek(position)
+    return file
+
+
+class Unchanged(io.FileIO):
+    """A descriptor from an agent. It may be the source's own file, which others can write to."""
+
+    def __init__(self, descriptor: int, url: str) -> None:
+        super().__init__(descriptor)
+        self.name, self._opened = url, os.fstat(descriptor)
+
+    def readinto(self, buffer: Any) -> int:
+        length = super().readinto(buffer)
+        self._check()
+        return length
+
+    def readall(self) -> bytes:
+        data = super().readall()
+        self._check()
+        return data
+
+    def _check(self) -> None:
+        now = os.fstat(self.fileno())
+        if (now.st_size, now.st_mtime_ns) != (self._opened.st_size, self._opened.st_mtime_ns):
+            message = f"{self.name} has changed at the source since it was opened: call rescan(), and open it again"
+            raise SourceChanged(message, "SourceChanged", 409)
+
+
 class LocalFile(io.BufferedReader):
     """A file in a mount or a cache, with the `size` that users of fsspec expect.
 
     It has no `__fspath__`: PyArrow would open that path and call `posix_fadvise`, so a mount would read it twice.
     """
+
+    open_again: Callable[[], io.IOBase]
+    # The root of its version, unless it is in a mount.
+    root: str | None = None
+
+    def __reduce_ex__(self, _: object) -> tuple[Any, ...]:
+        return _reopen, (self.open_again, self.tell())
 
     @property
     def size(self) -> int:
@@ -46,6 +85,8 @@ class RemoteFile(io.BufferedIOBase):
     """
 
     mode = "rb"
+    open_again: Callable[[], io.IOBase]
+    root: str | None = None
 
     def __init__(
         self, size: int, fetch: Callable[[int, int], bytes], fetch_into: Callable[[int, memoryview], bool]
@@ -55,6 +96,9 @@ class RemoteFile(io.BufferedIOBase):
         self._position = self._buffer_start = self._sequential = 0
         self._buffer = b""
         self._columns: ColumnPrefetcher | None = None
+
+    def __reduce_ex__(self, _: object) -> tuple[Any, ...]:
+        return _reopen, (self.open_again, self._position)
 
     def readable(self) -> bool:
         return True
@@ -130,3 +174,19 @@ class RemoteFile(io.BufferedIOBase):
         self._buffer = self._fetch(self._position, min(self._position + length, self.size))
         self._buffer_start = self._position
         return 0
+
+
+class BlockFile(AbstractBufferedFile):  # type: ignore[misc]
+    """An open file in the form to which `blockcache::` attaches its cache."""
+
+    def __init__(self, fs: Any, path: str, file: LocalFile | RemoteFile, block_size: int | None) -> None:
+        self._file = file
+        super().__init__(fs, path, block_size=block_size, cache_type="none", size=file.size)
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        self._file.seek(start)
+        return self._file.read(end - start)
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()

@@ -1,4 +1,4 @@
-"""`fluvial://NAMESPACE/DATASET/PATH` for fsspec."""
+"""`fluvial://NAMESPACE/DATASET[@VERSION]/PATH` for fsspec."""
 
 from __future__ import annotations
 
@@ -9,29 +9,40 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
 from datetime import datetime, timezone
+from functools import partial
+from glob import has_magic
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import fsspec
+from fsspec.callbacks import DEFAULT_CALLBACK
 
 from .._config import Options
 from .._kinds import DATASET
 from .._util import Json, StrPath, compact
-from .file import MAX_READAHEAD, LocalFile
-from .session import session
-from .view import HostMount, Mounted, Version, View, as_os_errors
+from .._versions import split_reference
+from .file import MAX_READAHEAD, BlockFile, LocalFile, RemoteFile
+from .latest import Latest
+from .options import version_in
+from .session import View, session
+from .source import Source
+from .view import HostMount, Mounted, Version, as_os_errors, os_error
+from .writing import MountWriter, StagedFile
 
 PARALLEL_READS = 16
+# Well below the usual limit of open files.
+MAX_HELD_FILES = 256
 MISSING = (FileNotFoundError, NotADirectoryError)
 
 
 class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
     """The files of all datasets. It takes the connection arguments of `Client`.
 
-    It can be shared by threads, pickled, and used after a fork. Writing needs a writable mount on this machine.
+    It can be shared by threads, pickled, and used after a fork. `version` (also `root` or `version_id`), here or in a
+    call, stands for `@VERSION` in the paths.
     """
 
     protocol = "fluvial"
@@ -49,12 +60,13 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         ca_file: StrPath | None = None,
         **kwargs: Any,
     ) -> None:
+        self._version = version_in(kwargs)
         super().__init__(**kwargs)
         self._options = Options.resolve(kubeconfig, context, server, token, token_file, ca_file)
         self._session = session(self._options)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _rebuild, (self._options,)
+        return _rebuild, (self._options, self._version)
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:
@@ -70,15 +82,15 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             raise OSError(errno.EINVAL, "a path must not contain '..'", path)
         return parts
 
-    def _locate(self, path: str) -> tuple[View, str]:
+    def _locate(self, path: str, options: Json | None = None) -> tuple[View, str]:
         if len(parts := self._split(path)) < 2:
             raise OSError(errno.EISDIR, "a file's URL is fluvial://NAMESPACE/DATASET/PATH", path)
+        if version := (options and version_in(options)) or self._version:
+            name, named = split_reference(parts[1])
+            if named not in (None, version):
+                raise ValueError(f"{path} names version {named}, but the options name {version}: leave out one")
+            parts[1] = f"{name}@{version}"
         return self._session.view(parts[0], parts[1]), "/".join(parts[2:])
-
-    def _locate_now(self, path: str) -> tuple[Mounted | Version, str]:
-        """For callers that use a mount's directory themselves."""
-        view, inner = self._locate(path)
-        return view.current() if isinstance(view, HostMount) else view, inner
 
     def invalidate_cache(self, path: str | None = None) -> None:
         """Looks for new versions and mounts now, instead of within five seconds."""
@@ -88,12 +100,12 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         """The `name`, `type` and `size`, and a file's `mtime`. Symbolic links are followed."""
         if len(parts := self._split(path)) < 2:
             return {"name": "/".join(parts), "type": "directory", "size": 0}
-        view, inner = self._locate(path)
+        view, inner = self._locate(path, kwargs)
         return {"name": "/".join(parts), **view.stat(inner)}
 
     def exists(self, path: str, **kwargs: Any) -> bool:
         """Unlike fsspec's default, this does not pass off a refusal or an outage as a missing file."""
-        return self._type(path) is not None
+        return self._type(path, **kwargs) is not None
 
     def isdir(self, path: str) -> bool:
         """Whether it is a directory. Errors are raised as by `exists`."""
@@ -103,9 +115,9 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         """Whether it is a file. Errors are raised as by `exists`."""
         return self._type(path) == "file"
 
-    def _type(self, path: str) -> str | None:
+    def _type(self, path: str, **kwargs: Any) -> str | None:
         try:
-            return str(self.info(path)["type"])
+            return str(self.info(path, **kwargs)["type"])
         except MISSING:
             return None
 
@@ -125,18 +137,19 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Any]:
         """The namespaces, the datasets of a namespace, or the entries of a directory."""
-        info = self.info(path)
-        found = [info] if info["type"] == "file" else sorted(self._children(info["name"]), key=lambda one: one["name"])
+        info = self.info(path, **kwargs)
+        found = [info] if info["type"] == "file" else list(self._children(info["name"], kwargs))
+        found.sort(key=lambda one: one["name"])
         return found if detail else [one["name"] for one in found]
 
-    def _children(self, path: str) -> Iterator[Json]:
+    def _children(self, path: str, options: Json) -> Iterator[Json]:
         if "/" not in path:
             with as_os_errors(f"fluvial://{path}"):
                 items, _ = self._session.hub.collect(DATASET.collection(path) if path else "/api/v1/namespaces")
             for item in items:
                 yield {"name": posixpath.join(path, item["metadata"]["name"]), "type": "directory", "size": 0}
             return
-        view, inner = self._locate(path)
+        view, inner = self._locate(path, options)
         for name, entry in view.entries(inner).items():
             # A link to a directory stays a link, so that a walk cannot loop.
             if entry["type"] == "link":
@@ -151,7 +164,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
         """A file's contents, or the slice `[start:end]` of them."""
-        view, inner = self._locate(path)
+        view, inner = self._locate(path, kwargs)
         return view.read(inner, start, end)
 
     def cat_ranges(
@@ -161,7 +174,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
         def read(request: tuple[str, int | None, int | None]) -> bytes | OSError:
             try:
-                return self.cat_file(*request)
+                return self.cat_file(*request, **kwargs)
             except OSError as error:
                 if on_error == "raise":
                     raise
@@ -173,84 +186,200 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def cat(self, path: str | list[str], recursive: bool = False, on_error: str = "raise", **kwargs: Any) -> Any:
         """The contents of a file, or by path those of a list or pattern, which are read in parallel."""
+        start, end = kwargs.pop("start", None), kwargs.pop("end", None)
+        if version := version_in(kwargs):
+            return _rebuild(self._options, version).cat(path, recursive, on_error, start=start, end=end)
         paths = self.expand_path(path, recursive=recursive)
         if not isinstance(path, list) and paths == [self._strip_protocol(path)]:
-            return self.cat_file(paths[0], **kwargs)
+            return self.cat_file(paths[0], start, end)
         paths = [one for one in paths if not (recursive and self.isdir(one))]
-        contents = self.cat_ranges(paths, kwargs.get("start"), kwargs.get("end"), on_error=on_error)
+        contents = self.cat_ranges(paths, start, end, on_error=on_error)
         pairs = zip(paths, contents, strict=True)
         return {name: data for name, data in pairs if on_error != "omit" or isinstance(data, bytes)}
 
+    def get(self, rpath: Any, lpath: Any, *args: Any, **kwargs: Any) -> None:
+        """Copies files to this machine."""
+        # fsspec would list the current version.
+        fs = _rebuild(self._options, version) if (version := version_in(kwargs)) else self
+        fsspec.AbstractFileSystem.get(fs, rpath, lpath, *args, **kwargs)
+
     def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **kwargs: Any) -> Any:
         if mode != "rb":
-            if not autocommit:
-                raise NotImplementedError("datasets have no transactions")
-            local = self._writable(path)
-            # Writers that are used to object stores create no directories.
-            local.parent.mkdir(parents=True, exist_ok=True)
-            return local.open(mode)
-        view, inner = self._locate(path)
-        return view.open(inner)
+            return self._create(path, mode, autocommit, kwargs)
+        view, inner = self._locate(path, kwargs)
+        file = view.open(inner)
+        version = version_in(kwargs) or self._version
+        file.open_again = partial(_open_again, self._options, self._split(path), file.root or version)
+        # This is how `blockcache::` opens a file.
+        if kwargs.get("cache_type") == "none" and "size" in kwargs:
+            return BlockFile(self, path, file, kwargs.get("block_size"))
+        return file
 
     @contextmanager
     def as_file(self, path: str) -> Iterator[Path]:
-        """A real file to read within the `with` block. Memory maps of it stay valid afterwards.
+        """A real file or directory to read within the `with` block. Memory maps stay valid afterwards.
 
-        It is the file in a mount or in the cache of this machine's agent. Without those it is a temporary download.
+        A file is the one in a mount or in the cache of this machine's agent. Without those it is a temporary download.
         """
-        view, inner = self._locate_now(path)
-        if isinstance(view, Mounted):
-            with view.open(inner):
-                yield view.directory / inner
-            return
-        with view.open(inner, fetch=True) as file, tempfile.TemporaryDirectory(prefix="fluvial-") as directory:
-            # It keeps its name, because loaders go by the extension.
-            local = Path(directory, posixpath.basename(inner))
-            if isinstance(file, LocalFile) and os.access(held := f"/proc/{os.getpid()}/fd/{file.fileno()}", os.R_OK):
-                local.symlink_to(held)
-            else:
-                buffer = memoryview(bytearray(min(file.size, 2 * MAX_READAHEAD)))
-                with local.open("wb") as copy:
-                    while length := file.readinto(buffer):
-                        copy.write(buffer[:length])
-            yield local
+        view, inner = self._locate(path)
+        with ExitStack() as stack:
 
-    def _writable(self, path: str) -> Path:
-        view, inner = self._locate_now(path)
-        # After an unmount the directory is still there, and would swallow the write.
-        if not isinstance(view, Mounted) or not view.directory.is_mount():
-            raise OSError(errno.EROFS, "writing needs a writable dataset that is mounted on this machine", path)
-        return view.directory / inner
+            def provide(view: Mounted | HostMount | Version | Source) -> Path:
+                view = view.current() if isinstance(view, HostMount) else view
+                if isinstance(view, Mounted):
+                    view.stat(inner)
+                    return view.directory / inner
+                # It keeps its name, because loaders go by the extension.
+                local = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fluvial-")), self._split(path)[-1])
+                held: list[LocalFile | RemoteFile] = []
+                stack.callback(lambda: [file.close() for file in held])
+                _materialize(view, inner, local, held, ())
+                return local
+
+            yield view.apply(inner, provide) if isinstance(view, Latest) else provide(view)
+
+    def _writer(self, path: str, options: Json | None = None) -> tuple[MountWriter | Source, str]:
+        view, inner = self._locate(path, options)
+        if isinstance(view, Mounted):
+            return MountWriter(view.directory), inner
+        if not isinstance(view, Latest):
+            raise OSError(errno.EROFS, "a version never changes: write to the dataset without naming one", path)
+        mount = view.base.current() if isinstance(view.base, HostMount) and view.base.is_live else None
+        if isinstance(mount, Mounted) and _may_write(mount.directory, inner):
+            return MountWriter(mount.directory), inner
+        return view.source, inner
+
+    def _create(self, path: str, mode: str, autocommit: bool, options: Json) -> Any:
+        if mode.replace("+", "", 1) not in ("wb", "xb", "ab", "rb"):
+            raise ValueError(f"invalid mode: {mode!r}")
+        writer, inner = self._writer(path, options)
+        if isinstance(writer, Source):
+            writer.check_writable()
+        elif autocommit:
+            return writer.create(inner, mode)
+        if "x" in mode and self.exists(path):
+            raise os_error(errno.EEXIST, path)
+
+        def store(contents: IO[bytes]) -> None:
+            # A mount may have ended since, and its directory would swallow the file.
+            self._writer(path)[0].put(inner, contents, "x" in mode)
+
+        with ExitStack() as unless_complete:
+            file = unless_complete.enter_context(StagedFile(path, mode, store, autocommit))
+            if mode[0] in "ar":
+                try:
+                    old = writer.open(inner) if isinstance(writer, Source) else self.open(path)
+                except FileNotFoundError:
+                    if mode[0] == "r":
+                        raise
+                else:
+                    with old:
+                        shutil.copyfileobj(old, file, MAX_READAHEAD)
+                    file.seek(0, os.SEEK_END if mode[0] == "a" else os.SEEK_SET)
+            unless_complete.pop_all()
+        return file
+
+    def put_file(
+        self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any
+    ) -> None:
+        """Copies a local file into a writable dataset."""
+        writer, inner = self._writer(rpath, kwargs)
+        if os.path.isdir(lpath):
+            writer.make_directory(inner)
+            return
+        with open(lpath, "rb") as file:
+            callback.set_size(size := os.fstat(file.fileno()).st_size)
+            if isinstance(writer, Source) and not self._intrans:
+                writer.put(inner, file, mode == "create")
+            else:
+                with self.open(rpath, "xb" if mode == "create" else "wb") as copy:
+                    shutil.copyfileobj(file, copy, MAX_READAHEAD)
+            callback.relative_update(size)
 
     def makedirs(self, path: str, exist_ok: bool = False) -> None:
         """Creates a directory and its parents."""
-        self._writable(path).mkdir(parents=True, exist_ok=exist_ok)
+        writer, inner = self._writer(path)
+        if not exist_ok and self.exists(path):
+            raise os_error(errno.EEXIST, path)
+        writer.make_directory(inner)
 
     def mkdir(self, path: str, create_parents: bool = True, **kwargs: Any) -> None:
         """Creates a directory."""
-        self._writable(path).mkdir(parents=create_parents)
+        if not create_parents:
+            self.info(self._parent(path))
+        self.makedirs(path)
 
     def rmdir(self, path: str) -> None:
         """Removes an empty directory."""
-        self._writable(path).rmdir()
+        if self.isfile(path):
+            raise os_error(errno.ENOTDIR, path)
+        self.rm_file(path)
 
     def rm_file(self, path: str) -> None:
         """Removes a file, or a directory that a recursive `rm` has emptied."""
-        local = self._writable(path)
-        if local.is_dir() and not local.is_symlink():
-            local.rmdir()
-        else:
-            local.unlink()
+        writer, inner = self._writer(path)
+        writer.remove(inner)
+
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
+        """Renames within a source if it can, and otherwise copies and removes."""
+        if self._intrans:
+            raise NotImplementedError("a transaction holds only new files: move files before or after it")
+        is_plain = isinstance(path1, str) and isinstance(path2, str) and not (has_magic(path1) or maxdepth)
+        if is_plain and self._split(path1)[:2] == self._split(path2)[:2]:
+            writer, inner = self._writer(path1, kwargs)
+            try:
+                if not (path2.endswith("/") or self.isdir(path2)):
+                    writer.rename(inner, self._locate(path2)[1])
+                    return
+            except OSError as error:
+                if error.errno != errno.EXDEV:
+                    raise
+                recursive = True
+        super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth, **kwargs)
 
     def cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
         """Copies a file into a writable dataset."""
-        if self._split(path1) == self._split(path2):
+        if self._split(path1) == self._split(path2) and not version_in(kwargs):
             raise shutil.SameFileError(f"{path1} would be copied onto itself")
-        if self.isdir(path1):
+        if self._type(path1, **kwargs) == "directory":
             self.makedirs(path2, exist_ok=True)
             return
-        with self.open(path1) as source, self.open(path2, "wb") as target:
+        with self.open(path1, **kwargs) as source, self.open(path2, "wb") as target:
             shutil.copyfileobj(source, target, MAX_READAHEAD)
+
+
+def _may_write(mount: Path, path: str) -> bool:
+    """Whether the owners and modes in a mount let this user write there."""
+    return os.access(mount, os.W_OK) or any(os.access(mount / above, os.W_OK) for above in Path(path).parents)
+
+
+def _materialize(
+    view: Version | Source, path: str, local: Path, held: list[LocalFile | RemoteFile], above: tuple[str, ...]
+) -> None:
+    """Puts a file or a directory at `local`. Files that are on this machine are linked to, and `held` open."""
+    try:
+        held.append(file := view.open(path, fetch=True) if isinstance(view, Version) else view.open(path))
+    except IsADirectoryError:
+        local.mkdir()
+        # A link to a directory above it stays empty.
+        if (path := view._resolve(path)[0]) not in above:
+            for name, entry in view.entries(path).items():
+                with suppress(*MISSING if entry["type"] == "link" else ()):
+                    _materialize(view, posixpath.join(path, name), local / name, held, (*above, path))
+        return
+    can_hold = isinstance(file, LocalFile) and len(held) <= MAX_HELD_FILES
+    if can_hold and os.access(link := f"/proc/{os.getpid()}/fd/{file.fileno()}", os.R_OK):
+        local.symlink_to(link)
+        return
+    buffer = memoryview(bytearray(min(file.size, 2 * MAX_READAHEAD)))
+    with held.pop(), local.open("wb") as copy:
+        while length := file.readinto(buffer):
+            copy.write(buffer[:length])
+
+
+def _open_again(options: Options, parts: list[str], version: str | None) -> Any:
+    name = f"{split_reference(parts[1])[0]}@{version}" if version else parts[1]
+    return _rebuild(options).open("/".join([parts[0], name, *parts[2:]]))
 
 
 def _raise_unless_missing(error: OSError) -> None:
@@ -258,8 +387,8 @@ def _raise_unless_missing(error: OSError) -> None:
         raise error
 
 
-def _rebuild(options: Options) -> FluvialFileSystem:
-    return FluvialFileSystem(**compact(**asdict(options)))
+def _rebuild(options: Options, version: str | None = None) -> FluvialFileSystem:
+    return FluvialFileSystem(**compact(**asdict(options), version=version))
 
 
 # The entry point does the same for programs that do not import this package.

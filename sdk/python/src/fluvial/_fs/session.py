@@ -20,9 +20,13 @@ from .._config import Options
 from .._kinds import DATASET, MOUNT
 from .._sync.transport import Transport
 from .._util import Json, T
-from ..errors import Forbidden, NotFound, Unavailable
+from .._versions import split_reference
+from ..errors import Forbidden, Invalid, NotFound, Unavailable
+from . import changes
 from .agent import Agent, Pools
-from .view import HostMount, Mounted, Version, View, as_os_errors
+from .latest import Latest
+from .source import Source
+from .view import HostMount, Mounted, Version, as_os_errors
 
 VIEW_SECONDS = 5
 AGENTS_SECONDS = 60
@@ -30,6 +34,8 @@ AGENTS_SECONDS = 60
 RENEWAL_TIMEOUT, OUTAGE_SECONDS = 5, 30
 MAX_AGENTS = 3
 MAX_DATASETS = 256
+
+View = Mounted | HostMount | Version | Latest
 
 _sessions: dict[Options, Session] = {}
 
@@ -51,6 +57,12 @@ def expire_views() -> None:
     """Lets this process see a change that it has made at once."""
     for known in list(_sessions.values()):
         known.expire()
+
+
+def _version_of(view: View | None) -> Version | None:
+    if isinstance(view, HostMount | Latest):
+        return view.version
+    return view if isinstance(view, Version) else None
 
 
 class _Renewed(Generic[T]):
@@ -79,8 +91,8 @@ class _Renewed(Generic[T]):
             self._values[key] = (time.monotonic() + seconds, value)
             return value
 
-    def expire(self) -> None:
-        self._values = {key: (0, value) for key, (_, value) in self._values.copy().items()}
+    def expire(self, only: tuple[str, str] | None = None) -> None:
+        self._values |= {key: (0, value) for key, (_, value) in self._values.copy().items() if only in (None, key)}
 
 
 class Session:
@@ -106,35 +118,67 @@ class Session:
         timeout = RENEWAL_TIMEOUT if renewal else None
         return dict(self.hub.send(method, path, query=query, timeout=timeout, retry=not renewal).json())
 
-    def _load_view(self, namespace: str, name: str, old: View | None) -> View:
-        if volume := _host.volume(namespace, name):
+    def _reload(self, namespace: str, name: str) -> View:
+        self.view.expire((namespace, name))
+        return self.view(namespace, name)
+
+    def _current_version(self, namespace: str, name: str) -> Version | None:
+        return _version_of(self._reload(namespace, name))
+
+    def _load_view(self, namespace: str, named: str, old: View | None) -> View:
+        """`named` is `NAME` or `NAME@REF`."""
+        name, ref = split_reference(named)
+        if volume := _host.volume(namespace, name, ref):
             return Mounted(volume)
-        status = self._ask("GET", DATASET.path(namespace, name), old is not None).get("status", {})
+        api, renewal = DATASET.path(namespace, name), old is not None
+        if ref:
+            root = self._ask("GET", f"{api}/tree", renewal, root=ref, stat=True)["root"]
+            version = self._version(namespace, named, root, old)
+            return self._mount(namespace, name, version, pinned=True) or version
+        try:
+            dataset = self._ask("GET", api, renewal)
+        except (Invalid, NotFound) as error:
+            form = "a URL is fluvial://NAMESPACE/DATASET/PATH"
+            raise NotFound(f"namespace {namespace!r} has no dataset {name!r}; {form}", "NotFound", 404) from error
+        status, uid = dataset.get("status", {}), dataset["metadata"]["uid"]
         if not (root := status.get("root")):
             why = "".join(f": {one['message']}" for one in status.get("conditions", []) if one["type"] == "Scanned")
             raise OSError(errno.ENODATA, f"the dataset is not scanned yet{why}", f"fluvial://{namespace}/{name}")
-        version = old.version if isinstance(old, HostMount) else old
-        if not isinstance(version, Version) or version.root != root:
-            version = Version(self.hub, partial(self.agents, namespace, name), namespace, name, root)
-        return self._mount(namespace, name, version) or version
+        changes.forget(uid, status.get("listedChanges", 0))
+        version = self._version(namespace, name, root, old)
+        version.successor = partial(self._current_version, namespace, name)
+        base = self._mount(namespace, name, version, pinned=False) or version
+        return Latest(base, Source(self.hub, namespace, name, uid), dataset, partial(self._reload, namespace, name))
 
-    def _mount(self, namespace: str, name: str, version: Version) -> HostMount | None:
-        """A mount that belongs to this fleet and is up to date. A writable one comes first."""
+    def _version(self, namespace: str, named: str, root: str, old: View | None) -> Version:
+        if (known := _version_of(old)) and known.root == root:
+            return known
+        return Version(self.hub, partial(self.agents, namespace, named), namespace, named, root)
+
+    def _mount(self, namespace: str, name: str, version: Version, pinned: bool) -> HostMount | None:
+        """A mount that belongs to this fleet and shows the version. A writable one comes first.
+
+        A mount that follows the dataset may switch at any time, so it serves no `pinned` read.
+        """
         if not (here := {uid: path for path, uid in _host.dataset_mounts(namespace, name).items()}):
             return None
         shown = {}
         with suppress(Forbidden):
             for mount in self.hub.collect(MOUNT.collection(namespace))[0]:
                 status, path = mount.get("status", {}), here.get(mount["metadata"]["uid"])
-                if path and status.get("phase") == "Mounted" and os.access(path, os.R_OK | os.X_OK):
+                fits = status.get("phase") == "Mounted" and bool(mount["spec"].get("version")) == pinned
+                if path and fits and os.access(path, os.R_OK | os.X_OK):
                     mounted = Mounted(path, version.cache if status.get("root") else None)
                     shown[status.get("root")] = HostMount(mounted, mount["metadata"]["uid"], version)
-        return shown.get(None) or shown.get(version.root)
+        return shown.get(version.root) if pinned else shown.get(None) or shown.get(version.root)
 
-    def _load_agents(self, namespace: str, name: str, old: list[Agent] | None) -> list[Agent]:
+    def _load_agents(self, namespace: str, named: str, old: list[Agent] | None) -> list[Agent]:
+        name, ref = split_reference(named)
         path = f"{DATASET.path(namespace, name)}/access"
         try:
-            answer = self._ask("POST", path, old is not None, machine=_host.machine() or None)
+            answer = self._ask("POST", path, old is not None, machine=_host.machine() or None, version=ref)
         except NotFound:
             return []
+        # Each read names its root.
+        answer["prefix"] = f"{name}/"
         return [Agent(answer, item, self._pools) for item in answer["items"][:MAX_AGENTS]]

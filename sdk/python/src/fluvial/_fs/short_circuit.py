@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import mmap
 import os
+import threading
 import time
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
+from .._util import at_exit
 from .agent import Agent
 
 # A table lists the whole dataset, which does not pay for a few files.
@@ -21,6 +24,17 @@ INDEX_STRIDE = 1024
 # One system call reads less than 2 GiB.
 MAX_FILE_BYTES = 1 << 30
 SEPARATOR = b"\0\0"
+
+# The opens and bytes that no agent has counted yet.
+_unreported: dict[ShortCircuit, list[int]] = {}
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_unreported.clear)
+
+
+def _report_all() -> None:
+    for cache in list(_unreported):
+        cache.report()
 
 
 class LocationTable:
@@ -70,9 +84,35 @@ class ShortCircuit:
         try:
             table = self._table if time.monotonic() < self._renew_at else self._renew()
             if table and (found := table.find(path.encode())) and found[0] <= MAX_FILE_BYTES:
-                return found[0], os.open(found[1], os.O_RDONLY)
+                descriptor = os.open(found[1], os.O_RDONLY)
+                usage = _unreported.get(self) or self._start_counting()
+                usage[0] += 1
+                usage[1] += found[0]
+                return found[0], descriptor
         except (OSError, UnicodeError):
             pass
+        return None
+
+    def _start_counting(self) -> list[int]:
+        usage = _unreported.setdefault(self, [0, 0])
+        at_exit(_report_all)
+        timer = threading.Timer(RENEW_SECONDS, self.report)
+        timer.daemon = True
+        # No thread starts while the interpreter ends.
+        with suppress(RuntimeError):
+            timer.start()
+        return usage
+
+    def report(self) -> None:
+        with suppress(OSError):
+            if self in _unreported and (descriptor := self._ask()) is not None:
+                os.close(descriptor)
+
+    def _ask(self) -> int | None:
+        opens, size = _unreported.pop(self, (0, 0))
+        for agent in self._agents():
+            if (descriptor := agent.locations(self.root, opens, size)) is not None:
+                return descriptor
         return None
 
     def _renew(self) -> LocationTable | None:
@@ -80,12 +120,10 @@ class ShortCircuit:
         if self._reads < MIN_READS:
             return None
         old, self._table, self._renew_at = self._table, None, time.monotonic() + RENEW_SECONDS
-        for agent in self._agents():
-            if (descriptor := agent.locations(self.root)) is not None:
-                try:
-                    unchanged = old and os.path.samestat(old.stat, os.fstat(descriptor))
-                    self._table = old if unchanged else LocationTable(descriptor)
-                finally:
-                    os.close(descriptor)
-                break
+        if (descriptor := self._ask()) is not None:
+            try:
+                unchanged = old and os.path.samestat(old.stat, os.fstat(descriptor))
+                self._table = old if unchanged else LocationTable(descriptor)
+            finally:
+                os.close(descriptor)
         return self._table

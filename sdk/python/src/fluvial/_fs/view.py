@@ -8,6 +8,7 @@ import io
 import os
 import posixpath
 import stat
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -17,14 +18,25 @@ from .. import _host
 from .._kinds import DATASET
 from .._sync.transport import Transport
 from .._util import Json, T
-from ..errors import ApiError
+from ..errors import ApiError, VersionGone
 from .agent import Agent
-from .file import LocalFile, RemoteFile
+from .file import LocalFile, RemoteFile, Unchanged
 from .short_circuit import ShortCircuit
 
 MAX_LINKS = 40
 MAX_CACHED_ENTRIES = 200_000
 PAGE_SIZE = 10_000
+
+_BY_CODE = {400: errno.EINVAL, 401: errno.EACCES, 403: errno.EACCES, 404: errno.ENOENT}
+_BY_REASON = {
+    "AlreadyExists": errno.EEXIST,
+    "CrossDevice": errno.EXDEV,
+    "IsADirectory": errno.EISDIR,
+    "NoSpace": errno.ENOSPC,
+    "NotADirectory": errno.ENOTDIR,
+    "NotEmpty": errno.ENOTEMPTY,
+    "ReadOnly": errno.EROFS,
+}
 
 
 def os_error(number: int, path: str) -> OSError:
@@ -37,15 +49,24 @@ def as_os_errors(path: str) -> Iterator[None]:
     try:
         yield
     except ApiError as error:
-        numbers = {400: errno.EINVAL, 401: errno.EACCES, 403: errno.EACCES, 404: errno.ENOENT}
-        raise OSError(numbers.get(error.code, errno.EIO), str(error), path) from error
+        if isinstance(error, OSError):
+            raise
+        number = _BY_REASON.get(error.reason) or _BY_CODE.get(error.code, errno.EIO)
+        raise OSError(number, str(error), path) from error
 
 
-def _slice(file: LocalFile | RemoteFile, start: int | None, end: int | None) -> bytes:
+def read_slice(file: LocalFile | RemoteFile, start: int | None, end: int | None) -> bytes:
     with file:
         start, end, _ = slice(start, end).indices(file.size)
         file.seek(start)
         return file.read(max(0, end - start))
+
+
+def _named(descriptor: int, name: str) -> io.FileIO:
+    """`tarfile` and others expect a name to be text."""
+    file = io.FileIO(descriptor)
+    file.name = name
+    return file
 
 
 class Mounted:
@@ -74,8 +95,8 @@ class Mounted:
         return found
 
     def open(self, path: str) -> LocalFile:
-        cached = self.cache and self.cache.open(path)
-        return LocalFile(io.FileIO(cached[1] if cached else f"{self.directory}/{path}"))
+        cached, local = self.cache and self.cache.open(path), f"{self.directory}/{path}"
+        return LocalFile(_named(cached[1], local) if cached else io.FileIO(local))
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
         if start is None and end is None:
@@ -83,20 +104,15 @@ class Mounted:
                 return data
             with io.FileIO(f"{self.directory}/{path}") as file:
                 return file.readall()
-        return _slice(self.open(path), start, end)
+        return read_slice(self.open(path), start, end)
 
 
-class Version:
-    """One version of a dataset. It never changes, so its listings can be kept."""
+class Tree(ABC):
+    """Files that the hub lists."""
 
-    def __init__(
-        self, hub: Transport, agents: Callable[[], Sequence[Agent]], namespace: str, name: str, root: str
-    ) -> None:
-        # Agents are looked up for each read, since an open file may outlive their keys.
-        self._hub, self._agents, self.root = hub, agents, root
-        self._api, self._url = DATASET.path(namespace, name), f"fluvial://{namespace}/{name}"
-        self._entries: dict[str, Json] = {}
-        self.cache = ShortCircuit(agents, root)
+    def __init__(self, hub: Transport, namespace: str, name: str) -> None:
+        self._hub, self._url = hub, f"fluvial://{namespace}/{name}"
+        self._api = DATASET.path(namespace, name.partition("@")[0])
 
     def stat(self, path: str) -> Json:
         return self._resolve(path)[1]
@@ -104,89 +120,38 @@ class Version:
     def entries(self, path: str) -> dict[str, Json]:
         path, after, found = self._resolve(path)[0], None, dict[str, Json]()
         while True:
-            page = self._tree(path, limit=PAGE_SIZE, after=after)
-            found |= {item["name"]: self._remember(posixpath.join(path, item["name"]), item) for item in page["items"]}
+            page = self._tree(path, after=after)
+            found |= {item["name"]: self._entry(posixpath.join(path, item["name"]), item) for item in page["items"]}
             if not (after := page["next"]):
                 return found
 
-    def open(self, path: str, fetch: bool = False) -> LocalFile | RemoteFile:
-        if not (opened := self.cache.open(path) or self._descriptor(path, fetch)):
-            target, size = self._file(path)
-            opened = (target != path and self._descriptor(target, fetch)) or (size, None)
-            path = target
-        size, descriptor = opened
-        if descriptor is None:
-            return RemoteFile(size, functools.partial(self._range, path), functools.partial(self._range_into, path))
-        return LocalFile(io.FileIO(descriptor))
-
-    def read(self, path: str, start: int | None, end: int | None) -> bytes:
-        if start is None and end is None:
-            if (data := self.cache.read(path)) is not None:
-                return data
-            # One round trip for each file, which is what a training loop needs.
-            _, descriptor = self._descriptor(path, False) or (0, None)
-            if descriptor is not None:
-                with io.FileIO(descriptor) as file:
-                    return file.readall()
-            try:
-                return self._get(path, {})
-            except OSError as error:
-                # A link, a directory or nothing: the slow way tells which.
-                if error.errno not in (errno.ENOENT, errno.EINVAL):
-                    raise
-        return _slice(self.open(path), start, end)
-
-    def _descriptor(self, path: str, fetch: bool) -> tuple[int, int | None] | None:
-        for agent in self._agents():
-            if opened := agent.open(self.root, path, fetch):
-                return opened
-        return None
-
-    def _get(self, path: str, headers: dict[str, str]) -> bytes:
-        for agent in self._agents():
-            if (data := agent.read(self.root, path, headers)) is not None:
-                return data
-        with as_os_errors(f"{self._url}/{path}"):
-            query = {"path": path, "root": self.root}
-            return self._hub.send("GET", f"{self._api}/file", query=query, headers=headers).content
-
-    def _range(self, path: str, start: int, end: int) -> bytes:
-        data = self._get(path, {"Range": f"bytes={start}-{end - 1}"})
-        if len(data) != end - start:
-            raise OSError(errno.EIO, f"asked for {end - start} bytes and got {len(data)}", f"{self._url}/{path}")
-        return data
-
-    def _range_into(self, path: str, start: int, buffer: memoryview) -> bool:
-        return any(agent.read_into(self.root, path, start, buffer) for agent in self._agents())
-
+    @abstractmethod
     def _tree(self, path: str, **query: object) -> Json:
-        with as_os_errors(f"{self._url}/{path}"):
-            return self._hub.request("GET", f"{self._api}/tree", path=path, root=self.root, **query)
+        """A page of a directory, or with `stat` one entry."""
 
-    def _remember(self, path: str, item: Json) -> Json:
+    def _entry(self, path: str, item: Json) -> Json:
         entry = {"type": item["type"], "size": item.get("size", 0)}
         if item["type"] == "symlink":
             entry |= {"type": "link", "destination": item["target"]}
         if item.get("mtime"):
             seconds, _, fraction = item["mtime"].removesuffix("Z").partition(".")
             entry["mtime"] = datetime.fromisoformat(f"{seconds}+00:00").timestamp() + float(f"0.{fraction}")
-        if len(self._entries) >= MAX_CACHED_ENTRIES:
-            self._entries = {}
-        self._entries[path] = entry
+        if tag := item.get("tag"):
+            entry["tag"] = tag
         return entry
 
     def _lstat(self, path: str) -> Json:
-        return self._entries.get(path) or self._remember(path, self._tree(path, stat=True)["items"][0])
+        return self._entry(path, self._tree(path, stat=True)["items"][0])
 
-    def _file(self, path: str) -> tuple[str, int]:
+    def _file(self, path: str) -> tuple[str, Json]:
         target, entry = self._resolve(path)
         if entry["type"] != "file":
             raise os_error(errno.EISDIR, f"{self._url}/{path}")
-        return target, entry["size"]
+        return target, entry
 
     def _resolve(self, path: str) -> tuple[str, Json]:
         """Follows symbolic links, as a mount would, but never out of the dataset."""
-        with suppress(FileNotFoundError):
+        with suppress(FileNotFoundError, NotADirectoryError):
             if (entry := self._lstat(path))["type"] != "link":
                 return path, entry
         resolved, pending, links = "", path.split("/"), 0
@@ -209,11 +174,106 @@ class Version:
         raise os_error(errno.ENOENT, f"{self._url}/{path}")
 
 
+class Version(Tree):
+    """One version of a dataset. It never changes, so its listings can be kept."""
+
+    def __init__(
+        self, hub: Transport, agents: Callable[[], Sequence[Agent]], namespace: str, name: str, root: str
+    ) -> None:
+        super().__init__(hub, namespace, name)
+        # Agents are looked up for each read, since an open file may outlive their keys.
+        self._agents, self.root = agents, root
+        # Finds the dataset's current version, unless this one was asked for.
+        self.successor: Callable[[], Version | None] = lambda: None
+        self._entries: dict[str, Json] = {}
+        self.cache = ShortCircuit(agents, root)
+
+    def open(self, path: str, fetch: bool = False) -> LocalFile | RemoteFile:
+        url = f"{self._url}/{path}"
+        file: LocalFile | RemoteFile
+        if cached := self.cache.open(path):
+            file = LocalFile(_named(cached[1], url))
+        else:
+            if not (opened := self._descriptor(path, fetch)):
+                target, entry = self._file(path)
+                opened = (target != path and self._descriptor(target, fetch)) or (entry["size"], None)
+                path = target
+            size, descriptor = opened
+            if descriptor is None:
+                file = RemoteFile(size, functools.partial(self._range, path), functools.partial(self._range_into, path))
+            else:
+                file = LocalFile(Unchanged(descriptor, url))
+        file.root = self.root
+        return file
+
+    def read(self, path: str, start: int | None, end: int | None) -> bytes:
+        if start is None and end is None:
+            if (data := self.cache.read(path)) is not None:
+                return data
+            # One round trip for each file, which is what a training loop needs.
+            _, descriptor = self._descriptor(path, False) or (0, None)
+            if descriptor is not None:
+                with Unchanged(descriptor, f"{self._url}/{path}") as file:
+                    return file.readall()
+            try:
+                return self._get(path, {})
+            except OSError as error:
+                # A link, a directory or nothing: the slow way tells which.
+                if error.errno not in (errno.ENOENT, errno.EINVAL):
+                    raise
+        return read_slice(self.open(path), start, end)
+
+    def _descriptor(self, path: str, fetch: bool) -> tuple[int, int | None] | None:
+        for agent in self._agents():
+            if opened := agent.open(self.root, path, fetch):
+                return opened
+        return None
+
+    def _get(self, path: str, headers: dict[str, str]) -> bytes:
+        for agent in self._agents():
+            if (data := agent.read(self.root, path, headers)) is not None:
+                return data
+        with as_os_errors(f"{self._url}/{path}"):
+            query = {"path": path, "root": self.root}
+            return self._hub.send("GET", f"{self._api}/file", query=query, headers=headers).content
+
+    def _range(self, path: str, start: int, end: int) -> bytes:
+        try:
+            data = self._get(path, {"Range": f"bytes={start}-{end - 1}"})
+        except VersionGone:
+            # An open file outlives its version if only other files have changed.
+            if (newer := self.successor()) and newer.root != self.root and newer.stat(path) == self.stat(path):
+                return newer._range(path, start, end)
+            raise
+        if len(data) != end - start:
+            raise OSError(errno.EIO, f"asked for {end - start} bytes and got {len(data)}", f"{self._url}/{path}")
+        return data
+
+    def _range_into(self, path: str, start: int, buffer: memoryview) -> bool:
+        return any(agent.read_into(self.root, path, start, buffer) for agent in self._agents())
+
+    def _tree(self, path: str, **query: object) -> Json:
+        with as_os_errors(f"{self._url}/{path}"):
+            return self._hub.request("GET", f"{self._api}/tree", path=path, root=self.root, limit=PAGE_SIZE, **query)
+
+    def _entry(self, path: str, item: Json) -> Json:
+        entry = super()._entry(path, item)
+        if len(self._entries) >= MAX_CACHED_ENTRIES:
+            self._entries = {}
+        self._entries[path] = entry
+        return entry
+
+    def _lstat(self, path: str) -> Json:
+        return self._entries.get(path) or super()._lstat(path)
+
+
 class HostMount:
     """A DatasetMount, which may end at any time. From then on the dataset's `version` is read instead."""
 
     def __init__(self, mount: Mounted, uid: str, version: Version) -> None:
         self._mount, self._uid, self.version = mount, uid, version
+        # A writable mount shows the sources instead of a version.
+        self.is_live = mount.cache is None
 
     def current(self) -> Mounted | Version:
         return self._mount if _host.is_mounted(self._uid) else self.version
@@ -240,6 +300,3 @@ class HostMount:
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
         return self._either(lambda view: view.read(path, start, end))
-
-
-View = Mounted | HostMount | Version

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from abc import ABC, abstractmethod
@@ -12,11 +13,13 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal
 
 from .. import _kinds as kinds
-from .._host import is_job_mount
+from .._fs.changes import flush
+from .._host import VERSIONS, is_job_mount
 from .._process import Work, script
-from .._specs import Named, is_uri, name_of, selects
+from .._specs import Named, dataset_reference, is_uri, name_of, selects
 from .._steps import Step, StepOptions, append, assemble
-from .._util import Json, StrPath, as_list, compact
+from .._util import Json, StrPath, as_list, call, compact
+from .._versions import split_reference
 from ..errors import Forbidden, NotFound, Unavailable
 from ..triggers import Cron, OnEvent
 from .resource import Resource
@@ -28,8 +31,6 @@ if TYPE_CHECKING:
 
 DRY_RUN_TTL_SECONDS = 600
 CHECKED_PATHS = 20
-# A Placement of a path that does not exist makes a cache that holds only what is loaded or read.
-ON_DEMAND = "/.fluvial-on-demand"
 
 
 class Steps(ABC):
@@ -144,7 +145,7 @@ class Steps(ABC):
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> Flow:
         flow = self._flow()
-        return flow._then(name, kinds.MIGRATE, {"from": {"dataset": flow._reference}, **spec}, options)
+        return flow._then(name, kinds.MIGRATE, {"from": {"dataset": flow._reference}, **flow._pin, **spec}, options)
 
     def preload(
         self,
@@ -177,7 +178,7 @@ class Steps(ABC):
             tier="page-cache" if page_cache else None,
             loadMetadata=rescan,
         )
-        return flow._then("preload", kinds.LOAD, spec, options)
+        return flow._then("preload", kinds.LOAD, spec | flow._pin, options)
 
     def process(
         self,
@@ -207,7 +208,7 @@ class Steps(ABC):
             cluster: Default: the one that has the dataset, or can get it soonest.
             mount_path: Where the dataset is mounted, for this process only. Default for scripts: `/data`.
             sub_path: Mount only this part of it.
-            volumes: More datasets by mount path, such as a writable one for the output.
+            volumes: More datasets by mount path, such as a writable one for the output, or `other.at("v1")`.
             env: Environment variables. Everybody who may read the operation can read them.
             image: The image on Kubernetes. Default: the official one of this Python version.
             interpreter: The program that runs the function or script.
@@ -219,7 +220,10 @@ class Steps(ABC):
         # A function receives the path as an argument, so its mount need not hide what is in /data.
         mount_path = mount_path or ("/run/dataset" if callable(work) else "/data")
         variables = {"FLUVIAL_DATA": os.fspath(mount_path), **(env or {})}
-        claims = [(f"volume-{n}", path, name_of(data)) for n, (path, data) in enumerate((volumes or {}).items())]
+        claims = [(f"volume-{n}", path, flow._local(data)) for n, (path, data) in enumerate((volumes or {}).items())]
+        named = {os.fspath(path): split_reference(one)[1] for _, path, one in [("", mount_path, flow._named), *claims]}
+        if versions := compact(**named):
+            variables[VERSIONS] = json.dumps(versions)
         processor = script(work, args, kwargs or {}, include, interpreter) | compact(
             image=image,
             env=[{"name": name, "value": str(value)} for name, value in variables.items()],
@@ -229,7 +233,9 @@ class Steps(ABC):
         )
         mounted = compact(mountPath=os.fspath(mount_path), subPath=(sub_path or "").strip("/") or None)
         spec = compact(
-            dataset=flow._reference | mounted, processor={"script": processor}, cluster=cluster and name_of(cluster)
+            dataset=flow._reference | flow._pin | mounted,
+            processor={"script": processor},
+            cluster=cluster and name_of(cluster),
         )
         return flow._then("process", kinds.PROCESS, spec, options)
 
@@ -237,7 +243,7 @@ class Steps(ABC):
         """Writes a snapshot to a repository, and with `check` verifies the repository's structure afterwards."""
         flow = self._flow()
         spec = {"dataset": flow._dataset, "repository": name_of(repository), "check": check}
-        return flow._then("backup", kinds.BACKUP, spec, options)
+        return flow._then("backup", kinds.BACKUP, spec | flow._pin, options)
 
     def restore(
         self,
@@ -265,6 +271,8 @@ class Steps(ABC):
 
         """
         flow = self._flow()
+        if flow._version:
+            raise ValueError("a version never changes: restore the dataset itself, and choose with snapshot=")
         if from_dataset and "/" not in from_dataset:
             from_dataset = f"{flow._namespace}/{from_dataset}"
         spec = compact(
@@ -283,16 +291,15 @@ class Flow(Steps):
     """Steps that have not been started. A flow is immutable, so it can be extended and run many times."""
 
     def __init__(self, hub: Transport, namespace: str, dataset: str, steps: tuple[Step, ...] = ()) -> None:
-        self._hub, self._namespace, self._dataset, self._steps = hub, namespace, dataset, steps
+        self._hub, self._namespace, self._named, self._steps = hub, namespace, dataset, steps
+        self._dataset, self._version = split_reference(dataset)
 
     def __repr__(self) -> str:
         return f"<Flow {', '.join(f'{step.name}({step.dataset})' for step in self._steps)}: start it with run()>"
 
     def on(self, dataset: str | Named) -> Flow:
         """Applies the steps that follow to another dataset of the namespace."""
-        if getattr(dataset, "namespace", self._namespace) != self._namespace:
-            raise ValueError(f"{dataset!r} is not in the flow's namespace {self._namespace!r}")
-        return Flow(self._hub, self._namespace, name_of(dataset), self._steps)
+        return Flow(self._hub, self._namespace, self._local(dataset), self._steps)
 
     def to_manifest(self, name: str | None = None, *, parameters: Mapping[str, object] | None = None) -> Json:
         """The object that `run` creates: the operation itself for one plain step, otherwise a DataFlow."""
@@ -329,6 +336,8 @@ class Flow(Steps):
         ttl = DRY_RUN_TTL_SECONDS if dry_run and ttl is None else ttl
         manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl, dryRun=dry_run or None)
         manifest["spec"] |= trigger._spec() if trigger else {}
+        for dataset in {name for step in self._steps for name in step.datasets()}:
+            call(flush, self._hub.config.server, kinds.DATASET.path(self._namespace, dataset))
         loads = self._check_names()
         self._hub.request("POST", kind.collection(self._namespace), manifest, dryRun="All", requireReferences=True)
         if not trigger:
@@ -345,12 +354,21 @@ class Flow(Steps):
     def _reference(self) -> Json:
         return {"name": self._dataset, "namespace": self._namespace}
 
+    @property
+    def _pin(self) -> Json:
+        return compact(version=self._version)
+
+    def _local(self, dataset: str | Named) -> str:
+        if getattr(dataset, "namespace", self._namespace) != self._namespace:
+            raise ValueError(f"{dataset!r} is not in the flow's namespace {self._namespace!r}")
+        return dataset_reference(dataset)
+
     def _flow(self) -> Flow:
         return self
 
     def _then(self, verb: str, kind: kinds.Kind, spec: Json, options: StepOptions) -> Flow:
         steps = append(self._steps, verb, kind, self._dataset, spec, options)
-        return Flow(self._hub, self._namespace, self._dataset, steps)
+        return Flow(self._hub, self._namespace, self._named, steps)
 
     def _check_names(self) -> list[tuple[Step, str | None]]:
         """Finds a typo now instead of hours into the flow. Returns each load, and where its data will be by then."""
@@ -376,8 +394,15 @@ class Flow(Steps):
             for target in step.spec.get("target", [])[:CHECKED_PATHS]:
                 if target["path"] != "/" and "${" not in target["path"]:
                     tree = f"{kinds.DATASET.path(self._namespace, step.dataset)}/tree"
-                    with suppress(Forbidden, Unavailable):
-                        self._hub.send("GET", tree, query={"path": target["path"], "stat": True}, retry=False)
+                    query = {"path": target["path"], "stat": True, "root": step.spec.get("version")}
+                    try:
+                        with suppress(Forbidden, Unavailable):
+                            self._hub.send("GET", tree, query=query, retry=False)
+                    except NotFound as error:
+                        if error.reason != "NotFound":
+                            raise
+                        message = f"Dataset {step.dataset!r} has no {target['path']!r}: see its ls(), or call rescan()"
+                        raise NotFound(message, error.reason, error.code) from None
 
     def _ensure_cache(self, load: Step, nearby: str | None) -> None:
         """The hub lets a load wait until somebody places or mounts the dataset."""
@@ -385,19 +410,23 @@ class Flow(Steps):
         dataset = Resource._get(hub, kinds.DATASET, namespace, load.dataset)
         holders = [cluster] if (cluster := dataset.labels.get("fluvial.io/cluster")) else []
         holders += [engine["cluster"] for engine in dataset.status.get("engines", [])]
+        if version := load.spec.get("version"):
+            holders.clear()
         for mount in Resource._list(hub, kinds.MOUNT, namespace):
-            if is_job_mount(mount.spec["directory"]):
+            if is_job_mount(mount.spec["directory"]) or mount.spec.get("version") != version:
                 continue
             if mount.spec["dataset"] == dataset.name and mount.status.get("mode") != "read-write":
                 holders.append(mount.spec["cluster"])
         for placement in Resource._list(hub, kinds.PLACEMENT, namespace):
-            if placement._is_left_by_predecessor_of(dataset):
+            if placement._is_left_by_predecessor_of(dataset) or placement.spec.get("version") != version:
                 continue
             if selects(placement.spec["datasets"], dataset.name, dataset.labels):
                 holders += placement.status.get("clusters") or ["(not chosen yet)"]
         cluster = wanted or nearby or dataset.status.get("sourceCluster")
         if cluster and not (wanted in holders if wanted else holders):
-            spec = {"datasets": {"names": [dataset.name]}, "clusters": {"names": [cluster]}, "paths": [ON_DEMAND]}
+            spec = compact(
+                datasets={"names": [dataset.name]}, clusters={"names": [cluster]}, onDemand=True, version=version
+            )
             manifest = kinds.PLACEMENT.manifest(
                 namespace, None, spec, generateName=f"{dataset.name[:40]}-preload-", ownerReferences=dataset._as_owner
             )

@@ -73,7 +73,7 @@ class Transport:
         self,
         method: str,
         path: str,
-        body: Mapping[str, Any] | None = None,
+        body: Mapping[str, Any] | bytes | None = None,
         query: Mapping[str, Any] | None = None,
         *,
         headers: Mapping[str, str] | None = None,
@@ -86,11 +86,13 @@ class Transport:
             self._verify()
         timeout = timeout or self.timeout
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        if isinstance(body, bytes):
+            media_type = "application/octet-stream"
         pool = self._pool()
         request = pool.build_request(
             method,
             path,
-            content=None if body is None else json.dumps(body, allow_nan=False),
+            content=body if body is None or isinstance(body, bytes) else json.dumps(body, allow_nan=False),
             params=compact(**query or {}),
             headers={"Content-Type": media_type, **(headers or {}), **call(self.config.headers)},
             timeout=httpx2.Timeout(timeout, connect=min(timeout, 10)),

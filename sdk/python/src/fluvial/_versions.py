@@ -1,0 +1,98 @@
+"""A dataset's versions, and the jobs between them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import TypeAlias
+
+from ._util import Json, parse_time
+
+
+@dataclass(frozen=True)
+class Version:
+    """One content that a dataset has had.
+
+    Attributes:
+        number: Counts from 1, and never changes.
+        time: When it was first seen.
+        files: The number of files.
+        size: Their size in bytes.
+        cause: What first saw it, such as `scan`, `write` or `job`.
+        tags: Its names.
+        current: Whether the dataset has it now.
+        readable: Whether its files are still stored.
+        kept_in: The storages that keep them.
+        root: Its root hash.
+
+    """
+
+    number: int
+    time: datetime
+    files: int
+    size: int
+    cause: str
+    tags: list[str]
+    current: bool
+    readable: bool
+    kept_in: list[str]
+    root: str = field(repr=False)
+
+    @classmethod
+    def _parse(cls, item: Json) -> Version:
+        return cls(
+            number=item["number"],
+            time=parse_time(item["time"]),
+            files=item["files"],
+            size=item["bytes"],
+            cause=item["cause"],
+            tags=item.get("tags", []),
+            current=item.get("current", False),
+            readable=item.get("readable", False),
+            kept_in=item.get("keptIn", []),
+            root=item["root"],
+        )
+
+
+@dataclass(frozen=True)
+class Job:
+    """A process that has ended, with the versions that it read and wrote as `NAME@NUMBER`."""
+
+    name: str
+    creator: str
+    time: datetime
+    inputs: list[str]
+    outputs: list[str]
+
+    @classmethod
+    def _parse(cls, item: Json) -> Job:
+        inputs, outputs = (
+            [f"{one['dataset']}@{one['version']}" for one in item.get(side, [])] for side in ("inputs", "outputs")
+        )
+        return cls(item["name"], item.get("creator", ""), parse_time(item["time"]), inputs, outputs)
+
+
+@dataclass(frozen=True)
+class Lineage:
+    """The jobs that led to a version, and those that used it."""
+
+    upstream: list[Job]
+    downstream: list[Job]
+
+
+Ref: TypeAlias = int | str | Version
+
+
+def reference(ref: Ref) -> str:
+    """The text after the `@`."""
+    if isinstance(ref, bool) or not isinstance(ref, Ref):
+        raise TypeError(f"a version is named by its number, a tag or its root hash, not by {ref!r}")
+    if not (text := str(ref.number if isinstance(ref, Version) else ref)) or "/" in text or "@" in text:
+        raise ValueError(f"{text!r} is not a version: give its number, a tag or its root hash")
+    return text
+
+
+def split_reference(text: str) -> tuple[str, str | None]:
+    """The parts of `NAME` or `NAME@REF`."""
+    name, at, ref = text.partition("@")
+    return name, reference(ref) if at else None
