@@ -18,8 +18,26 @@ use fluvial_transfer::backend::local::{is_temporary, temporary_name};
 use super::target::{Draft, Target, io_problem, parents};
 
 /// Never written, whatever a dataset names as its source.
-const SYSTEM_DIRECTORIES: &[&str] =
-    &["/bin", "/boot", "/etc", "/lib", "/lib64", "/proc", "/run/systemd", "/sbin", "/sys", "/usr", "/var/spool"];
+const SYSTEM_DIRECTORIES: &[&str] = &[
+    "/bin",
+    "/boot",
+    "/etc",
+    "/lib",
+    "/lib64",
+    "/proc",
+    "/run/systemd",
+    "/sbin",
+    "/sys",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/libexec",
+    "/usr/local/bin",
+    "/usr/local/lib",
+    "/usr/local/sbin",
+    "/usr/sbin",
+    "/var/spool",
+];
 const OWNER_WRITES: u32 = 0o200;
 const GROUP_WRITES: u32 = 0o020;
 
