@@ -172,3 +172,27 @@ async fn work_is_not_passed_on_to_an_old_node() {
     api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
     assert_eq!(session(&agent, "node", features::supported(), (0, 0)).await.assigned.len(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_reach_an_agent_through_every_hub_unless_it_is_too_old() {
+    let mut federation = Federation::start(2, &["a"]);
+    let (api, out, file) = (federation.api.clone(), federation.folder().join("out"), federation.folder().join("file"));
+    let contents: Vec<u8> = (0..=250).cycle().take(3 << 20).collect();
+    fs::create_dir(&out).unwrap();
+    fs::write(&file, &contents).unwrap();
+    run(&api, &format!("dataset create out --mount {} --access-mode ReadWriteMany --wait", out.display()));
+    for hub in [2, 1] {
+        run(&api, &format!("kubeconfig --set-server {}", federation.urls[hub - 1]));
+        run(&api, &format!("dataset cp {} out:{hub}", file.display()));
+        assert!(fs::read(out.join(hub.to_string())).unwrap() == contents);
+    }
+
+    let cluster = api.get("cluster", "a").unwrap();
+    federation.kill_member("a");
+    let tls = CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap().tls("a").unwrap();
+    let hub = connect(federation.urls[0].trim_start_matches("https://"), tls).await.unwrap();
+    let _old = session(&hub, cluster["status"]["instance"].as_str().unwrap(), Vec::new(), (0, 0)).await;
+    api.wait_until("cluster", "a", "/status/agentVersion", |version| version == "0.0.1");
+    let refusal = api.fluvial(&["dataset", "cp", file.to_str().unwrap(), "out:"]).unwrap_err();
+    assert!(refusal.contains("too old: it lacks support for direct-writes"), "{refusal}");
+}

@@ -16,6 +16,7 @@ use kube::Client;
 use self::download::Download;
 use self::upload::Upload;
 use super::common;
+use super::tree::split_dataset_path;
 use crate::args::Namespace;
 use crate::output;
 
@@ -35,11 +36,11 @@ pub struct Arguments {
     namespace: Namespace,
 }
 
-/// The name, version and path, if the text can be `NAME[@REF][:PATH]`.
-fn in_dataset(text: &str) -> Option<(&str, Option<&str>, &str)> {
-    let (dataset, path) = text.split_once(':').unwrap_or((text, ""));
-    let (name, version) = split_reference(dataset);
-    (!name.is_empty() && !name.contains(['/', '.'])).then_some((name, version, path))
+/// The `NAME[@REF]` and the path, if the text can be `NAME[@REF][:PATH]`.
+fn in_dataset(text: &str) -> Option<(&str, &str)> {
+    let (dataset, path) = split_dataset_path(text);
+    let (name, _) = split_reference(dataset);
+    (!name.is_empty() && !name.contains(['/', '.'])).then_some((dataset, path))
 }
 
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
@@ -57,19 +58,19 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<(u64, u64, String
     let (namespace, local) = (namespace.of(client), Path::new(&source));
     let into = destination.to_str().filter(|text| text.contains(':')).and_then(in_dataset);
     match (in_dataset(&source), into) {
-        (from, Some((name, version, path))) if from.is_none() || local.exists() => {
-            ensure!(version.is_none() && root.is_none(), "a version never changes: copy to {name}:{path}");
+        (from, Some((dataset, path))) if from.is_none() || local.exists() => {
+            let (name, version) = common::name_and_version(dataset, root.as_deref())?;
+            ensure!(version.is_none(), "a version never changes: copy to {name}:{path}");
             let upload = Upload { client, source: format!("{}/source", common::path(namespace, name)?), force };
             let (files, bytes, target) = upload.copy(local, path).await?;
             Ok((files, bytes, format!("{name}:{target} (version {})", upload.scanned().await?)))
         }
-        (Some((name, version, path)), _) => {
-            ensure!(version.is_none() || root.is_none(), "give the version once: as {name}@REF, or with --root");
-            ensure!(version != Some(""), "{source:?} has no version after the @: give a number, a tag or a root");
+        (Some((dataset, path)), _) => {
+            let (name, version) = common::name_and_version(dataset, root.as_deref())?;
             if into.is_some() {
                 eprintln!("warning: there is no local {source:?}, so it is a dataset and {destination:?} a local path");
             }
-            let version = version.or(root.as_deref()).unwrap_or_default();
+            let version = version.unwrap_or_default();
             let download = Download::open(client, common::path(namespace, name)?, version, force).await?;
             let (files, bytes, target) = download.copy(name, path.trim_matches('/'), destination).await?;
             Ok((files, bytes, target.display().to_string()))

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use fluvial_api::kinds::dataset::history::split_reference;
 use fluvial_mount::machine;
 use http::Method;
 use kube::Client;
@@ -85,9 +84,8 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
 
 /// The members that serve `NAME` or `NAME@REF`; at least one.
 async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arguments, text: &str) -> Result<Access> {
-    let (name, version) = split_reference(text);
+    let (name, version) = super::common::name_and_version(text, None)?;
     let dataset = super::common::path(namespace.of(client), name)?;
-    ensure!(version != Some(""), "{text:?} has no version after the @: give a number, a tag or a root");
     let (machine, ttl) = (machine::id(), ttl.as_secs().to_string());
     let query =
         [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
