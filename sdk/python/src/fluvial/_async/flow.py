@@ -342,6 +342,7 @@ class AsyncFlow(AsyncSteps):
             "POST", kind.collection(self._namespace), manifest, dryRun="All", requireReferences=True
         )
         if not trigger:
+            await self._check_volumes()
             await self._check_paths()
         for step, nearby in [] if dry_run else loads:
             # Without these rights, or before a restore has made the dataset, the load's status says what it lacks.
@@ -386,6 +387,19 @@ class AsyncFlow(AsyncSteps):
             if step.kind == kinds.LOAD and "${" not in step.spec.get("cluster", ""):
                 loads.append((step, homes.get(step.dataset)))
         return loads
+
+    async def _check_volumes(self) -> None:
+        """The hub lets a process wait for a dataset that does not exist."""
+        restored = {step.dataset for step in self._steps if step.kind == kinds.RESTORE}
+        for name in {name for step in self._steps for name in step.datasets()[1:] if "${" not in name} - restored:
+            with suppress(Forbidden):
+                try:
+                    await AsyncResource._get(self._hub, kinds.DATASET, self._namespace, name)
+                except NotFound:
+                    # On Kubernetes it may be an ordinary claim.
+                    clusters = await AsyncResource._list(self._hub, kinds.CLUSTER, "")
+                    if all(cluster.status.get("platform") != "kubernetes" for cluster in clusters):
+                        raise
 
     async def _check_paths(self) -> None:
         """Finds a misspelled path before the steps ahead of its load have run."""

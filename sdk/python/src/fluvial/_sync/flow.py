@@ -341,6 +341,7 @@ class Flow(Steps):
         loads = self._check_names()
         self._hub.request("POST", kind.collection(self._namespace), manifest, dryRun="All", requireReferences=True)
         if not trigger:
+            self._check_volumes()
             self._check_paths()
         for step, nearby in [] if dry_run else loads:
             # Without these rights, or before a restore has made the dataset, the load's status says what it lacks.
@@ -385,6 +386,19 @@ class Flow(Steps):
             if step.kind == kinds.LOAD and "${" not in step.spec.get("cluster", ""):
                 loads.append((step, homes.get(step.dataset)))
         return loads
+
+    def _check_volumes(self) -> None:
+        """The hub lets a process wait for a dataset that does not exist."""
+        restored = {step.dataset for step in self._steps if step.kind == kinds.RESTORE}
+        for name in {name for step in self._steps for name in step.datasets()[1:] if "${" not in name} - restored:
+            with suppress(Forbidden):
+                try:
+                    Resource._get(self._hub, kinds.DATASET, self._namespace, name)
+                except NotFound:
+                    # On Kubernetes it may be an ordinary claim.
+                    clusters = Resource._list(self._hub, kinds.CLUSTER, "")
+                    if all(cluster.status.get("platform") != "kubernetes" for cluster in clusters):
+                        raise
 
     def _check_paths(self) -> None:
         """Finds a misspelled path before the steps ahead of its load have run."""
