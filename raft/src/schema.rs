@@ -239,3 +239,23 @@ pub fn write_state(db: &Connection, state: &StateRow) -> rusqlite::Result<()> {
         .execute(params![signed(state.revision), signed(state.compacted), state.applied, state.membership])?;
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::catalog::PROJECTION;
+
+    use super::*;
+
+    #[test]
+    fn rows_with_unexpected_values_are_replaced_too() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder.path().join("catalog.db"), PROJECTION).unwrap();
+        let key = "/registry/data.fluid.io/datasets/n/d";
+        let [old, new] = [1, 2].map(|files| format!(r#"{{"status": {{"files": {files}}}}}"#).into_bytes());
+        replace_rows(&db, PROJECTION, key, None, Some(&old)).unwrap();
+        db.execute("UPDATE fv_row_datasets SET engine = 'other'", []).unwrap();
+        replace_rows(&db, PROJECTION, key, Some(&old), Some(&new)).unwrap();
+        let files: String = db.query_row("SELECT group_concat(files) FROM datasets", [], |row| row.get(0)).unwrap();
+        assert_eq!(files, "2");
+    }
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_api::catalog::PROJECTION;
@@ -288,4 +289,13 @@ async fn a_missing_manifest_is_an_error_that_names_the_dataset() {
     let error = fleet.ask("SELECT size FROM files WHERE name = 'x'").await.unwrap_err().to_string();
     assert!(error.contains("n/lost@1") && error.contains("dataset != 'lost'"), "{error}");
     fleet.expect(&[("SELECT size FROM files WHERE name = 'x' AND dataset != 'lost'", "2")]).await;
+}
+
+#[tokio::test]
+async fn a_scan_without_matches_ends_at_the_time_limit() {
+    let mut fleet = Fleet::start().await;
+    fleet.push("a", &files(&[("x", 1)]), true).await;
+    fleet.engine = fleet.engine.with_limits(Limits { time: Duration::ZERO, ..Limits::default() });
+    let answer = fleet.ask("SELECT * FROM files WHERE name = 'y'").await;
+    assert!(matches!(answer, Err(QueryError::Limit { .. })), "{answer:?}");
 }
