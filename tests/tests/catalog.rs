@@ -14,6 +14,20 @@ use serde_json::{Value, json};
 const PAGE: &str = "docs/catalog.md";
 const GENERATED: &str = "<!-- The rest of this page is generated from api/src/catalog. -->\n";
 
+/// The rows that answer the page's questions in [`fleet`].
+const ANSWERS: [&str; 10] = [
+    "default,images,train/cat.jpg,3 default,logs,cat.jpg,3",
+    "default,logs,3 default,model,5",
+    "default,logs,3",
+    "images,2,train,admin",
+    "default,images,2000000 default,model,3 default,logs,0",
+    "added,train/big_dog.jpg,,2000000",
+    "default,logs default,model",
+    "default,images,2.0",
+    "default,images,admin,Photos of pets",
+    "train,admin,model,2",
+];
+
 fn page() -> String {
     fs::read_to_string(repo_root().join(PAGE)).unwrap()
 }
@@ -75,6 +89,38 @@ fn fleet() -> Up {
     run(&up.api, "storage create disk --cluster a --price-per-gb-month 1000 --uri", &[&uri("disk")]);
     run(&up.api, "sync images --to disk --wait", &[]);
     up
+}
+
+/// Writes a field of a version through the status.
+fn set_in_history(api: &Api, dataset: &str, field: &str, value: &Value) {
+    let patch = json!([{ "op": "add", "path": format!("/status/versions/{field}"), "value": value }]).to_string();
+    api.kubectl(&["patch", "dataset", dataset, "--subresource=status", "--type=json", "-p", &patch]).unwrap();
+}
+
+#[test]
+fn the_manual_answers_the_usual_questions() {
+    let up = fleet();
+    let api = &up.api;
+    set_in_history(api, "images", "0/tags", &json!(["baseline"]));
+    fs::write(up.folder().join("images/train/big_dog.jpg"), vec![1; 2_000_000]).unwrap();
+    run(api, "sync images --to disk --wait", &[]);
+    run(api, "repository create vault --cluster a --password secret --uri", &[&file_uri(&up.folder().join("vault"))]);
+    run(api, "backup images --repository vault --name safe --wait", &[]);
+    fs::write(up.folder().join("model/weights"), run(api, "dataset cat images train/cat.jpg", &[])).unwrap();
+    run(api, "dataset rescan model --wait", &[]);
+    let job = json!({ "name": "train", "creator": "admin", "inputs": [{ "dataset": "images", "version": 2 }] });
+    set_in_history(api, "model", "1/madeBy", &json!([job]));
+    run(api, "dataset cat model weights", &[]);
+
+    let (page, stranger) = (page(), user(&up, "bob"));
+    let questions: Vec<&str> = page.split("```sql\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
+    assert_eq!(questions.len(), ANSWERS.len());
+    for (sql, expected) in questions.into_iter().zip(ANSWERS) {
+        answers(api, sql, expected);
+        answers(&stranger, sql, "");
+    }
+    answers(api, "select kind from copies where dataset = 'images' and current order by 1", "mirror snapshot source");
+    answers(api, "select version from operations where name = 'safe'", "2");
 }
 
 /// The datasets, then the files, that a search finds.
