@@ -49,9 +49,10 @@ fn reason(error: &TransferError) -> &'static str {
         TransferError::Unreachable { .. } | TransferError::Damaged { .. } | TransferError::Server { .. } => {
             Problem::UNREACHABLE
         }
-        TransferError::Changed { .. } | TransferError::SourceChanged { .. } | TransferError::SourceDiffers { .. } => {
-            Problem::SOURCE_CHANGED
-        }
+        TransferError::Changed { .. }
+        | TransferError::SourceChanged { .. }
+        | TransferError::SourceDiffers { .. }
+        | TransferError::NotKept { .. } => Problem::SOURCE_CHANGED,
         TransferError::DigestMismatch { .. }
         | TransferError::TargetMismatch { .. }
         | TransferError::RootMismatch { .. } => "Corrupt",

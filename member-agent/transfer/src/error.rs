@@ -195,6 +195,16 @@ pub enum TransferError {
         /// Some of the paths that differ.
         paths: Vec<RelativePath>,
     },
+    /// Neither a copy nor its area has a file of a kept version.
+    #[error(
+        "read {backend}: {path:?} was changed or removed before it could be set aside; only another copy or a backup has it"
+    )]
+    NotKept {
+        /// The version and its copy.
+        backend: String,
+        /// The file.
+        path: String,
+    },
     /// The data read back from the target differs from the source's.
     #[error("verify {backend}: the contents of {path:?} differ from the copied data")]
     DigestMismatch {

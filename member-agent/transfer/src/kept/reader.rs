@@ -94,6 +94,10 @@ impl KeptVersion {
         TransferError::NotFound { op: "read", backend: self.name.clone(), path: path.to_string() }
     }
 
+    fn lost(&self, path: &RelativePath) -> TransferError {
+        TransferError::NotKept { backend: self.name.clone(), path: path.to_string() }
+    }
+
     fn changed(&self, path: &RelativePath) -> TransferError {
         TransferError::Changed { backend: self.name.clone(), path: path.to_string() }
     }
@@ -130,12 +134,12 @@ impl KeptVersion {
         if let Some(found) = file_at(&*self.area, &name_of(digest)).await?.filter(fits) {
             return Ok((self.area.clone(), found));
         }
-        let found = in_copy?.filter(fits).ok_or_else(|| self.missing(path))?;
+        let found = in_copy?.filter(fits).ok_or_else(|| self.lost(path))?;
         let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == file.mtime_ns);
         if has_time || self.digest_in_copy(&found).await? == digest {
             return Ok((self.copy.clone(), found));
         }
-        Err(self.missing(path))
+        Err(self.lost(path))
     }
 
     async fn digest_in_copy(&self, Found { path, tag, entry }: &Found) -> Result<Digest, TransferError> {
@@ -150,7 +154,7 @@ impl KeptVersion {
             let data = self.copy.read(path, Some(tag), offset, HASH_STEP.min(size - offset)).await;
             let data = data.map_err(|error| if has_moved(&error) { self.changed(path) } else { error })?;
             if blocking(move || Ok(hasher.update(&data).count())).await? == offset {
-                return Err(self.missing(path));
+                return Err(self.lost(path));
             }
         }
     }
@@ -174,8 +178,9 @@ impl KeptVersion {
         let failure = match self.copy.read(path, None, 0, size).await {
             Ok(data) => match if_equal(data, digest).await? {
                 Some(data) => return Ok(data),
-                None => self.missing(path),
+                None => self.lost(path),
             },
+            Err(error) if is_gone(&error) => self.lost(path),
             Err(error) => error,
         };
         match self.area.read(&name_of(digest), None, 0, size).await {
