@@ -118,7 +118,7 @@ mod tests {
     fn missing_values_and_lists_are_shown_as_text() {
         let object = json!({ "metadata": { "name": "p" }, "status": { "clusters": ["a", "b"] } });
         let table = table(&Placement::INFO, &[object], &json!({}), Include::Metadata, Timestamp::UNIX_EPOCH);
-        assert_eq!(table["rows"][0]["cells"], json!(["p", "", "a,b", "<unknown>"]));
+        assert_eq!(table["rows"][0]["cells"], json!(["p", "", "a,b", "", "<unknown>"]));
         assert_eq!(table["rows"][0]["object"]["kind"], "PartialObjectMetadata");
     }
 }
