@@ -22,6 +22,7 @@ pub mod links;
 pub mod path;
 pub mod preorder;
 pub mod read;
+mod renames;
 mod selection;
 
 pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};
@@ -30,6 +31,7 @@ pub use diff::{Aspect, Change, Difference, diff};
 pub use hash::{BlockHash, Digest, HashError, Root, short_hash};
 pub use path::{PathError, RelativePath};
 pub use read::{Listed, ReadError, Walk, list, lookup, totals, walk};
+pub use renames::Renames;
 
 pub use self::entry::{DIRECTORY_MODE, Entry, File, Totals};
 pub use self::selection::Selection;

@@ -12,6 +12,10 @@
 //! | `GET`, `DELETE /apis/fluvial.io/v1alpha1/hubs/recovery` | the recovery after a restore, and its end ([`snapshot`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and the progress of their rotations ([`keys`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/keys/KEY` | a rotation begins, ends or is undone ([`keys`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/versions?version=` | its history ([`versions`]) |
+//! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/tags?tag=&version=&force=` | a tag is set or removed ([`versions`]) |
+//! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/rollback?version=` | a rollback begins or ends ([`versions`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/lineage?version=` | the jobs before and after a version ([`lineage`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=&cluster=` | a file's bytes ([`mod@file`]) |
@@ -39,6 +43,7 @@ mod file;
 mod handler;
 mod hubs;
 mod keys;
+mod lineage;
 mod log;
 mod lookup;
 mod machine;
@@ -52,9 +57,10 @@ mod storage;
 mod tokens;
 mod tree;
 mod upload;
+mod versions;
 
 use axum::Router;
-use axum::routing::{MethodRouter, delete, get, post};
+use axum::routing::{MethodRouter, delete, get, post, put};
 use fluvial_model::kinds::{DataBackup, DataRestore};
 
 use self::handler::boxed;
@@ -81,6 +87,16 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/fluvial.io/v1alpha1/hubs/keys", get(boxed(keys::show))),
         ("/apis/fluvial.io/v1alpha1/hubs/keys/{key}", post(boxed(keys::change))),
         ("/apis/fluvial.io/v1alpha1/hubs/recovery", get(boxed(snapshot::recovery)).delete(boxed(snapshot::settle))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/versions", get(boxed(versions::list))),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tags",
+            put(boxed(versions::tag)).delete(boxed(versions::untag)),
+        ),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/rollback",
+            put(boxed(versions::roll_back)).delete(boxed(versions::release)),
+        ),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/lineage", get(boxed(lineage::show))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(boxed(tree::list))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(boxed(tree::diff))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(boxed(file::read))),

@@ -143,11 +143,14 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
                 return;
             }
-            Some(ScanReport { found: Some(version), listed_as, skipped, files, top_mode, .. }) => {
+            Some(ScanReport { found: Some(version), listed_as, has_rewrites, skipped, files, top_mode, .. }) => {
                 let status = &mut next.status;
                 // If the sources are unchanged, keep the version and everything learned about it since.
                 let same = known && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
                 if !same {
+                    if *has_rewrites {
+                        versions::record_rewrite(status);
+                    }
                     let (listed_as, cause) = (listed_as.as_deref(), rescan::cause(dataset));
                     versions::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
                 }

@@ -21,6 +21,9 @@ use crate::{features, kept, versions};
 pub struct DatasetVersion {
     pub dataset: DatasetKey,
     pub root: Root,
+    /// For [`http::etag`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewrites: Option<u32>,
     /// Whether source files must have the recorded modification time. Copies in Storages may have their own.
     pub check_mtime: bool,
     /// The user who reads, if the dataset records its readers.
@@ -32,9 +35,9 @@ impl DatasetVersion {
     /// Version `root` as read from `source`.
     #[must_use]
     pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
-        let meta = &dataset.metadata;
+        let (meta, rewrites) = (&dataset.metadata, rewrites(dataset, root));
         let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
-        Self { dataset, root, check_mtime: source.root.is_none(), reader: String::new() }
+        Self { dataset, root, rewrites, check_mtime: source.root.is_none(), reader: String::new() }
     }
 
     /// Names the reader, if `dataset` asks for that.
@@ -50,6 +53,17 @@ impl DatasetVersion {
         recorded.size == found.size && (!self.check_mtime || recorded.mtime_ns == found.mtime_ns)
     }
 }
+
+/// The argument of [`http::etag`] for the files of a version.
+#[must_use]
+pub fn rewrites(dataset: &Dataset, root: Root) -> Option<u32> {
+    dataset.status.as_ref()?.version_of(&root.to_string())?.rewrites
+}
+
+/// The gRPC metadata in which the hub tells an agent why a version was not found, and its values.
+pub const REASON_KEY: &str = "fluvial-reason";
+pub const NO_SUCH_VERSION: &str = "NoSuchVersion";
+pub const VERSION_GONE: &str = "VersionGone";
 
 /// Where an agent serves reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

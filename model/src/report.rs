@@ -85,6 +85,9 @@ pub struct ScanReport {
     /// As [`PassResult::listed_as`], if the version has some digests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_as: Option<String>,
+    /// A file was written since the last scan, and has the same size and time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rewrites: bool,
     /// A human-readable summary of what the scan skipped; empty if it skipped nothing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub skipped: String,

@@ -1,9 +1,14 @@
 //! ③⑧ A dataset's history: which manifests are one version, how long versions stay, and where their bytes are kept.
 
 mod keeping;
+pub mod lineage;
+pub mod openlineage;
 mod record;
+pub mod requests;
 pub mod retention;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use self::keeping::keeping_in;
 pub use self::keeping::{Keeping, keeping};
-pub use self::record::{Found, add_alias, at_sources, make_current, record, start_history};
+pub use self::record::{Found, add_alias, at_sources, make_current, record, record_rewrite, start_history};

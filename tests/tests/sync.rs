@@ -1,6 +1,7 @@
 //! Sync, verify and cutover as people run them, and migrations of sources that change or have bad files.
 
 mod deletion;
+mod kept;
 mod live;
 mod loads;
 mod volumes;

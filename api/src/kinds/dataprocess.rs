@@ -157,8 +157,40 @@ pub struct DataProcessStatus {
     /// The versions that hold what it wrote.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<VersionId>,
+    /// How it sees each of its datasets, `spec.dataset` first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<JobVolume>,
+    /// When the hub learnt that it had exited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub exited_time: Option<jiff::Timestamp>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub infos: BTreeMap<String, String>,
+}
+
+/// A dataset that a process has mounted.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JobVolume {
+    /// `NAME` or `NAME@REF`.
+    pub claim: String,
+    /// Its version when the process started.
+    pub start: VersionId,
+    pub mode: VolumeMode,
+    /// The dataset's `listedChanges` from which on its version has all that the process wrote.
+    pub awaited_scan: Option<u64>,
+}
+
+/// What a process sees of changes to a dataset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum VolumeMode {
+    /// Nothing.
+    Pinned,
+    /// All, because an external engine or an older agent serves it. A new version fails the process.
+    Following,
+    /// All, because it works on the sources themselves.
+    Writable,
 }
 
 impl DataProcess {

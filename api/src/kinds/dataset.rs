@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use self::history::{Rollback, UnknownVersion, Version};
+use self::history::{Rollback, UnknownVersion, Version, VersionId};
 pub use self::home::{Cutover, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, WriteHold};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
@@ -201,6 +201,12 @@ pub struct DatasetStatus {
     /// The number that each Placement's `version` named at first, by `UID@REF`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub placed_versions: BTreeMap<String, u64>,
+    /// How often files were found rewritten with the same size and time, which ETags would otherwise not show.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rewrites: Option<u32>,
+    /// The uids that the dataset had before it was renamed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_uids: Vec<String>,
     /// Whether every file's digest is part of `root`, or only sizes and times as listed.
     pub digested: bool,
     pub total_bytes: u64,
@@ -352,6 +358,13 @@ fn is_zero(count: &u64) -> bool {
 }
 
 impl Dataset {
+    /// How other objects refer to one of its versions.
+    #[must_use]
+    pub fn version_id(&self, version: &Version) -> VersionId {
+        let (dataset, uid) = (self.metadata.name.clone(), self.metadata.uid.clone());
+        VersionId { dataset, uid, version: version.number, root: version.root.clone() }
+    }
+
     /// The cutover that is in force. Other sources in the spec end it.
     #[must_use]
     pub fn cutover(&self) -> Option<&Cutover> {

@@ -34,13 +34,15 @@ pub(super) struct AccessQuery {
     machine: String,
     cluster: String,
     ttl_seconds: Option<u64>,
+    #[serde(alias = "version")]
+    root: Option<String>,
 }
 
 /// `POST access`.
 pub(super) async fn create(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
-    Query(AccessQuery { machine, cluster, ttl_seconds }): Query<AccessQuery>,
+    Query(AccessQuery { machine, cluster, ttl_seconds, root: reference }): Query<AccessQuery>,
     extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let ttl = ttl_seconds.unwrap_or(TTL);
@@ -48,7 +50,7 @@ pub(super) async fn create(
         return Err(ApiError::BadRequest(format!("ttlSeconds is {ttl}; it must be from 1 to {MAX_TTL}")));
     }
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let root = version(&state.objects, &dataset, None).await?;
+    let root = version(&state.objects, &dataset, reference.as_deref()).await?;
     let mut agents =
         candidates(&state.objects, &dataset, root, Client { cluster: &cluster, machine: &machine }).await?;
     let mut seen = BTreeSet::new();
@@ -84,7 +86,7 @@ pub(super) async fn create(
     Ok(Json(json!({
         "root": root,
         "bucket": namespace,
-        "prefix": format!("{name}/"),
+        "prefix": reference.map_or_else(|| format!("{name}/"), |reference| format!("{name}@{reference}/")),
         "region": "us-east-1",
         "expiresAt": expires,
         "items": items,

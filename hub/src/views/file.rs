@@ -12,8 +12,9 @@ use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use fluvial_hub_core::access::Caller;
 use fluvial_model::kinds::Dataset;
 use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root};
-use fluvial_model::reads::http::Answer;
-use fluvial_model::reads::{Candidate, Client, DatasetVersion};
+use fluvial_model::reads::http::{Answer, etag};
+use fluvial_model::reads::{self, Candidate, Client, DatasetVersion};
+use fluvial_model::report::Problem;
 use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -25,7 +26,7 @@ use super::agents::{AgentRequestError, ask};
 use super::lookup::{dataset, path, version};
 use super::state::ViewsState;
 use super::tree;
-use crate::reads::{candidates, secrets};
+use crate::reads::{candidates, secrets, sources};
 use crate::status::ApiError;
 
 /// Bytes asked for at a time.
@@ -34,6 +35,7 @@ const CHUNK: u32 = 1024 * 1024;
 #[derive(Deserialize)]
 pub(super) struct FileQuery {
     path: String,
+    #[serde(alias = "version", alias = "versionId", alias = "ref", alias = "tag")]
     root: Option<String>,
     /// The cluster to ask first.
     #[serde(default)]
@@ -51,6 +53,17 @@ enum FileError {
     Long,
     #[error("the source was changed: its bytes do not match this version")]
     Changed,
+}
+
+impl FileError {
+    /// Whether the source no longer has the file, so that trying again is useless.
+    fn is_change(&self) -> bool {
+        match self {
+            Self::Agent(AgentRequestError::Problem { problem, .. }) => problem.reason == Problem::SOURCE_CHANGED,
+            Self::Short { .. } | Self::Changed => true,
+            Self::Agent(_) | Self::Long => false,
+        }
+    }
 }
 
 /// A range that is being read from one agent.
@@ -80,7 +93,8 @@ pub(super) async fn read(
     let Item::File(file) = tree::look_up(&state, root, &path).await? else {
         return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));
     };
-    let answer = Answer::decide(&file, |name| headers.get(name)?.to_str().ok());
+    let tag = etag(&file, reads::rewrites(&dataset, root));
+    let answer = Answer::decide(&file, &tag, |name| headers.get(name)?.to_str().ok());
     let status = match answer {
         Answer::Whole => StatusCode::OK,
         Answer::Part(_) => StatusCode::PARTIAL_CONTENT,
@@ -92,7 +106,7 @@ pub(super) async fn read(
         Some(range) => body(&state, &dataset, root, &path, file, range, (&caller, &query.cluster)).await?,
         None => Body::empty(),
     };
-    Ok((status, AppendHeaders(answer.headers(&file)), [("fluvial-root", root.to_string())], body).into_response())
+    Ok((status, AppendHeaders(answer.headers(&file, &tag)), [("fluvial-root", root.to_string())], body).into_response())
 }
 
 /// Streams a range from the first agent that can read it.
@@ -107,6 +121,10 @@ async fn body(
 ) -> Result<Body, ApiError> {
     let digest = file.digest.filter(|_| range == (0..file.size));
     let client = Client { cluster: preferred, ..Client::default() };
+    let mut unchanged = sources(&state.objects, dataset, root).await?;
+    if unchanged.is_empty() {
+        return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
+    }
     let mut failure = None;
     for Candidate { cluster, source, .. } in candidates(&state.objects, dataset, root, client).await? {
         let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
@@ -135,11 +153,22 @@ async fn body(
                 return Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)));
             }
             Err(FileError::Agent(AgentRequestError::NoAgent)) => {}
-            Err(error) => failure = failure.or(Some(error)),
+            Err(error) => {
+                // On another machine the path may name another file.
+                if error.is_change() && source.reached_by(&reading.cluster) {
+                    unchanged.retain(|other| *other != source);
+                }
+                failure = failure.or(Some(error));
+            }
         }
     }
     let error = failure.unwrap_or(FileError::Agent(AgentRequestError::NoAgent));
-    Err(ApiError::Unavailable { message: format!("file \"{}\": {error}", path.as_str()), retry_after_seconds: 5 })
+    let message = format!("file \"{}\": {error}", path.as_str());
+    Err(if unchanged.is_empty() {
+        ApiError::SourceChanged { message }
+    } else {
+        ApiError::Unavailable { message, retry_after_seconds: 5 }
+    })
 }
 
 impl Reading {

@@ -42,9 +42,14 @@ pub(super) async fn comparable_version(
     let (Err(ApiError::NoSuchVersion { .. }), Ok(other)) = (&own, root.parse()) else { return own };
     let namespace = dataset.metadata.namespace.as_str();
     let may_compare = |name: &str| {
-        let on =
-            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "diff", namespace, name };
-        allowed(caller, Verb::Get, on, None).is_ok()
+        let on = |subresource| ActionTarget::Resource {
+            group: DATA_GROUP,
+            resource: "datasets",
+            subresource,
+            namespace,
+            name,
+        };
+        ["diff", "tree"].into_iter().any(|subresource| allowed(caller, Verb::Get, on(subresource), None).is_ok())
     };
     let (prefix, mut found) = (Dataset::INFO.key(namespace, ""), false);
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {

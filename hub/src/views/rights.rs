@@ -30,7 +30,15 @@ fn may(request: &Request) -> Result<(), ApiError> {
         let message = format!("the server does not allow {} on {}", request.method(), printable(request.uri().path()));
         ApiError::MethodNotAllowed { message }
     })?;
-    allowed(request.extensions(), verb, on, None)
+    let outcome = allowed(request.extensions(), verb, on, None);
+    match on {
+        // Whoever may list two versions can compare them.
+        ActionTarget::Resource { group, resource, subresource: "diff", namespace, name } => {
+            let tree = ActionTarget::Resource { group, resource, subresource: "tree", namespace, name };
+            allowed(request.extensions(), verb, tree, None).or(outcome)
+        }
+        _ => outcome,
+    }
 }
 
 /// The permission that a request requires.
@@ -91,6 +99,22 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
             &Method::DELETE | &Method::POST,
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
         ) => Some((Verb::Delete, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
+        (
+            _,
+            [
+                "apis",
+                DATA_GROUP,
+                _,
+                "namespaces",
+                namespace,
+                resource @ "datasets",
+                name,
+                "versions" | "lineage" | "tags" | "rollback",
+            ],
+        ) => {
+            let verb = if method.is_safe() { Verb::Get } else { Verb::Update };
+            Some((verb, ActionTarget::Resource { group: DATA_GROUP, resource, subresource: "", namespace, name }))
+        }
         (
             _,
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "source", _],

@@ -9,8 +9,8 @@ use axum::http::Extensions;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::manifest::{
-    Aspect, Change, Difference, Entry, Item, ReadError, RelativePath, Root, diff as diff_trees, list as list_tree,
-    lookup, walk,
+    Aspect, Change, Difference, Entry, Item, ReadError, RelativePath, Renames, Root, diff as diff_trees,
+    list as list_tree, lookup, walk,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,6 +31,7 @@ const BUFFERED_LINES: usize = 256;
 #[derive(Deserialize)]
 pub(super) struct TreeQuery {
     path: Option<String>,
+    #[serde(alias = "version", alias = "versionId", alias = "ref", alias = "tag")]
     root: Option<String>,
     limit: Option<usize>,
     after: Option<String>,
@@ -43,6 +44,9 @@ pub(super) struct TreeQuery {
 pub(super) struct DiffQuery {
     from: String,
     to: Option<String>,
+    /// Show a removed and an added file with one digest as one line.
+    #[serde(default)]
+    renames: bool,
 }
 
 async fn permit(state: &ViewsState) -> Result<OwnedSemaphorePermit, ApiError> {
@@ -157,7 +161,8 @@ pub(super) async fn diff(
     let (compared, known) = tokio::sync::oneshot::channel();
     let lines = stream_lines(&state, move |send| {
         let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
-        compare(from, to, &get, send);
+        let renames = if query.renames { Renames::between(from, to, &get) } else { Renames::default() };
+        compare(from, to, &renames, &get, send);
     });
     let lines = lines.await?;
     let compared = if known.await == Ok(true) { "contents" } else { "metadata" };
@@ -192,11 +197,13 @@ fn has_digests(root: Root, get: &impl Fn(&fluvial_model::manifest::BlockHash) ->
 fn compare(
     from: Root,
     to: Root,
+    renames: &Renames,
     get: &impl Fn(&fluvial_model::manifest::BlockHash) -> Option<Bytes>,
     mut send: impl FnMut(Value) -> bool,
 ) {
     let mut visit = |difference: Difference| {
-        let open = difference.ignoring_unknown_digests().is_none_or(|difference| send(line(&difference)));
+        let shown = difference.ignoring_unknown_digests().filter(|difference| !renames.is_old_path(&difference.path));
+        let open = shown.is_none_or(|difference| send(line(&difference, renames.old_path(&difference.path))));
         if open { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     if let Err(error) = diff_trees(from, to, get, &mut visit) {
@@ -204,9 +211,12 @@ fn compare(
     }
 }
 
-fn line(difference: &Difference) -> Value {
+fn line(difference: &Difference, old_path: Option<&RelativePath>) -> Value {
     let path = difference.path.as_str();
     match &difference.change {
+        Change::Added(after) if let Some(old) = old_path => {
+            json!({ "path": path, "change": "renamed", "from": old.as_str(), "after": entry(after) })
+        }
         Change::Added(after) => json!({ "path": path, "change": "added", "after": entry(after) }),
         Change::Removed(before) => json!({ "path": path, "change": "removed", "before": entry(before) }),
         Change::Changed { before, after, what } => json!({
@@ -259,7 +269,7 @@ mod tests {
         let after = tree(&blocks, &[("b", 3), ("c", 4)]);
         let mut lines = Vec::new();
         let get = |hash: &BlockHash| blocks.borrow().get(hash).cloned();
-        compare(before, after, &get, |line| {
+        compare(before, after, &Renames::default(), &get, |line| {
             lines.push((line["path"].clone(), line["change"].clone(), line["what"].clone()));
             true
         });

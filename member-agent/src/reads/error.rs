@@ -1,6 +1,7 @@
 //! Why a read failed, in the terms of HTTP and of the hub.
 
 use fluvial_model::manifest::RelativePath;
+use fluvial_model::reads::{NO_SUCH_VERSION, VERSION_GONE};
 use fluvial_model::report::Problem;
 use http::StatusCode;
 
@@ -38,6 +39,8 @@ impl ReadError {
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::Failed(problem) if problem.retrying => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Failed(problem) if problem.reason == NO_SUCH_VERSION => StatusCode::NOT_FOUND,
+            Self::Failed(problem) if problem.reason == VERSION_GONE => StatusCode::GONE,
             Self::Failed(_) => StatusCode::CONFLICT,
         }
     }

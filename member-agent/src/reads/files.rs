@@ -175,12 +175,11 @@ impl Files {
 }
 
 impl View {
-    /// Finds a regular file in the manifest.
+    /// See [`Trees::file`].
     pub(super) async fn stat(&self, text: &str) -> Result<(RelativePath, File), ReadError> {
         let missing = || ReadError::NotFound(format!("dataset \"{}\" has no file {text:?}", self.version.dataset.name));
         let path = RelativePath::parse(text).map_err(|_| missing())?;
-        let file = self.files.trees.file(self.version.root, &path).await?.ok_or_else(missing)?;
-        Ok((path, file))
+        self.files.trees.file(self.version.root, path.as_str()).await?.ok_or_else(missing)
     }
 
     /// See [`Trees::first_from`].

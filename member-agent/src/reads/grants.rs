@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_model::reads::REASON_KEY;
 use fluvial_model::report::Problem;
 use fluvial_proto::clients::ReadServiceClient;
 use fluvial_proto::v1::{ListReadableRequest, ReadRequest};
@@ -59,6 +60,9 @@ fn refusal(status: &Status) -> Option<ReadError> {
     let message = status.message().to_owned();
     match status.code() {
         Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => Some(ReadError::Denied(message)),
+        Code::NotFound if let Some(reason) = status.metadata().get(REASON_KEY).and_then(|it| it.to_str().ok()) => {
+            Some(ReadError::Failed(Problem { reason: reason.to_owned(), message, retrying: false }))
+        }
         Code::NotFound => Some(ReadError::NotFound(message)),
         Code::FailedPrecondition => {
             Some(ReadError::Failed(Problem { reason: "Unreachable".to_owned(), message, retrying: false }))
@@ -81,7 +85,7 @@ impl Grants {
         Ok(self.grant([access_key, "", "", ""]).await?.secret_key.clone())
     }
 
-    /// A version of a dataset, for reading its files. An empty `root` is the current one.
+    /// A version of a dataset, for reading its files. `root` is any reference; without it `name` may end in `@REF`.
     pub(super) async fn view(
         &self,
         access_key: &str,
@@ -92,7 +96,7 @@ impl Grants {
         self.grant([access_key, namespace, name, root]).await?.view()
     }
 
-    /// The current version of a dataset, for listing its files.
+    /// `NAME` or `NAME@REF`, for listing its files.
     pub(super) async fn listable(&self, access_key: &str, namespace: &str, name: &str) -> Result<Arc<View>, ReadError> {
         let grant = self.grant([access_key, namespace, name, ""]).await?;
         let denied = || ReadError::Denied(format!("listing dataset {name:?} needs the right to get \"datasets/tree\""));

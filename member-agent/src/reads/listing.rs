@@ -1,6 +1,7 @@
 //! Pages of an S3 bucket listing. A bucket is a namespace, and a key is a dataset's name followed by a file's path.
 
 use fluvial_model::manifest::File;
+use fluvial_model::reads::http::etag;
 
 use super::error::ReadError;
 use super::files::View;
@@ -16,8 +17,8 @@ pub(super) struct Query {
     pub limit: usize,
 }
 
-/// Keys with their files, and common prefixes without, in byte order.
-pub(super) type Entries = Vec<(String, Option<File>)>;
+/// Keys with their files and ETags, and common prefixes without, in byte order.
+pub(super) type Entries = Vec<(String, Option<(File, String)>)>;
 
 /// Returns one page and, if another follows, the `after` for that.
 pub(super) async fn list(
@@ -27,6 +28,7 @@ pub(super) async fn list(
     query: &Query,
 ) -> Result<(Entries, Option<String>), ReadError> {
     let named = query.prefix.split_once('/').map(|(name, _)| name);
+    let named = named.or(Some(query.prefix.as_str()).filter(|prefix| prefix.contains('@')));
     let mut names = match named {
         Some(name) => vec![name.to_owned()],
         None => grants.readable(access_key, bucket, &query.prefix).await?,
@@ -81,7 +83,7 @@ impl Query {
                 entries.extend((common > self.after.as_str()).then(|| (common.to_owned(), None)));
             } else {
                 from = format!("{key}\0");
-                entries.push((key, file));
+                entries.push((key, file.map(|file| (file, etag(&file, view.version.rewrites)))));
             }
         }
         Ok(())

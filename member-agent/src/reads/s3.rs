@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use fluvial_model::manifest::File;
+use fluvial_model::manifest::{File, RelativePath};
 use fluvial_model::reads::http::{Answer, etag, modified};
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, HeaderName};
@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::body::Chunks;
 use super::error::ReadError;
+use super::files::View;
 use super::grants::Grants;
 use super::listing::{self, Query};
 
@@ -74,10 +75,17 @@ fn access_key<T>(request: &S3Request<T>) -> S3Result<&str> {
 }
 
 /// Evaluates a request's conditions and range, and returns the headers of the response.
-fn answer(file: &File, request: &HeaderMap) -> S3Result<(Answer, HeaderMap)> {
-    let answer = Answer::decide(file, |name| request.get(name)?.to_str().ok());
+fn answer(view: &View, file: &File, part: Option<i32>, request: &HeaderMap) -> S3Result<(Answer, HeaderMap)> {
+    if let Some(part) = part.filter(|part| *part != 1) {
+        let code = S3ErrorCode::Custom("InvalidPartNumber".into());
+        let mut error = S3Error::with_message(code, format!("there is no part {part}: every object has one part"));
+        error.set_status_code(http::StatusCode::RANGE_NOT_SATISFIABLE);
+        return Err(error);
+    }
+    let tag = etag(file, view.version.rewrites);
+    let answer = Answer::decide(file, &tag, |name| request.get(name)?.to_str().ok());
     let header = |(name, value): (&'static str, String)| Some((HeaderName::from_static(name), value.try_into().ok()?));
-    let headers: HeaderMap = answer.headers(file).into_iter().filter_map(header).collect();
+    let headers: HeaderMap = answer.headers(file, &tag).into_iter().filter_map(header).collect();
     let mut error = S3Error::new(match answer {
         Answer::Whole | Answer::Part(_) => return Ok((answer, headers)),
         Answer::NotModified => S3ErrorCode::NotModified,
@@ -86,6 +94,13 @@ fn answer(file: &File, request: &HeaderMap) -> S3Result<(Answer, HeaderMap)> {
     });
     error.set_headers(headers);
     Err(error)
+}
+
+/// The library applies the other `response-*` parameters, but our own headers take precedence over them.
+fn override_content_type(headers: &mut HeaderMap, asked: Option<&str>) {
+    if let Some(value) = asked.and_then(|text| text.parse().ok()) {
+        headers.insert(http::header::CONTENT_TYPE, value);
+    }
 }
 
 fn escape(text: &str) -> String {
@@ -97,6 +112,21 @@ fn encode(encoding: Option<&dto::EncodingType>, text: String) -> String {
 }
 
 impl Api {
+    async fn find(
+        &self,
+        access_key: &str,
+        bucket: &str,
+        key: &str,
+        version: Option<&str>,
+    ) -> S3Result<(Arc<View>, RelativePath, File)> {
+        let (dataset, path) = key.split_once('/').ok_or(S3ErrorCode::NoSuchKey)?;
+        // In S3, `null` is the id of an object that has no version.
+        let version = version.filter(|version| *version != "null").unwrap_or_default();
+        let view = self.grants.view(access_key, bucket, dataset, version).await?;
+        let (path, file) = view.stat(path).await?;
+        Ok((view, path, file))
+    }
+
     /// A page in the form of version 1, and its unencoded last key if another page follows.
     async fn list(
         &self,
@@ -112,15 +142,25 @@ impl Api {
             limit: usize::try_from(max_keys).map_err(negative)?,
         };
         let (entries, next) = listing::list(&self.grants, access_key, &input.bucket, &query).await?;
+        // The answer is the same for other people's namespaces.
+        if entries.is_empty()
+            && self.grants.readable(access_key, "", &format!("{}/", input.bucket)).await.is_ok_and(|it| it.is_empty())
+        {
+            let message = format!(
+                "namespace {:?} has no dataset that you may read: the form is s3://NAMESPACE/DATASET/PATH",
+                input.bucket
+            );
+            return Err(S3Error::with_message(S3ErrorCode::NoSuchBucket, message));
+        }
         let encode = |text| encode(input.encoding_type.as_ref(), text);
         let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
         for (key, file) in entries {
             match file {
                 None => prefixes.push(dto::CommonPrefix { prefix: Some(encode(key)) }),
-                Some(file) => objects.push(dto::Object {
+                Some((file, tag)) => objects.push(dto::Object {
                     key: Some(encode(key)),
                     size: i64::try_from(file.size).ok(),
-                    e_tag: Some(dto::ETag::Strong(etag(&file))),
+                    e_tag: Some(dto::ETag::Strong(tag)),
                     last_modified: dto::Timestamp::parse(dto::TimestampFormat::DateTime, &modified(&file).to_string())
                         .ok(),
                     storage_class: Some(dto::ObjectStorageClass::from_static(dto::ObjectStorageClass::STANDARD)),
@@ -148,12 +188,10 @@ impl Api {
 #[async_trait]
 impl S3 for Api {
     async fn get_object(&self, request: S3Request<dto::GetObjectInput>) -> S3Result<S3Response<dto::GetObjectOutput>> {
-        let dto::GetObjectInput { bucket, key, version_id, .. } = &request.input;
-        let (dataset, path) = key.split_once('/').ok_or(S3ErrorCode::NoSuchKey)?;
-        let view =
-            self.grants.view(access_key(&request)?, bucket, dataset, version_id.as_deref().unwrap_or_default()).await?;
-        let (path, file) = view.stat(path).await?;
-        let (answer, headers) = answer(&file, &request.headers)?;
+        let dto::GetObjectInput { bucket, key, version_id, part_number, .. } = &request.input;
+        let (view, path, file) = self.find(access_key(&request)?, bucket, key, version_id.as_deref()).await?;
+        let (answer, mut headers) = answer(&view, &file, *part_number, &request.headers)?;
+        override_content_type(&mut headers, request.input.response_content_type.as_deref());
         let mut chunks =
             Chunks::new(view.open(path, file).await, answer.body(&file).unwrap_or_default(), self.budget.clone());
         // Read the first chunk before responding, while an error can still be explained.
@@ -171,12 +209,10 @@ impl S3 for Api {
         &self,
         request: S3Request<dto::HeadObjectInput>,
     ) -> S3Result<S3Response<dto::HeadObjectOutput>> {
-        let dto::HeadObjectInput { bucket, key, version_id, .. } = &request.input;
-        let (dataset, path) = key.split_once('/').ok_or(S3ErrorCode::NoSuchKey)?;
-        let view =
-            self.grants.view(access_key(&request)?, bucket, dataset, version_id.as_deref().unwrap_or_default()).await?;
-        let (_, file) = view.stat(path).await?;
-        let (_, headers) = answer(&file, &request.headers)?;
+        let dto::HeadObjectInput { bucket, key, version_id, part_number, .. } = &request.input;
+        let (view, _, file) = self.find(access_key(&request)?, bucket, key, version_id.as_deref()).await?;
+        let (_, mut headers) = answer(&view, &file, *part_number, &request.headers)?;
+        override_content_type(&mut headers, request.input.response_content_type.as_deref());
         Ok(S3Response::with_headers(dto::HeadObjectOutput::default(), headers))
     }
 

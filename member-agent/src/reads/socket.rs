@@ -102,7 +102,7 @@ async fn open(
         }
         descriptor => descriptor,
     };
-    let etag = format!("\"{}\"", etag(&file));
+    let etag = format!("\"{}\"", etag(&file, view.version.rewrites));
     Ok((json!({ "size": file.size, "etag": etag, "mtimeNs": file.mtime_ns, "root": view.version.root }), descriptor))
 }
 

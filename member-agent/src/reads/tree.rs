@@ -14,6 +14,8 @@ use crate::blocks::{self, HubLink};
 
 /// Decoded entries in memory: about 20 MiB.
 const CACHED_ENTRIES: u64 = 150_000;
+/// Links that one path may lead through, as in Linux.
+const MAX_LINKS: usize = 40;
 
 #[derive(Clone)]
 struct ByEntries;
@@ -75,13 +77,26 @@ impl Trees {
         Ok(self.seek(directory, name).await?.filter(|entry| entry.name == name))
     }
 
-    /// The regular file at `path`.
-    pub(super) async fn file(&self, root: Root, path: &RelativePath) -> Result<Option<File>, ReadError> {
-        let mut directory = root.block();
-        for (index, name) in path.as_str().split('/').enumerate() {
-            match self.get(directory, name).await?.map(|entry| entry.item) {
-                Some(Item::Directory { block, .. }) => directory = block.hash,
-                Some(Item::File(file)) if index + 1 == path.depth() => return Ok(Some(file)),
+    /// The regular file that `path` leads to, and its path without links.
+    pub(super) async fn file(&self, root: Root, path: &str) -> Result<Option<(RelativePath, File)>, ReadError> {
+        let mut rest: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
+        let (mut directories, mut links) = (vec![(root.block(), RelativePath::root())], 0);
+        while let (Some(name), Some((directory, above))) = (rest.pop(), directories.last()) {
+            let Ok(path) = above.join(&name) else {
+                match name.as_str() {
+                    ".." => _ = directories.pop(),
+                    "" | "." => {}
+                    _ => break,
+                }
+                continue;
+            };
+            match self.get(*directory, &name).await?.map(|entry| entry.item) {
+                Some(Item::Directory { block, .. }) => directories.push((block.hash, path)),
+                Some(Item::File(file)) if rest.is_empty() => return Ok(Some((path, file))),
+                Some(Item::Symlink { target }) if links < MAX_LINKS => {
+                    rest.extend(target.rsplit('/').map(str::to_owned));
+                    links += 1;
+                }
                 _ => break,
             }
         }
@@ -126,7 +141,10 @@ impl Trees {
             let (full, below) = (format!("{path}{key}"), if key == name { below } else { "" });
             match entry.item {
                 Item::File(file) => return Ok(Some((full, Some(file)))),
-                Item::Symlink { .. } => open.push((directory, path, format!("{key}\0"))),
+                Item::Symlink { .. } => match self.file(root, &full).await? {
+                    Some((_, file)) => return Ok(Some((full, Some(file)))),
+                    None => open.push((directory, path, format!("{key}\0"))),
+                },
                 Item::Directory { block, .. } => {
                     // "0" follows "/".
                     open.push((directory, path, format!("{}0", entry.name)));

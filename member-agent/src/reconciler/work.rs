@@ -322,6 +322,7 @@ impl WorkContext {
             generation,
             request,
             found: Some(version),
+            has_rewrites: found.has_rewrites,
             listed_as: found.listed_root.map(|root| root.to_string()),
             problem: None,
             skipped: found.skipped.line(),

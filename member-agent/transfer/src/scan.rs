@@ -42,6 +42,8 @@ pub struct Scan {
     pub digested: bool,
     /// The root without digests, if the scan has computed any.
     pub listed_root: Option<Root>,
+    /// Whether one of them is new since the last scan.
+    pub has_rewrites: bool,
     /// What the sources have and the manifest does not, and what cannot be read.
     pub skipped: Summary,
 }
@@ -87,9 +89,14 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
         blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
     }
     blocking(move || {
-        let mut has_digests = false;
+        let mut known = previous.as_ref().map(Rows::of);
+        let (mut has_digests, mut has_rewrites) = (false, false);
         let built = described.build(&blocks, |row| {
-            has_digests |= row.entry.digest().is_some();
+            if row.entry.digest().is_some() {
+                has_digests = true;
+                let before = known.as_mut().and_then(|known| known.seek(&row.path).ok()?);
+                has_rewrites |= before.is_none_or(|before| before.entry.digest() != row.entry.digest());
+            }
             Ok(row.entry)
         })?;
         let listed_root = has_digests.then(|| described.build(&blocks, |row| Ok(row.entry.without_digest())));
@@ -108,6 +115,7 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
             totals: built.totals,
             digested: current.is_some(),
             listed_root,
+            has_rewrites,
             skipped,
         })
     })

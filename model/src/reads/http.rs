@@ -22,13 +22,12 @@ pub enum Answer {
     Unsatisfiable,
 }
 
-/// A file's entity tag, without quotes. It does not change when other files do. The dash tells S3 clients that it is no MD5.
+/// A file's entity tag, without quotes, in a version with this count of `rewrites`. It leaves out the digest, which a file gets
+/// only when it is first copied. The dash tells S3 clients that it is no MD5.
 #[must_use]
-pub fn etag(file: &File) -> String {
-    match file.digest {
-        Some(digest) => format!("b3-{digest}"),
-        None => format!("{:x}-{:x}", file.mtime_ns, file.size),
-    }
+pub fn etag(file: &File, rewrites: Option<u32>) -> String {
+    let rewrites = rewrites.map(|count| format!("-{count:x}")).unwrap_or_default();
+    format!("{:x}-{:x}{rewrites}", file.mtime_ns, file.size)
 }
 
 /// A file's modification time, in whole seconds as HTTP has it.
@@ -39,9 +38,10 @@ pub fn modified(file: &File) -> Timestamp {
 
 impl Answer {
     /// Evaluates the request's headers, which `header` finds by lower-case name.
-    pub fn decide<'a>(file: &File, header: impl Fn(&'static str) -> Option<&'a str>) -> Self {
-        let (tag, modified) = (etag(file), modified(file));
-        let is_tag = |text: &str| text.trim_matches('"') == tag;
+    pub fn decide<'a>(file: &File, tag: &str, header: impl Fn(&'static str) -> Option<&'a str>) -> Self {
+        // Clients may still hold the tags that earlier releases made from digests.
+        let (by_digest, modified) = (file.digest.map(|digest| format!("b3-{digest}")), modified(file));
+        let is_tag = |text: &str| [Some(tag), by_digest.as_deref()].contains(&Some(text.trim_matches('"')));
         let lists_tag = |name, weak: bool| {
             let matches = |text: &str| text == "*" || is_tag(text.strip_prefix("W/").filter(|_| weak).unwrap_or(text));
             Some(header(name)?.split(',').map(str::trim).any(matches))
@@ -64,13 +64,10 @@ impl Answer {
 
     /// The response's headers, by lower-case name.
     #[must_use]
-    pub fn headers(&self, file: &File) -> Vec<(&'static str, String)> {
+    pub fn headers(&self, file: &File, tag: &str) -> Vec<(&'static str, String)> {
         let modified = DateTimePrinter::new().timestamp_to_rfc9110_string(&modified(file)).unwrap_or_default();
-        let mut headers = vec![
-            ("etag", format!("\"{}\"", etag(file))),
-            ("last-modified", modified),
-            ("accept-ranges", "bytes".to_owned()),
-        ];
+        let mut headers =
+            vec![("etag", format!("\"{tag}\"")), ("last-modified", modified), ("accept-ranges", "bytes".to_owned())];
         if let Some(range) = self.body(file) {
             headers.push(("content-type", "application/octet-stream".to_owned()));
             headers.push(("content-length", (range.end - range.start).to_string()));

@@ -83,6 +83,9 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         version.aliases.extend((!is_named).then(|| root.clone()));
         return version.number;
     }
+    if listed_as(status, found.listed_as.unwrap_or(root)).is_some() {
+        record_rewrite(status);
+    }
     let number = status.versions.last().map_or(1, |last| last.number + 1);
     status.versions.push(Version {
         number,
@@ -94,9 +97,15 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         directories: totals.directories,
         bytes: totals.bytes,
         cause: found.cause,
+        rewrites: status.rewrites,
         ..Version::default()
     });
     number
+}
+
+/// Gives the versions from the next one on other ETags, because a file has changed while its size and time have not.
+pub fn record_rewrite(status: &mut DatasetStatus) {
+    status.rewrites = Some(status.rewrites.map_or(1, |count| count.wrapping_add(1)));
 }
 
 /// [`add_alias`], after which a manifest with all digests is the one that the version is read by.

@@ -39,6 +39,9 @@ pub struct Version {
     pub directories: u64,
     pub bytes: u64,
     pub cause: Cause,
+    /// Part of its files' ETags: see `status.rewrites`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rewrites: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
     /// A mount, Placement or job has pinned it.
@@ -123,6 +126,44 @@ impl std::fmt::Display for VersionId {
     }
 }
 
+/// A version as the route `versions` answers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VersionInfo {
+    #[serde(flatten)]
+    pub version: Version,
+    pub current: bool,
+    /// It is current because of a rollback.
+    pub held: bool,
+    /// The Storages that have its bytes.
+    pub kept_in: Vec<String>,
+    /// By the catalog, a copy or the sources have its bytes.
+    pub readable: bool,
+    /// Why its tags do not keep its bytes, or are not yet known to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// The warning will be settled by an operation that is running.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pending: bool,
+}
+
+/// A job with the versions that it read and wrote.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    #[serde(flatten)]
+    pub job: Producer,
+    pub outputs: Vec<VersionId>,
+}
+
+/// The answer of the route `lineage`. The nearest jobs come first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The version that was asked for; without one, the answer is for all.
+    pub version: Option<u64>,
+    pub upstream: Vec<Run>,
+    pub downstream: Vec<Run>,
+}
+
 /// Keeps a version current, whatever the sources have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollback {
@@ -136,6 +177,8 @@ pub struct Rollback {
 pub enum UnknownVersion {
     #[error("has no version \"{}\": `fluvial dataset versions` lists the numbers, tags and roots", printable(.0))]
     NotFound(String),
+    #[error("has no tag \"{}\": `fluvial dataset versions` lists its tags", printable(.0))]
+    NoTag(String),
     #[error("has no version {0} any more: it had no tag, and has left the history")]
     Expired(u64),
     #[error("has several versions whose roots begin with {0}: give more digits")]

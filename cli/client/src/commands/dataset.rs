@@ -7,6 +7,7 @@ mod mounts;
 mod s3;
 mod share;
 mod tree;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -42,6 +43,8 @@ pub enum Command {
     Cat(tree::Cat),
     /// Show what differs between two versions, or between two datasets.
     Diff(tree::Diff),
+    #[command(flatten)]
+    History(versions::Command),
     /// List the sources again and record a new version if they changed.
     Rescan(Rescan),
     /// List everything that the last scan left out or found unreadable, with the reason.
@@ -153,6 +156,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
             arguments.print.print(&totals(name, &scanned), &made)
         }
+        Command::History(command) => Box::pin(versions::run(&client::connect(kubeconfig).await?, &command)).await,
         Command::Ls(arguments) => tree::ls(&client::connect(kubeconfig).await?, arguments).await,
         Command::Cat(arguments) => tree::cat(&client::connect(kubeconfig).await?, arguments).await,
         Command::Diff(arguments) => tree::diff(&client::connect(kubeconfig).await?, arguments).await,
@@ -183,7 +187,13 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     }
     let before = Dataset::from_value(&before).context("reading the hub's response")?.status.unwrap_or_default();
     let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
-    let changed = if before.root == after.root { "; nothing changed" } else { "; a new version" };
+    let root = after.root.as_deref().unwrap_or_default();
+    let changed = match after.version {
+        number if after.rollback.is_some() => format!("; it stays rolled back to version {number}"),
+        _ if before.root == after.root => "; nothing changed".to_owned(),
+        number if before.version_numbered(number).is_some() => format!("; version {number} again"),
+        number => format!("; a new version: {number}, root {root:.12}"),
+    };
     output::print(&format!("{}{changed}", totals(&name, &after)))
 }
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_api::kinds::dataprocess::{JobProcessor, MountedDataset, ScriptProcessor};
-use fluvial_api::kinds::embedded::{EnvVar, PodSpec};
+use fluvial_api::kinds::embedded::{EnvVar, PodSpec, Volume, VolumeMount};
 use fluvial_api::kinds::{DataProcess, DataProcessSpec, Operation as _, Processor};
 use fluvial_api::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
 
+use super::dataset::name_and_version;
 use super::operation;
 use crate::args::{duration, pair};
 use crate::kinds::in_path;
@@ -23,7 +24,15 @@ const QUEUE_TIMEOUT: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
+    /// A dataset, and a version's number, tag or root. A version is mounted read-only.
+    #[arg(value_name = "NAME[@REF]")]
     dataset: String,
+    /// The same as NAME@ROOT.
+    #[arg(long)]
+    root: Option<String>,
+    /// Mount another dataset, such as one for the results. It is writable if the dataset is and no version is named.
+    #[arg(long = "volume", value_name = "NAME[@REF]=PATH", value_parser = pair)]
+    volumes: Vec<(String, String)>,
     /// Where the dataset is mounted for the job.
     #[arg(long, value_name = "PATH", default_value = "/data")]
     mount_path: String,
@@ -85,6 +94,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> {
     let environment: Vec<Value> =
         arguments.environment.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
+    let (name, version) = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
+    let (volumes, mounts) = volumes(&arguments.volumes)?;
     let processor = match &arguments.script {
         Some(file) => {
             let source = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
@@ -94,16 +105,19 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
                 image: arguments.image.clone(),
                 command: Some(vec![arguments.interpreter.clone().unwrap_or_else(|| "/bin/sh".to_owned())]),
                 env: Some(env),
+                volumes: Some(volumes).filter(|all| !all.is_empty()),
+                volume_mounts: Some(mounts).filter(|all| !all.is_empty()),
                 ..ScriptProcessor::default()
             };
             Processor { script: Some(script), ..Processor::default() }
         }
         None => {
             let mut container = json!({ "name": "process", "command": arguments.command, "env": environment });
+            container["volumeMounts"] = json!(mounts);
             if let Some(image) = &arguments.image {
                 container["image"] = json!(image);
             }
-            let pod = json!({ "restartPolicy": "Never", "containers": [container] });
+            let pod = json!({ "restartPolicy": "Never", "containers": [container], "volumes": volumes });
             let pod = pod.as_object().cloned().map(PodSpec);
             Processor { job: Some(JobProcessor { pod_spec: pod }), ..Processor::default() }
         }
@@ -112,9 +126,9 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
     let seconds = |limit: Duration| u32::try_from(limit.as_secs()).unwrap_or(u32::MAX);
     let spec = DataProcessSpec {
         dataset: MountedDataset {
-            name: arguments.dataset.clone(),
+            name: name.to_owned(),
             namespace: None,
-            version: None,
+            version: version.map(str::to_owned),
             mount_path: arguments.mount_path.clone(),
             sub_path: arguments.sub_path.clone(),
         },
@@ -132,9 +146,22 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
     };
     let mut operation = DataProcess::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);
     if operation.metadata.name.is_empty() {
-        operation.metadata.generate_name = format!("{}-", arguments.dataset);
+        operation.metadata.generate_name = format!("{name}-");
     }
     Ok(operation)
+}
+
+/// The claims and mounts for `--volume`.
+fn volumes(pairs: &[(String, String)]) -> Result<(Vec<Volume>, Vec<VolumeMount>)> {
+    let volume = |(number, (dataset, path)): (usize, &(String, String))| {
+        if !path.starts_with('/') {
+            bail!("--volume {dataset}={path}: expected a dataset and an absolute path, such as results=/out");
+        }
+        let name = format!("volume-{number}");
+        let claim = json!({ "name": name, "persistentVolumeClaim": { "claimName": dataset } });
+        Ok(serde_json::from_value::<(Volume, VolumeMount)>(json!([claim, { "name": name, "mountPath": path }]))?)
+    };
+    pairs.iter().enumerate().map(volume).collect()
 }
 
 /// Prints a process's log; with `follow`, waits for the process to begin and streams the log until it ends.

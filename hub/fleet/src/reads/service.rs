@@ -12,20 +12,21 @@ use fluvial_hub_core::objects::{Objects, PAGE};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::dataset::history::split_reference;
 use fluvial_model::kinds::{DATA_GROUP, Dataset};
-use fluvial_model::manifest::Root;
 use fluvial_model::names::printable;
-use fluvial_model::reads::DatasetVersion;
+use fluvial_model::reads::{self, DatasetVersion};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::route;
 use fluvial_proto::v1::read_service_server::ReadService;
 use fluvial_proto::v1::{ListReadableRequest, ReadGrant, ReadRequest, ReadableNames};
 use fluvial_raft::{Consistency, ListRequest};
 use serde_json::json;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use super::AccessKey;
-use super::lookup::{secrets, sources};
+use super::lookup::{resolve, secrets, sources};
 use crate::sessions::{self, SessionContext};
 
 /// Pages of datasets that one listing may examine.
@@ -41,6 +42,12 @@ pub struct ReadCalls {
 
 fn unavailable(error: impl Into<ApiError>) -> Status {
     Status::unavailable(error.into().to_string())
+}
+
+fn no_version(reason: &'static str, message: String) -> Status {
+    let mut status = Status::not_found(message);
+    status.metadata_mut().insert(reads::REASON_KEY, MetadataValue::from_static(reason));
+    status
 }
 
 impl ReadCalls {
@@ -82,18 +89,24 @@ impl ReadService for ReadCalls {
         if name.is_empty() {
             return Ok(Response::new(grant));
         }
-        self.may_get(&caller, "file", &namespace, &name)
+        let (name, reference) = split_reference(&name);
+        self.may_get(&caller, "file", &namespace, name)
             .map_err(|denied| Status::permission_denied(denied.to_string()))?;
-        let about = |what: &str| format!("dataset \"{}/{}\" {what}", printable(&namespace), printable(&name));
-        let found = self.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await;
+        let about = |what: &str| format!("dataset \"{}/{}\" {what}", printable(&namespace), printable(name));
+        let found = self.objects.get::<Dataset>(&namespace, name, Consistency::Linearizable).await;
         let dataset = found.map_err(unavailable)?.ok_or_else(|| Status::not_found(about("does not exist")))?.object;
-        let root = Some(root).filter(|root| !root.is_empty()).or_else(|| dataset.status.as_ref()?.root.clone());
-        let root = root.ok_or_else(|| Status::failed_precondition(about("has not been scanned yet")))?;
-        let no_version = || Status::not_found(about(&format!("has no source with version \"{}\"", printable(&root))));
-        let root: Root = root.parse().map_err(|_| no_version())?;
+        if reference == Some("") {
+            return Err(no_version(reads::NO_SUCH_VERSION, about("needs a version after the @")));
+        }
+        let reference = Some(root.as_str()).filter(|root| !root.is_empty()).or(reference);
+        let root = resolve(&self.objects, &dataset, reference).await.map_err(|error| match error {
+            ApiError::NoSuchVersion { .. } => no_version(reads::NO_SUCH_VERSION, error.to_string()),
+            _ if reference.is_none() => Status::failed_precondition(about("has not been scanned yet")),
+            _ => unavailable(error),
+        })?;
         let sources = sources(&self.objects, &dataset, root).await.map_err(unavailable)?;
         if sources.is_empty() {
-            return Err(no_version());
+            return Err(no_version(reads::VERSION_GONE, reads::no_copy_left(&dataset, &root.to_string())));
         }
         let source = route::nearest(&sources, &cluster).ok_or_else(|| {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
@@ -105,7 +118,7 @@ impl ReadService for ReadCalls {
                 .to_string()
                 .into(),
             sources: json!(source.endpoints).to_string().into(),
-            may_list: self.may_get(&caller, "tree", &namespace, &name).is_ok(),
+            may_list: self.may_get(&caller, "tree", &namespace, name).is_ok(),
             ..grant
         }))
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::{Dataset, DatasetChoice};
 use fluvial_model::selector::Labels;
+use fluvial_model::versions::retention;
 use jiff::{SignedDuration, Timestamp};
 
 use super::names::DatasetName;
@@ -25,7 +26,7 @@ struct Home {
 #[derive(Debug)]
 struct DatasetEntry {
     labels: Arc<Labels>,
-    /// When its next scan is due: its key in the scan queue.
+    /// When its next scan is due or a version expires: its key in the scan queue.
     due: Option<Timestamp>,
     homes: Box<[Home]>,
 }
@@ -118,7 +119,8 @@ impl Datasets {
                 bytes: home.bytes + home.kept_bytes,
             })
             .collect();
-        let due = rescan::due(dataset);
+        let expiry = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
+        let due = rescan::due(dataset).into_iter().chain(expiry).min();
         let old = self.known.remove_entry(&name);
         let (name, labels) = match old {
             Some((name, old)) => {

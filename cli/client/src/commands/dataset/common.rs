@@ -135,9 +135,16 @@ pub(crate) fn name_and_version<'a>(text: &'a str, flag: Option<&'a str>) -> Resu
     }
 }
 
-/// The manifest root of the current version of a dataset.
-pub(super) async fn root(client: &Client, namespace: &str, name: &str) -> Result<String> {
-    let object = client::get(client, &path(namespace, name)?, JSON).await?;
-    let root = object.pointer("/status/root").and_then(Value::as_str).map(str::to_owned);
+/// The manifest root of `NAME[@REF]`.
+pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result<String> {
+    let (name, reference) = name_and_version(text, None)?;
+    let dataset = path(namespace, name)?;
+    let (url, pointer) = match reference {
+        Some(reference) => {
+            (client::with_query(&format!("{dataset}/tree"), [("root", reference), ("stat", "true")]), "/root")
+        }
+        None => (dataset, "/status/root"),
+    };
+    let root = client::get(client, &url, JSON).await?.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
     root.with_context(|| format!("dataset \"{name}\" has not been scanned yet: its contents are unknown"))
 }

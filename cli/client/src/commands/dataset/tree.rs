@@ -8,7 +8,7 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::common::{path, root};
+use super::common::{name_and_version, path, root};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::lines::{self, chunk};
@@ -19,8 +19,8 @@ pub(super) const PAGE: &str = "10000";
 
 #[derive(Debug, Args)]
 pub struct Ls {
-    /// A dataset, and a directory in it.
-    #[arg(value_name = "NAME[:PATH]")]
+    /// A dataset, a version's number, tag or root, and a directory.
+    #[arg(value_name = "NAME[@REF][:PATH]")]
     place: String,
     /// Show mode, size and modification time.
     #[arg(short, long)]
@@ -28,7 +28,7 @@ pub struct Ls {
     /// Include subdirectories.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// The version to read instead of the current one.
+    /// The same as NAME@ROOT.
     #[arg(long)]
     root: Option<String>,
     #[command(flatten)]
@@ -39,11 +39,12 @@ pub struct Ls {
 
 #[derive(Debug, Args)]
 pub struct Cat {
-    /// A dataset, or NAME:PATH.
+    /// A dataset, a version's number, tag or root, and a file.
+    #[arg(value_name = "NAME[@REF][:PATH]")]
     name: String,
     /// A file in it.
     path: Option<String>,
-    /// The version to read instead of the current one.
+    /// The same as NAME@ROOT.
     #[arg(long)]
     root: Option<String>,
     #[command(flatten)]
@@ -52,13 +53,18 @@ pub struct Cat {
 
 #[derive(Debug, Args)]
 pub struct Diff {
+    /// A dataset. With @REF, that version is the older one.
+    #[arg(value_name = "NAME[@REF]")]
     name: String,
-    /// The older version, or another dataset to compare with.
-    #[arg(value_name = "ROOT|DATASET")]
-    first: String,
+    /// A version of it by number, tag or root, or another dataset to compare with.
+    #[arg(value_name = "REF|DATASET[@REF]")]
+    first: Option<String>,
     /// The newer version. Default: the current one.
-    #[arg(value_name = "ROOT")]
+    #[arg(value_name = "REF")]
     second: Option<String>,
+    /// Show a renamed file as removed and added.
+    #[arg(long)]
+    no_renames: bool,
     /// Exit with 1 if there are differences, and with 2 on errors.
     #[arg(long)]
     exit_code: bool,
@@ -74,8 +80,9 @@ pub(super) fn split_dataset_path(text: &str) -> (&str, &str) {
 
 pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     let (name, directory) = split_dataset_path(&arguments.place);
+    let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
     let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
-    let mut version = arguments.root.clone();
+    let mut version = reference.map(str::to_owned);
     // Directories that are still to be listed, the next one last.
     let mut open = vec![String::new()];
     let mut all = Vec::new();
@@ -89,7 +96,7 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
             query.extend(after.as_deref().map(|name| ("after", name)));
             let mut page = client::get(client, &client::with_query(&url, query), JSON).await?;
             // Pin the version, in case the dataset changes between pages.
-            version = version.or_else(|| page.get("root").and_then(Value::as_str).map(str::to_owned));
+            version = page.get("root").and_then(Value::as_str).map(str::to_owned).or(version);
             let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
                 bail!("the hub's response has no items");
             };
@@ -156,8 +163,9 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     if file.is_empty() {
         bail!("a file is required: fluvial dataset cat {name} PATH");
     }
+    let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
     let mut query = vec![("path", file)];
-    query.extend(arguments.root.as_deref().map(|root| ("root", root)));
+    query.extend(reference.map(|root| ("root", root)));
     let url = client::with_query(&format!("{}/file", path(arguments.namespace.of(client), name)?), query);
     let mut body = open(client, &url).await?;
     while let Some(chunk) =
@@ -184,16 +192,33 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
     }
 }
 
+/// Whether an argument names a dataset. One that has a tag's name takes precedence, and `@TAG` names the tag.
+async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool> {
+    let (false, Ok(url)) = (text.contains('@') || text.parse::<Root>().is_ok(), path(namespace, text)) else {
+        return Ok(text.find('@').is_some_and(|at| at > 0));
+    };
+    match client::get(client, &url, JSON).await {
+        Ok(_) => Ok(true),
+        Err(failure) if matches!(failure.code(), Some(400 | 403 | 404 | 422)) => Ok(false),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
 /// Returns whether anything differs.
 async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
-    let (name, namespace) = (arguments.name.as_str(), arguments.namespace.of(client));
-    let is_root = |text: &str| text.parse::<Root>().is_ok();
-    let (from, to) = match &arguments.second {
-        Some(to) => (arguments.first.clone(), Some(to.clone())),
-        None if is_root(&arguments.first) => (arguments.first.clone(), None),
-        None => (root(client, namespace, name).await?, Some(root(client, namespace, &arguments.first).await?)),
+    let namespace = arguments.namespace.of(client);
+    let (name, older) = name_and_version(&arguments.name, None)?;
+    let own = |text: &str| text.strip_prefix('@').unwrap_or(text).to_owned();
+    let (from, to) = match (older, arguments.first.as_deref(), arguments.second.as_deref()) {
+        (None, Some(from), Some(to)) => (own(from), Some(own(to))),
+        (_, Some(other), None) if is_dataset(client, namespace, other).await? => {
+            (root(client, namespace, &arguments.name).await?, Some(root(client, namespace, other).await?))
+        }
+        (Some(from), to, None) | (None, Some(from), to @ None) => (own(from), to.map(own)),
+        _ => bail!("name one or two versions, as in `fluvial dataset diff {name}@1 {name}@2`"),
     };
     let mut query = vec![("from", from.as_str())];
+    query.extend((!arguments.no_renames).then_some(("renames", "true")));
     query.extend(to.as_deref().map(|to| ("to", to)));
     let url = client::with_query(&format!("{}/diff", path(namespace, name)?), query);
     let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
@@ -214,11 +239,12 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     Ok(differs)
 }
 
-/// `+ path`, `- path` or `~ path (size, digest)`.
+/// `+ path`, `- path`, `R old -> path` or `~ path (size, digest)`.
 fn difference(change: &Value) -> String {
     let path = output::plain(text(change, "path"));
     match text(change, "change") {
         "added" => format!("+ {path}"),
+        "renamed" => format!("R {} -> {path}", output::plain(text(change, "from"))),
         "removed" => format!("- {path}"),
         _ => {
             let what = change.get("what").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);

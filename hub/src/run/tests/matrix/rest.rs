@@ -83,6 +83,12 @@ const LINES: &[Line] = &[
     ("GET", "/metrics", "/metrics", Open::Authorized, 200),
     ("DELETE", "{dataset}/copies", "{dataset}/copies", Open::Authorized, 404),
     ("POST", "{dataset}/copies?to=other", "{dataset}/copies", Open::Authorized, 404),
+    ("GET", "{dataset}/versions", "{dataset}/versions", Open::Authorized, 404),
+    ("GET", "{dataset}/lineage", "{dataset}/lineage", Open::Authorized, 404),
+    ("PUT", "{dataset}/tags?tag=t", "{dataset}/tags", Open::Authorized, 404),
+    ("DELETE", "{dataset}/tags?tag=t", "{dataset}/tags", Open::Authorized, 404),
+    ("PUT", "{dataset}/rollback?version=1", "{dataset}/rollback", Open::Authorized, 404),
+    ("DELETE", "{dataset}/rollback", "{dataset}/rollback", Open::Authorized, 404),
     ("GET", "{dataset}/tree", "{dataset}/tree", Open::Authorized, 404),
     ("GET", "{dataset}/report", "{dataset}/report", Open::Authorized, 404),
     (

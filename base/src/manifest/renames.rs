@@ -1,0 +1,54 @@
+//! Finds the files that have only moved between two trees.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::diff::{Change, Difference, diff};
+use super::entry::{Entry, File};
+use super::hash::{BlockHash, Digest, Root};
+use super::path::RelativePath;
+
+/// Added and removed files that are held in memory. Further ones are not paired.
+const MAX_CANDIDATES: usize = 200_000;
+
+/// Pairs of a removed and an added file with the same digest. Empty files are all alike, and so are never paired.
+#[derive(Debug, Default)]
+pub struct Renames {
+    by_new_path: HashMap<RelativePath, RelativePath>,
+    old_paths: HashSet<RelativePath>,
+}
+
+impl Renames {
+    /// Pairs equal files in path order.
+    pub fn between(from: Root, to: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> Self {
+        let (mut candidates, mut count) = (HashMap::<Digest, [Vec<RelativePath>; 2]>::new(), 0);
+        // The caller's own diff meets the same error, and reports it.
+        let _ = diff(from, to, get, &mut |Difference { path, change }| {
+            let is_added = matches!(change, Change::Added(_));
+            if let Change::Removed(Entry::File(file)) | Change::Added(Entry::File(file)) = change
+                && let File { digest: Some(digest), size: 1.., .. } = file
+            {
+                candidates.entry(digest).or_default()[usize::from(is_added)].push(path);
+                count += 1;
+            }
+            if count < MAX_CANDIDATES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        let by_new_path: HashMap<_, _> =
+            candidates.into_values().flat_map(|[removed, added]| added.into_iter().zip(removed)).collect();
+        Self { old_paths: by_new_path.values().cloned().collect(), by_new_path }
+    }
+
+    /// Where an added file was before.
+    #[must_use]
+    pub fn old_path(&self, added: &RelativePath) -> Option<&RelativePath> {
+        self.by_new_path.get(added)
+    }
+
+    /// Whether a removed file is now elsewhere.
+    #[must_use]
+    pub fn is_old_path(&self, removed: &RelativePath) -> bool {
+        self.old_paths.contains(removed)
+    }
+}

@@ -1,0 +1,216 @@
+//! `fluvial dataset versions|tag|untag|rollback|lineage`: a dataset's history.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use fluvial_api::kinds::dataset::history::{Lineage, Run, VersionId, VersionInfo};
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::common::{name_and_version, path};
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON};
+use crate::output::{self, Form};
+use crate::wait::WaitReason;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const UNREADABLE_RESPONSE: &str = "reading the hub's response";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the versions of a dataset, with their tags and where their bytes are.
+    Versions(Target),
+    /// Name a version, by default the current one. Mirrors and homes that have it then keep its bytes.
+    Tag {
+        #[command(flatten)]
+        target: Target,
+        tag: String,
+        /// Move the tag if another version has it.
+        #[arg(long)]
+        force: bool,
+        /// How long to wait for a running sync to tell whether it has kept the bytes.
+        #[arg(long, default_value = "1m", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Remove a tag. Bytes that only it has kept are deleted.
+    Untag {
+        #[command(flatten)]
+        target: Target,
+        tag: Option<String>,
+    },
+    /// Make an earlier version the current one until --release. The sources are not changed.
+    Rollback {
+        #[command(flatten)]
+        target: Target,
+        /// The same as NAME@REF.
+        #[arg(value_name = "REF")]
+        reference: Option<String>,
+        /// Follow the sources again.
+        #[arg(long)]
+        release: bool,
+    },
+    /// Show the jobs that made a dataset or one of its versions, and what was made from it.
+    Lineage(Target),
+}
+
+#[derive(Debug, Args)]
+pub struct Target {
+    /// A dataset, and a version's number, tag or root.
+    #[arg(value_name = "NAME[@REF]")]
+    dataset: String,
+    #[command(flatten)]
+    namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Form,
+}
+
+/// The calls about one dataset.
+struct History<'a> {
+    client: &'a Client,
+    name: &'a str,
+    path: String,
+    output: Form,
+}
+
+pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
+    let (Command::Versions(target)
+    | Command::Lineage(target)
+    | Command::Tag { target, .. }
+    | Command::Untag { target, .. }
+    | Command::Rollback { target, .. }) = command;
+    let (name, version) = name_and_version(&target.dataset, None)?;
+    let history = History { client, name, path: path(target.namespace.of(client), name)?, output: target.output };
+    match command {
+        Command::Versions(_) => {
+            let versions = history.versions(version).await?;
+            history.print(&version_table(&versions), &json!(versions))
+        }
+        Command::Tag { tag, force, timeout, .. } => history.tag(tag, version, *force, *timeout).await,
+        Command::Untag { tag, .. } => {
+            let tag = version
+                .xor(tag.as_deref())
+                .with_context(|| format!("name one tag: fluvial dataset untag {name} TAG"))?;
+            let info = history.change(Method::DELETE, "tags", &[("tag", tag)]).await?;
+            history.print(&format!("tag {tag} removed from {name}@{}", info.version.number), &json!(info))
+        }
+        Command::Rollback { reference, release, .. } => match (version, reference.as_deref(), release) {
+            (None, None, true) => history.release().await,
+            (Some(version), None, false) | (None, Some(version), false) => history.roll_back(version).await,
+            _ => bail!("give either one version, as in {name}@1, or --release"),
+        },
+        Command::Lineage(_) => {
+            let answer = history.get("lineage", version).await?;
+            let lineage = serde_json::from_value(answer.clone()).context(UNREADABLE_RESPONSE)?;
+            history.print(&lineage_text(name, &lineage), &answer)
+        }
+    }
+}
+
+impl History<'_> {
+    async fn get(&self, route: &str, version: Option<&str>) -> Result<Value> {
+        let url = client::with_query(&format!("{}/{route}", self.path), version.map(|version| ("version", version)));
+        Ok(client::get(self.client, &url, JSON).await?)
+    }
+
+    async fn versions(&self, version: Option<&str>) -> Result<Vec<VersionInfo>> {
+        serde_json::from_value(self.get("versions", version).await?["items"].take()).context(UNREADABLE_RESPONSE)
+    }
+
+    async fn change(&self, method: Method, route: &str, query: &[(&str, &str)]) -> Result<VersionInfo> {
+        let url = client::with_query(&format!("{}/{route}", self.path), query.iter().copied());
+        serde_json::from_value(client::write(self.client, method, &url, None).await?).context(UNREADABLE_RESPONSE)
+    }
+
+    fn print(&self, text: &str, value: &Value) -> Result<()> {
+        if self.output == Form::Table { output::print(text) } else { output::value(value, self.output) }
+    }
+
+    async fn tag(&self, tag: &str, version: Option<&str>, force: bool, timeout: Duration) -> Result<()> {
+        let mut query = vec![("tag", tag)];
+        query.extend(version.map(|version| ("version", version)).into_iter().chain(force.then_some(("force", "true"))));
+        let mut info = self.change(Method::PUT, "tags", &query).await?;
+        let (deadline, mut waiting) = (Instant::now() + timeout, WaitReason::new());
+        while info.pending && Instant::now() < deadline {
+            waiting.update(info.warning.as_deref().unwrap_or_default());
+            tokio::time::sleep(POLL_INTERVAL).await;
+            info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+        }
+        let mut text = format!("{}@{tag} is {}", self.name, summary(&info));
+        match &info.warning {
+            Some(warning) => eprintln!("warning: {}", output::plain(warning)),
+            None => text += &format!("; its bytes are kept in {}", info.kept_in.join(", ")),
+        }
+        self.print(&text, &json!(info))
+    }
+
+    async fn roll_back(&self, version: &str) -> Result<()> {
+        let (name, info) = (self.name, self.change(Method::PUT, "rollback", &[("version", version)]).await?);
+        let text = format!("{name} stays at {} until `fluvial dataset rollback {name} --release`", summary(&info));
+        self.print(&text, &json!(info))
+    }
+
+    async fn release(&self) -> Result<()> {
+        let info = self.change(Method::DELETE, "rollback", &[]).await?;
+        self.print(&format!("{} follows its sources, and is at {}", self.name, summary(&info)), &json!(info))
+    }
+}
+
+fn summary(VersionInfo { version, .. }: &VersionInfo) -> String {
+    let (files, size) = (output::count(version.files, "file", "files"), output::bytes(version.bytes));
+    format!("version {} of {:.0} ({files}, {size}, root {:.12})", version.number, version.time, version.root)
+}
+
+fn or_dash(text: String) -> String {
+    if text.is_empty() { "-".to_owned() } else { text }
+}
+
+fn version_table(versions: &[VersionInfo]) -> String {
+    let row = |info: &VersionInfo| {
+        let version = &info.version;
+        let place = match (info.kept_in.as_slice(), info.readable) {
+            ([], true) => "source".to_owned(),
+            ([], false) => "none".to_owned(),
+            (storages, _) => storages.join(","),
+        };
+        let states = [(info.current, "current"), (info.held, "rolled back"), (version.in_use, "in use")];
+        vec![
+            version.number.to_string(),
+            format!("{:.0}", version.time),
+            format!("{:.12}", version.root),
+            version.files.to_string(),
+            output::size(version.bytes),
+            version.cause.as_str().to_owned(),
+            or_dash(version.tags.join(",")),
+            place,
+            states.iter().filter_map(|(is, state)| is.then_some(*state)).collect::<Vec<_>>().join(", "),
+        ]
+    };
+    let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
+    output::table(&headings.map(str::to_owned), versions.iter().map(row).collect(), &[3, 4])
+}
+
+fn lineage_text(name: &str, lineage: &Lineage) -> String {
+    let subject = lineage.version.map_or_else(|| name.to_owned(), |number| format!("{name}@{number}"));
+    let list =
+        |versions: &[VersionId]| or_dash(versions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "));
+    let row = |Run { job, outputs }: &Run| {
+        vec![
+            job.name.clone(),
+            list(&job.inputs),
+            list(outputs),
+            or_dash(output::plain(&job.creator)),
+            format!("{:.0}", job.time),
+        ]
+    };
+    let section = |title: &str, runs: &[Run]| match runs {
+        [] => format!("{title} {subject}: no job is recorded\n"),
+        _ => {
+            let headings = ["JOB", "READ", "WROTE", "CREATOR", "TIME"].map(str::to_owned);
+            format!("{title} {subject}:\n{}", output::full_table(&headings, runs.iter().map(row).collect(), &[]))
+        }
+    };
+    format!("{}\n{}", section("What made", &lineage.upstream), section("What was made from", &lineage.downstream))
+}

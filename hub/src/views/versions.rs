@@ -1,0 +1,151 @@
+//! A dataset's history: its versions, their tags, and rollbacks. They are in the status, which users cannot write themselves.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
+use fluvial_model::kinds::dataset::history::{Version, VersionInfo};
+use fluvial_model::kinds::{DATA_GROUP, Dataset, DatasetMount};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_model::versions::requests::{self, Refusal, describe};
+use fluvial_model::versions::start_history;
+use fluvial_raft::Consistency;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::lookup::{dataset, subject};
+use super::state::ViewsState;
+use crate::audit::{AuditAction, Origin};
+use crate::objects::Stored;
+use crate::status::ApiError;
+
+/// The planner writes the same object, as often as its caches report.
+const ATTEMPTS: u32 = 10;
+const RETRY_STEP: Duration = Duration::from_millis(20);
+
+type Name = Path<(String, String)>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct VersionQuery {
+    #[serde(alias = "root")]
+    version: Option<String>,
+}
+
+impl VersionQuery {
+    /// The version that was asked for, if one was.
+    pub(super) fn resolve(&self, dataset: &Dataset) -> Result<Option<Version>, ApiError> {
+        let Some(reference) = &self.version else { return Ok(None) };
+        let found = dataset.status.clone().unwrap_or_default().resolve(reference).cloned();
+        found.map(Some).map_err(|why| refused(&dataset.metadata.name, why.into()))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TagQuery {
+    tag: String,
+    version: Option<String>,
+    #[serde(default)]
+    force: bool,
+}
+
+fn refused(name: &str, refusal: Refusal) -> ApiError {
+    match refusal {
+        Refusal::Unknown(why) => ApiError::NoSuchVersion { dataset: name.to_owned(), why },
+        Refusal::InvalidTag { .. } => ApiError::BadRequest(refusal.to_string()),
+        _ => ApiError::NotNow { message: format!("dataset \"{name}\": {refusal}") },
+    }
+}
+
+/// `GET versions`, oldest first.
+pub(super) async fn list(
+    State(state): State<ViewsState>,
+    Path((namespace, name)): Name,
+    Query(query): Query<VersionQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let mut dataset = dataset(&state.objects, &namespace, &name).await?;
+    start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
+    let asked = query.resolve(&dataset)?;
+    let all = dataset.status.iter().flat_map(|status| &status.versions);
+    let chosen = all.filter(|version| asked.as_ref().is_none_or(|asked| asked.number == version.number));
+    Ok(Json(json!({ "items": chosen.map(|version| describe(&dataset, version)).collect::<Vec<_>>() })))
+}
+
+/// `PUT tags`.
+pub(super) async fn tag(
+    State(state): State<ViewsState>,
+    name: Name,
+    Query(TagQuery { tag, version, force }): Query<TagQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let edit = |it: &mut Dataset| requests::tag(it.status.get_or_insert_default(), &tag, version.as_deref(), force);
+    update(&state, name, &caller, ("update", "datasets/tags"), &edit).await
+}
+
+/// `DELETE tags`.
+pub(super) async fn untag(
+    State(state): State<ViewsState>,
+    name: Name,
+    Query(query): Query<TagQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let edit = |it: &mut Dataset| requests::untag(it.status.get_or_insert_default(), &query.tag);
+    update(&state, name, &caller, ("delete", "datasets/tags"), &edit).await
+}
+
+/// `PUT rollback`.
+pub(super) async fn roll_back(
+    State(state): State<ViewsState>,
+    Path((namespace, name)): Name,
+    Query(query): Query<VersionQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let missing = || ApiError::BadRequest("`version` must name the version to go back to".to_owned());
+    let reference = query.version.ok_or_else(missing)?;
+    let mounts = state.objects.list::<DatasetMount>(Consistency::Linearizable).await?.into_iter().map(|it| it.object);
+    let mounts: Vec<_> = mounts.filter(|it| it.metadata.namespace == namespace && it.spec.dataset == name).collect();
+    let edit = |it: &mut Dataset| requests::roll_back(it, &reference, &mounts, state.issuer.clock.now());
+    update(&state, Path((namespace, name)), &caller, ("update", "datasets/rollback"), &edit).await
+}
+
+/// `DELETE rollback`.
+pub(super) async fn release(
+    State(state): State<ViewsState>,
+    name: Name,
+    _: Query<VersionQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let edit = |it: &mut Dataset| Ok(requests::release(it.status.get_or_insert_default(), state.issuer.clock.now()));
+    update(&state, name, &caller, ("delete", "datasets/rollback"), &edit).await
+}
+
+/// Stores an edit with an audit record, and describes the version whose number it returns.
+async fn update(
+    state: &ViewsState,
+    Path((namespace, name)): Name,
+    caller: &Extensions,
+    (verb, resource): (&str, &str),
+    edit: &(dyn Fn(&mut Dataset) -> Result<u64, Refusal> + Sync),
+) -> Result<Json<VersionInfo>, ApiError> {
+    let (api_group, action) = (DATA_GROUP.to_owned(), AuditAction::of_fleet(verb, resource, &name));
+    let action = AuditAction { api_group, namespace: namespace.clone(), ..action };
+    let objects = state.objects.recorded(&Origin::of(caller), action, 200, &state.issuer.clock);
+    for attempt in 0..ATTEMPTS {
+        let found = objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+        let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+        start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
+        let number = edit(&mut dataset).map_err(|refusal| refused(&name, refusal))?;
+        let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));
+        let version = version.ok_or_else(|| refused(&name, Refusal::NotScanned))?;
+        let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
+        if !matches!(objects.store.txn(txn).await?, TxnOutcome::Conflict { .. }) {
+            return Ok(Json(describe(&dataset, version)));
+        }
+        tokio::time::sleep(RETRY_STEP * attempt).await;
+    }
+    let message = format!("dataset {name} was modified concurrently: try again");
+    Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
+}
