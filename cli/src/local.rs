@@ -31,6 +31,8 @@ use tokio::net::TcpListener;
 
 use fluvial_client::{client, objects};
 
+use crate::catalog_options::CatalogOptions;
+
 /// The timeout for hubs to become ready: log replay, an election and a margin.
 const HUBS_READY: Duration = Duration::from_secs(60);
 /// How long a member may take to reach a hub.
@@ -52,8 +54,8 @@ pub(crate) struct FederationConfig {
     pub members: Option<Vec<String>>,
     pub engines: engines::Config,
     pub listen: Option<SocketAddr>,
-    /// Where the first hub serves PostgreSQL clients.
-    pub postgres_listen: Option<SocketAddr>,
+    /// Only the first hub serves PostgreSQL clients.
+    pub catalog: CatalogOptions,
     /// Where the first member by name serves metrics. Each further one takes the next port.
     pub metrics: Option<MetricsConfig>,
 }
@@ -74,12 +76,11 @@ impl Federation {
     /// # Errors
     /// If a component fails to start; the others are then stopped.
     pub(crate) async fn start(config: FederationConfig) -> Result<Self> {
-        let FederationConfig { data_dir, hubs, members, engines, listen, postgres_listen, metrics } = config;
+        let FederationConfig { data_dir, hubs, members, engines, listen, catalog, metrics } = config;
         let names = members.unwrap_or_else(|| member_names(&data_dir));
         check_names(&names)?;
         let metrics = metrics.map(|first| metrics_ports(&first, &names)).transpose()?.unwrap_or_default();
-        let mut federation =
-            Self { engines, metrics, ..Self::start_hubs(data_dir, hubs, listen, postgres_listen).await? };
+        let mut federation = Self { engines, metrics, ..Self::start_hubs(data_dir, hubs, listen, catalog).await? };
         for name in names {
             if let Err(error) = federation.add_member(&name).await {
                 federation.shutdown().await;
@@ -97,9 +98,10 @@ impl Federation {
         data_dir: PathBuf,
         count: Option<usize>,
         listen: Option<SocketAddr>,
-        mut postgres_listen: Option<SocketAddr>,
+        mut catalog: CatalogOptions,
     ) -> Result<Self> {
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
+        let lineage_server = catalog.lineage_server()?;
         let existing = hub_count(&data_dir);
         let desired = count.unwrap_or(existing.max(1));
         ensure!((1..=MAX_HUBS).contains(&desired), "--hubs {desired}: must be 1 to {MAX_HUBS}, ideally 1 or 3");
@@ -124,7 +126,8 @@ impl Federation {
         for number in 1..=existing.max(1) {
             let mut config = HubConfig::new(hub_dir(&data_dir, number));
             config.listener = listener.take().map(Into::into);
-            config.postgres_listen = postgres_listen.take();
+            config.postgres_listen = catalog.postgres_listen.take();
+            config.lineage_server.clone_from(&lineage_server);
             match Hub::start(config).await {
                 Ok(hub) => hubs.push(hub),
                 Err(error) => {
@@ -133,7 +136,7 @@ impl Federation {
                 }
             }
         }
-        match Self::complete(&data_dir, &mut hubs, desired).await {
+        match Self::complete(&data_dir, &mut hubs, desired, lineage_server).await {
             Ok(client) => Ok(Self {
                 data_dir,
                 hubs,
@@ -150,7 +153,12 @@ impl Federation {
     }
 
     /// Waits for the running hubs, and joins the missing ones.
-    async fn complete(data_dir: &Path, hubs: &mut Vec<RunningHub>, desired: usize) -> Result<Client> {
+    async fn complete(
+        data_dir: &Path,
+        hubs: &mut Vec<RunningHub>,
+        desired: usize,
+        lineage_server: Option<run::LineageServer>,
+    ) -> Result<Client> {
         ready(hubs).await?;
         let url = url(hubs);
         let kubeconfig = data_dir.join("kubeconfig");
@@ -171,6 +179,7 @@ impl Federation {
             run::join(options).await.with_context(|| format!("joining hub {number}"))?;
             let mut config = HubConfig::new(hub_dir(data_dir, number));
             config.listener = Some(listener.into());
+            config.lineage_server.clone_from(&lineage_server);
             hubs.push(Hub::start(config).await.with_context(|| format!("starting hub {number}"))?);
         }
         ready(hubs).await?;
@@ -411,7 +420,11 @@ mod tests {
     async fn options_that_conflict_with_the_data_directory_are_rejected_early() {
         let folder = tempfile::tempdir().unwrap();
         let start = async |hubs, listen| {
-            Federation::start_hubs(folder.path().into(), hubs, listen, None).await.map(|_| ()).unwrap_err().to_string()
+            Federation::start_hubs(folder.path().into(), hubs, listen, CatalogOptions::default())
+                .await
+                .map(|_| ())
+                .unwrap_err()
+                .to_string()
         };
         assert!(start(Some(0), None).await.starts_with("--hubs 0: must be 1 to 7"));
         assert!(start(Some(8), None).await.starts_with("--hubs 8: must be 1 to 7"));

@@ -26,6 +26,7 @@ use std::time::Duration;
 use fluvial_certs::DenyList;
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::renewal::GRACE_PERIOD;
+pub use fluvial_hub_core::openlineage::LineageServer;
 use fluvial_proto::services::GrpcServices;
 use fluvial_raft::{Leadership, Store, Timings, add_peer_service};
 use fluvial_seams::Listener;
@@ -92,6 +93,8 @@ pub struct HubConfig {
     pub clock: Option<SharedClock>,
     /// Whether this hub runs the planner when it leads. Disabled only in tests of other components.
     pub plans: bool,
+    /// Receives the OpenLineage events of jobs.
+    pub lineage_server: Option<LineageServer>,
     /// Log compaction settings.
     pub log: LogLimits,
     /// Lifetime of issued certificates, including the hub's own. Each is renewed at half its lifetime.
@@ -114,6 +117,7 @@ impl HubConfig {
             timings: Timings::default(),
             clock: None,
             plans: true,
+            lineage_server: None,
             log: LogLimits::default(),
             certificate_lifetime: LEAF_LIFETIME,
             certificate_grace_period: GRACE_PERIOD,
@@ -284,6 +288,7 @@ impl Hub {
                 objects: objects.clone(),
                 clock,
                 liveness: context.liveness.clone(),
+                lineage_server: config.lineage_server.clone(),
                 needs_resync: Arc::default(),
             };
             if config.plans {

@@ -275,7 +275,10 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
     if from.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
     }
-    let Some(status) = from.status.as_mut().filter(|status| !status.homes.is_empty()) else { return Ok(()) };
+    let Some(status) = from.status.as_mut().filter(|status| !status.homes.is_empty() || !status.versions.is_empty())
+    else {
+        return Ok(());
+    };
     if let Some((kind, names)) = status.operation_ref.iter().next() {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
@@ -286,6 +289,7 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
     for condition in &mut moved.conditions {
         condition.observed_generation = observed_generation;
     }
+    moved.earlier_uids.push(from.metadata.uid.clone());
     to.status = Some(moved);
     status.homes.clear();
     Ok(())

@@ -8,22 +8,26 @@
 //! Invariants: the work is assigned to one cluster and only its agent's report ends it, so nothing runs twice; finished
 //! work stays assigned, because the agent keeps the log only that long; a final phase never changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod inputs;
+mod results;
+mod volumes;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 
-use crate::dependency::{self, DependencyState};
+pub use self::inputs::Inputs;
+use self::inputs::runs_jobs_on_hosts;
+use self::results::Results;
+use self::volumes::Unresolved;
+use crate::dependency;
 use crate::desired::{DatasetKey, ProcessMount, ProcessWork};
-use crate::kinds::dataprocess::ClaimedDataset;
+use crate::kinds::dataprocess::{ClaimedDataset, VolumeMode};
 use crate::kinds::{
-    Cluster, ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
-    DatasetMountStatus, OperationPhase, Progress,
+    ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus,
+    OperationPhase, Progress,
 };
 use crate::ranking::Candidate;
 use crate::report::{ProcessPhase, ProcessReport};
 
-/// The platform whose agents run processes by themselves.
-const HOST: &str = "host";
 /// The host directory for the mounts of processes.
 pub const MOUNTS: &str = "/run/fluvial/processes";
 /// How the message of a mount begins whose dataset does not exist.
@@ -31,35 +35,16 @@ pub const NO_DATASET: &str = "there is no dataset";
 /// How long a process waits for such a dataset to be created.
 const DATASET_WAIT: SignedDuration = SignedDuration::from_mins(10);
 
-/// The inputs for reconciling a DataProcess.
-#[derive(Debug, Clone, Copy)]
-pub struct Inputs<'a> {
-    pub operation: &'a DataProcess,
-    pub dataset: Option<&'a Dataset>,
-    pub clusters: &'a BTreeMap<String, Cluster>,
-    /// The candidate clusters, best first.
-    pub ranked: &'a [Candidate],
-    /// The clusters with a cache assignment for the dataset.
-    pub caches: &'a BTreeSet<String>,
-    /// The operation's own mounts.
-    pub mounts: &'a [&'a DatasetMount],
-    /// The current assignment: cluster and work.
-    pub assigned: Option<(&'a str, &'a ProcessWork)>,
-    /// The assigned agent's report.
-    pub report: Option<&'a ProcessReport>,
-    /// The state of the dependency, if the process runs after another operation.
-    pub dependency_state: Option<&'a DependencyState>,
-    pub now: Timestamp,
-}
-
 /// The desired state after this step.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
     pub status: DataProcessStatus,
     /// The desired mounts, the main dataset's first.
     pub mounts: Vec<DatasetMountSpec>,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, ProcessWork)>,
+    /// The datasets whose status may have changed: written in the same transaction.
+    pub datasets: Vec<Dataset>,
 }
 
 /// Decides the next state.
@@ -72,7 +57,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         let stays = |cluster: &str| inputs.clusters.get(cluster).is_some_and(|it| it.state() != ClusterState::Leaving);
         let log = inputs.assigned.filter(|(cluster, _)| stays(cluster));
         let assignment = log.map(|(cluster, work)| (cluster.to_owned(), work.clone()));
-        return Plan { status, mounts: Vec::new(), assignment };
+        return Plan { status, assignment, ..Plan::default() };
     }
     let stop = inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some();
     match inputs.assigned {
@@ -96,7 +81,7 @@ fn finish(
         ProcessWork { has_started, ..work.clone() }
     };
     let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), ended(work)));
-    Plan { status, mounts: Vec::new(), assignment }
+    Plan { status, assignment, ..Plan::default() }
 }
 
 /// No cluster was chosen yet.
@@ -105,19 +90,19 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     let fail = |status, reason: &str, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
     let wait = |mut status: DataProcessStatus, message: String| {
         status.operation.wait(message);
-        Plan { status, mounts: Vec::new(), assignment: None }
+        Plan { status, ..Plan::default() }
     };
     if !spec.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
-        return Plan { status, mounts: Vec::new(), assignment: None };
+        return Plan { status, ..Plan::default() };
     }
-    let Some(dataset) = inputs.dataset else {
+    let Some(dataset) = inputs.dataset() else {
         return fail(status, "DatasetNotFound", &format!("there is no dataset {}", spec.dataset.name));
     };
     if !spec.cluster.is_empty() && !inputs.clusters.contains_key(&spec.cluster) {
         return fail(status, "ClusterNotFound", &format!("there is no cluster {}", spec.cluster));
     }
     let known = dataset.status.clone().unwrap_or_default();
-    if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
+    if known.root.is_none() {
         return wait(status, "waiting until the dataset's sources are listed".to_owned());
     }
     let mut refused = Vec::new();
@@ -135,6 +120,11 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         return if spec.dry_run { fail(status, "NoCluster", &message) } else { wait(status, message) };
     };
     let cluster = &chosen.cluster;
+    let volumes = match volumes::resolve(inputs, cluster) {
+        Ok(volumes) => volumes,
+        Err(Unresolved::Waits(message)) => return wait(status, message),
+        Err(Unresolved::Fails(reason, message)) => return fail(status, reason, &message),
+    };
     let why = if chosen.reasons.is_empty() { String::new() } else { format!(", which {}", chosen.reasons.join("; ")) };
     status.operation.begin(cluster, format!("by {cluster}{why}"), inputs.now);
     status.operation.progress =
@@ -143,6 +133,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         let message = format!("planned only: it would run in {cluster}{why}");
         return finish(inputs, status, OperationPhase::Complete, "DryRun", &message);
     }
+    (status.inputs, status.volumes) = (volumes::read(&volumes, &[]), volumes);
     place(inputs, status)
 }
 
@@ -155,25 +146,21 @@ fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
     if cluster.state() != ClusterState::Ready {
         return Some(format!("it is {}", cluster.state().as_str()));
     }
-    (!runs_jobs_on_hosts(cluster) && !inputs.caches.contains(&candidate.cluster))
+    (!runs_jobs_on_hosts(cluster) && !inputs.is_cached(&inputs.operation.spec.dataset.name, &candidate.cluster))
         .then(|| "its pods do not have the dataset: place it there with a Placement".to_owned())
-}
-
-fn runs_jobs_on_hosts(cluster: &Cluster) -> bool {
-    cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == HOST)
 }
 
 /// The cluster was chosen: it gets the work as soon as the dataset can be read there.
 fn place(inputs: &Inputs<'_>, status: DataProcessStatus) -> Plan {
     let cluster = status.operation.executor.clone();
     if inputs.clusters.get(&cluster).is_none_or(runs_jobs_on_hosts) {
-        return Plan { status, mounts: mounts(inputs.operation, &cluster), assignment: None };
+        return Plan { mounts: mounts(inputs.operation, &status, &cluster), status, ..Plan::default() };
     }
     assign(inputs, status, cluster, &[])
 }
 
 /// The mounts that the process needs on a host.
-fn mounts(operation: &DataProcess, cluster: &str) -> Vec<DatasetMountSpec> {
+fn mounts(operation: &DataProcess, status: &DataProcessStatus, cluster: &str) -> Vec<DatasetMountSpec> {
     let directory = format!("{MOUNTS}/{}", operation.metadata.uid);
     let mount = |dataset: &str, directory: String, read_only| DatasetMountSpec {
         dataset: dataset.to_owned(),
@@ -185,12 +172,17 @@ fn mounts(operation: &DataProcess, cluster: &str) -> Vec<DatasetMountSpec> {
     let claims = operation.spec.claims();
     let others = claims.iter().enumerate();
     let others = others.map(|(number, claim)| mount(&claim.dataset, format!("{directory}.{number}"), claim.read_only));
-    [mount(&operation.spec.dataset.name, directory.clone(), false)].into_iter().chain(others).collect()
+    let mut all: Vec<_> =
+        [mount(&operation.spec.dataset.name, directory.clone(), false)].into_iter().chain(others).collect();
+    for (mount, volume) in all.iter_mut().zip(&status.volumes).filter(|(_, it)| it.mode == VolumeMode::Pinned) {
+        mount.version = volume.start.version.to_string();
+    }
+    all
 }
 
 /// Assigns the work to a cluster. `mounts` are the host mounts, in order.
 fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, mounts: &[DatasetMountSpec]) -> Plan {
-    let Some(dataset) = inputs.dataset else {
+    let Some(dataset) = inputs.dataset() else {
         return finish(inputs, status, OperationPhase::Failed, "DatasetNotFound", "the dataset was deleted");
     };
     let DataProcess { metadata, spec, .. } = inputs.operation;
@@ -209,12 +201,12 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         timeout_seconds: spec.timeout_seconds,
         cancel: false,
         has_started: false,
-        versions: BTreeMap::new(),
+        versions: volumes::pinned_claims(if mounts.is_empty() { &status.volumes } else { &[] }),
         directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
         others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
     };
     "Starting".clone_into(&mut status.operation.reason);
-    Plan { status, mounts: mounts.to_vec(), assignment: Some((cluster, work)) }
+    Plan { status, mounts: mounts.to_vec(), assignment: Some((cluster, work)), ..Plan::default() }
 }
 
 fn shown((claim, mount): (ClaimedDataset, &DatasetMountSpec)) -> ProcessMount {
@@ -229,7 +221,7 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         let message = format!("cluster {cluster}, which was to run it, was removed");
         return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
-    let wanted = mounts(inputs.operation, &cluster);
+    let wanted = mounts(inputs.operation, &status, &cluster);
     let current = |spec: &DatasetMountSpec| {
         let mount = inputs.mounts.iter().find(|mount| mount.spec.directory == spec.directory);
         mount.and_then(|mount| mount.status.clone()).unwrap_or_default()
@@ -261,14 +253,10 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
     }
     let report = inputs.report.cloned().unwrap_or_default();
     status.result.clone_from(&report.result);
-    let ended = |phase, reason: &str, message: &str| finish(inputs, status.clone(), phase, reason, message);
+    let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs.operation, &status, cluster) };
     match report.phase {
-        ProcessPhase::Done => return ended(OperationPhase::Complete, "Processed", &report.message),
-        ProcessPhase::Stopped => return ended(OperationPhase::Cancelled, "Cancelled", &report.message),
-        ProcessPhase::Failed => {
-            let reason = report.problem.as_ref().map_or("Failed", |problem| problem.reason.as_str());
-            let message = report.problem.as_ref().map_or(&report.message, |problem| &problem.message);
-            return ended(OperationPhase::Failed, reason, message);
+        ProcessPhase::Done | ProcessPhase::Stopped | ProcessPhase::Failed => {
+            return exited(inputs, status, &report, mounts, stop);
         }
         ProcessPhase::Running => {
             status.operation.record_progress("Running", &Progress::default(), report.problem.as_ref());
@@ -285,10 +273,44 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
     if stop {
         "Cancelling".clone_into(&mut status.operation.reason);
     }
-    let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs.operation, cluster) };
     let has_started = work.has_started || (work.directory.is_empty() && report.phase == ProcessPhase::Running);
     let work = ProcessWork { cancel: work.cancel || stop, has_started, ..work.clone() };
-    Plan { status, mounts, assignment: Some((cluster.to_owned(), work)) }
+    Plan { status, mounts, assignment: Some((cluster.to_owned(), work)), ..Plan::default() }
+}
+
+/// Finishes a process once its results can be read. Its mounts stay until then, since they report what it did.
+fn exited(
+    inputs: &Inputs<'_>,
+    mut status: DataProcessStatus,
+    report: &ProcessReport,
+    mounts: Vec<DatasetMountSpec>,
+    stop: bool,
+) -> Plan {
+    let Results { datasets, waits_for, failure, warnings } = results::collect(inputs, &mut status, !mounts.is_empty());
+    let (phase, reason, message) = match (report.phase, waits_for, failure) {
+        (ProcessPhase::Stopped, ..) => (OperationPhase::Cancelled, "Cancelled", report.message.clone()),
+        (_, Some(_), _) if stop => {
+            (OperationPhase::Cancelled, "Cancelled", format!("{}; its results were not awaited", report.message))
+        }
+        (_, Some(message), _) => {
+            (status.operation.reason, status.operation.message) = ("ListingResults".to_owned(), message);
+            let started = |work: &ProcessWork| ProcessWork { has_started: work.directory.is_empty(), ..work.clone() };
+            let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), started(work)));
+            return Plan { status, mounts, assignment, datasets };
+        }
+        (ProcessPhase::Done, None, None) => (OperationPhase::Complete, "Processed", report.message.clone()),
+        (ProcessPhase::Done, None, Some((reason, message))) => (OperationPhase::Failed, reason, message),
+        (_, None, failure) => {
+            let (reason, message) =
+                report.problem.as_ref().map_or(("Failed", &report.message), |it| (&it.reason, &it.message));
+            (
+                OperationPhase::Failed,
+                reason,
+                failure.map_or_else(|| message.clone(), |(_, why)| format!("{message}; {why}")),
+            )
+        }
+    };
+    Plan { datasets, ..finish(inputs, status, phase, reason, &(message + &warnings)) }
 }
 
 #[cfg(test)]

@@ -265,6 +265,8 @@ pub struct PassResult {
     pub stopped_by: Option<Limit>,
     /// The root that a scan of the same files finds. Its blocks are not stored.
     pub listed_as: Option<String>,
+    /// A file of a mirror got other contents of the same size and time.
+    pub has_rewrites: bool,
     /// The first few paths of other people's files at the target.
     pub foreign: Vec<String>,
     /// Absent if the pass had no versions to keep, or has changed nothing.

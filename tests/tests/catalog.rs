@@ -91,25 +91,17 @@ fn fleet() -> Up {
     up
 }
 
-/// Writes a field of a version through the status.
-fn set_in_history(api: &Api, dataset: &str, field: &str, value: &Value) {
-    let patch = json!([{ "op": "add", "path": format!("/status/versions/{field}"), "value": value }]).to_string();
-    api.kubectl(&["patch", "dataset", dataset, "--subresource=status", "--type=json", "-p", &patch]).unwrap();
-}
-
 #[test]
 fn the_manual_answers_the_usual_questions() {
     let up = fleet();
     let api = &up.api;
-    set_in_history(api, "images", "0/tags", &json!(["baseline"]));
+    run(api, "dataset tag images baseline", &[]);
     fs::write(up.folder().join("images/train/big_dog.jpg"), vec![1; 2_000_000]).unwrap();
     run(api, "sync images --to disk --wait", &[]);
     run(api, "repository create vault --cluster a --password secret --uri", &[&file_uri(&up.folder().join("vault"))]);
     run(api, "backup images --repository vault --name safe --wait", &[]);
-    fs::write(up.folder().join("model/weights"), run(api, "dataset cat images train/cat.jpg", &[])).unwrap();
-    run(api, "dataset rescan model --wait", &[]);
-    let job = json!({ "name": "train", "creator": "admin", "inputs": [{ "dataset": "images", "version": 2 }] });
-    set_in_history(api, "model", "1/madeBy", &json!([job]));
+    let job = "process images --name train --mount-path /mnt --volume model=/media --wait --";
+    run(api, job, &["cp", "/mnt/train/cat.jpg", "/media/weights"]);
     run(api, "dataset cat model weights", &[]);
 
     let (page, stranger) = (page(), user(&up, "bob"));
@@ -120,7 +112,10 @@ fn the_manual_answers_the_usual_questions() {
         answers(&stranger, sql, "");
     }
     answers(api, "select kind from copies where dataset = 'images' and current order by 1", "mirror snapshot source");
-    answers(api, "select version from operations where name = 'safe'", "2");
+    let sql = "select name, version, outputs ->> 0 from operations where name in ('safe', 'train') order by 1";
+    answers(api, sql, "safe,2, train,2,model@2");
+    run(api, "process logs --name count --mount-path /mnt --wait -- true", &[]);
+    answers(api, "select job, input_dataset from lineage where output_dataset is null", "count,logs");
 }
 
 /// The datasets, then the files, that a search finds.

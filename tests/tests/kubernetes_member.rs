@@ -230,7 +230,29 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
     api.fluvial(&["placement", "create", "old", "--dataset", "models@2", "--wait", "--timeout", "60s"]).unwrap();
     publish("the third\n");
     api.fluvial(&["placement", "create", "newer", "--dataset", "models@3", "--wait", "--timeout", "60s"]).unwrap();
+    // The job sees through a claim of its own when the dataset has moved on, and reads again.
+    let live = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: live}, spec: {mounts: [{mountPoint: 'dataset://default/models'}]}}";
+    member.cluster.apply(live).unwrap();
+    let claims = [("live", "live"), ("old", "models@2")];
+    let script = json!({
+        "image": BUSYBOX,
+        "source": "cat /data/note; until grep -qs fourth /live/note; do sleep 0.2; done; cat /data/note /old/note",
+        "volumes": claims.map(|(name, claim)| json!({ "name": name, "persistentVolumeClaim": { "claimName": claim } })),
+        "volumeMounts": claims.map(|(name, _)| json!({ "name": name, "mountPath": format!("/{name}") })),
+    });
+    let job = json!({
+        "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataProcess", "metadata": { "name": "job" },
+        "spec": { "dataset": { "name": "models", "mountPath": "/data" }, "processor": { "script": script } },
+    });
+    api.create(&job.to_string()).unwrap();
+    wait_for(2 * DEADLINE, "the job to read", || match api.fluvial(&["op", "logs", "job"]) {
+        Ok(log) if log.contains("third") => Ok(()),
+        log => Err((log, api.get("dataprocess", "job"))),
+    });
     publish("and a fourth\n");
+    api.fluvial(&["op", "wait", "job", "--timeout", "60s"]).unwrap();
+    assert_eq!(api.fluvial(&["op", "logs", "job"]).unwrap(), "the third\nthe third\nsecond\n");
+    api.fluvial(&["op", "delete", "job"]).unwrap();
     member
         .cluster
         .create(&with_claim("old", "models.2", "while cat /data/note; do sleep 0.5; done").to_string())

@@ -33,6 +33,7 @@ mod kubernetes_engines;
 mod kubernetes_flow;
 mod kubernetes_install;
 mod kubernetes_member;
+mod lineage;
 mod links;
 mod loads;
 mod main_job;

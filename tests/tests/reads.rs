@@ -244,3 +244,41 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
         if elapsed.as_secs() >= 2 { Ok(()) } else { Err(elapsed) }
     });
 }
+
+#[test]
+fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    let run = |line: &str| api.fluvial(&line.split(' ').collect::<Vec<_>>());
+    write(&source, "blobs/a", b"first");
+    write(&source, "old", b"moves");
+    std::os::unix::fs::symlink("blobs/a", source.join("link")).unwrap();
+    api.path_dataset("set", &source);
+    api.path_storage("mirror", "a", &up.folder().join("mirror"));
+    let scanned = api.get("dataset", "set").unwrap()["status"]["root"].as_str().unwrap()[..8].to_owned();
+    let s3 = Settings::of(api, &["set"]);
+    let etag = |key| request("HEAD", &s3.url("HEAD", key), &[]).unwrap().headers()["etag"].clone();
+    let before = etag("set/blobs/a");
+    run("sync set --to mirror --wait").unwrap();
+    run("dataset tag set v1").unwrap();
+    assert_eq!(etag("set@1/blobs/a"), before);
+
+    let modified = fs::metadata(source.join("blobs/a")).unwrap().modified().unwrap();
+    write(&source, "blobs/a", b"other");
+    File::open(source.join("blobs/a")).unwrap().set_modified(modified).unwrap();
+    fs::rename(source.join("old"), source.join("new")).unwrap();
+    run("sync set --to mirror --wait").unwrap();
+    assert_ne!(etag("set@2/blobs/a"), before, "other bytes of the same size and time");
+    for versions in ["set v1", "set 1 2", "set@v1 set@2", &format!("set {scanned}")] {
+        assert_eq!(run(&format!("dataset diff {versions}")).unwrap(), "~ blobs/a (digest)\nR old -> new\n");
+    }
+    assert_eq!(s3.list("set@v1/", "", 2), ["set@v1/blobs/a", "set@v1/link", "set@v1/old"]);
+    assert_eq!(s3.get("set@v1/link").unwrap(), b"first");
+    assert_eq!(cat(api, &format!("set@{scanned}"), "link"), b"first");
+
+    write(&source, "new", b"changed");
+    run("sync set --to mirror --wait").unwrap();
+    assert_eq!(["null", "v1", "2", "9"].map(|version| s3.head_version("set/link", version)), [200, 200, 410, 404]);
+    assert!(run("dataset cat set@2:new").unwrap_err().contains("no copy of version 2"));
+    assert!(run("dataset ls set@v2").unwrap_err().contains("no version \"v2\""));
+}

@@ -141,6 +141,7 @@ fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
     dataset(api, "private", "");
     let [ann, eve] = ["ann", "eve"].map(|name| user(api, name));
     run(api, "dataset share shared --with ann");
+    run(&ann, "dataset diff shared 1");
     for options in ["", "-A", "-l tier=hot", "-o name", "-o json"] {
         let listed = run(&ann, &format!("dataset list {options}"));
         assert!(listed.contains("shared") && !listed.contains("private"), "{listed}");

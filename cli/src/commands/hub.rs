@@ -17,6 +17,7 @@ use fluvial_hub::run::{self, HubConfig, InitOptions, JoinOptions, LogLimits, Run
 use secrecy::SecretString;
 
 use super::hub_store::{StoreArgs, password};
+use crate::catalog_options::CatalogOptions;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -64,9 +65,8 @@ pub(crate) enum Command {
         /// How long after its expiry the certificate of an agent or a node is still renewed; 0 for never.
         #[arg(long, default_value = "30d", value_parser = grace_period)]
         certificate_grace_period: Duration,
-        /// Serve the catalog to PostgreSQL clients at this address, over TLS and with tokens as passwords.
-        #[arg(long, value_name = "IP:PORT")]
-        postgres_listen: Option<SocketAddr>,
+        #[command(flatten)]
+        catalog: CatalogOptions,
         /// Overrides the saved address or user for the same etcd.
         #[command(flatten)]
         store: StoreArgs,
@@ -124,8 +124,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             );
             Ok(())
         }
-        Command::Run { data_dir, certificate_lifetime, certificate_grace_period, postgres_listen, log, store } => {
-            serve(data_dir, certificate_lifetime, certificate_grace_period, postgres_listen, log, store).await
+        Command::Run { data_dir, certificate_lifetime, certificate_grace_period, catalog, log, store } => {
+            serve(data_dir, certificate_lifetime, certificate_grace_period, catalog, log, store).await
         }
         Command::Client(command) => hubs::run(kubeconfig, command).await,
         Command::Snapshot(command) => snapshot::run(kubeconfig, command).await,
@@ -147,16 +147,18 @@ async fn serve(
     data_dir: PathBuf,
     certificate_lifetime: Duration,
     certificate_grace_period: Duration,
-    postgres_listen: Option<SocketAddr>,
+    catalog: CatalogOptions,
     log: Log,
     store: StoreArgs,
 ) -> Result<()> {
     let log = LogLimits { snapshot_after: log.snapshot_after, keep: log.keep_log, ..LogLimits::default() };
     let etcd = store.etcd()?;
+    let lineage_server = catalog.lineage_server()?;
     let config = || HubConfig {
         certificate_lifetime,
         certificate_grace_period,
-        postgres_listen,
+        postgres_listen: catalog.postgres_listen,
+        lineage_server: lineage_server.clone(),
         log,
         etcd: etcd.clone(),
         etcd_password: password(),

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::Instant;
 
+use crate::catalog_options::CatalogOptions;
 use crate::local::{Federation, FederationConfig};
 
 const PID_FILE: &str = "up.pid";
@@ -48,9 +49,8 @@ pub(crate) struct Arguments {
     /// Address of the first hub. Default for a new fleet: 127.0.0.1:7461.
     #[arg(long)]
     listen: Option<SocketAddr>,
-    /// Serve the catalog to PostgreSQL clients at this address, over TLS and with tokens as passwords.
-    #[arg(long, value_name = "IP:PORT")]
-    postgres_listen: Option<SocketAddr>,
+    #[command(flatten)]
+    catalog: CatalogOptions,
     /// Return when the fleet is ready and keep it running until `fluvial down`. It logs to up.log in the data directory.
     #[arg(short, long)]
     detach: bool,
@@ -78,8 +78,7 @@ fn in_home(path: &str) -> Result<PathBuf> {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let Arguments { data_dir, hubs, mut members, listen, postgres_listen, detach, background, engines, metrics } =
-        arguments;
+    let Arguments { data_dir, hubs, mut members, listen, catalog, detach, background, engines, metrics } = arguments;
     let engines = engines.config()?;
     let is_default = data_dir.is_none();
     let data_dir = data_dir.map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
@@ -98,7 +97,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         members,
         engines,
         listen,
-        postgres_listen,
+        catalog,
         metrics: metrics.config(),
     };
     let federation = tokio::select! {

@@ -16,6 +16,7 @@ pub mod garbage;
 pub mod liveness;
 pub mod objects;
 pub mod oidc;
+pub mod openlineage;
 pub mod path;
 pub mod quota;
 pub mod registrations;

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::liveness::Liveness;
 use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::openlineage::LineageServer;
 use fluvial_raft::{Consistency, StoreError};
 
 /// The planner's dependencies.
@@ -14,6 +15,7 @@ pub struct PlannerContext {
     pub objects: Objects,
     pub clock: SharedClock,
     pub liveness: Arc<Liveness>,
+    pub lineage_server: Option<LineageServer>,
     /// Set when a write may have been lost. The next tick queues every object.
     pub needs_resync: Arc<AtomicBool>,
 }

@@ -17,6 +17,7 @@ mod expiry;
 mod failures;
 mod gather;
 mod informer;
+mod openlineage;
 mod operations;
 mod parts;
 mod placement;
@@ -70,6 +71,7 @@ pub fn run(context: PlannerContext, cancel: CancellationToken) -> BoxFuture<'sta
                     () = cancel.cancelled() => return,
                     outcome = lead(&context) => outcome,
                     never = housekeeping(&context) => match never {},
+                    never = openlineage::deliver(&context) => match never {},
                     () = leadership_lost(leadership.clone(), term) => {
                         info!(term, "planner stopping: this hub lost leadership");
                         continue;

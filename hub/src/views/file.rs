@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use fluvial_hub_core::access::Caller;
 use fluvial_model::kinds::Dataset;
-use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root};
+use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root, links};
 use fluvial_model::reads::http::{Answer, etag};
 use fluvial_model::reads::{self, Candidate, Client, DatasetVersion};
 use fluvial_model::report::Problem;
@@ -90,6 +90,8 @@ pub(super) async fn read(
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let root = version(&state.objects, &dataset, query.root.as_deref()).await?;
     let path = path(Some(&query.path))?;
+    let (get, link) = (state.blocks.getter(), path.clone());
+    let path = tree::reading(&state, move || links::resolve(root, &link, &get)).await?.unwrap_or(path);
     let Item::File(file) = tree::look_up(&state, root, &path).await? else {
         return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));
     };

@@ -223,6 +223,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             files: copied.files.clone(),
             stopped_by: copied.stopped_by,
             listed_as: copied.listed_root.map(|root| root.to_string()),
+            has_rewrites: copied.has_rewrites,
             foreign: copied.foreign.clone(),
             inventory: copied.inventory.as_ref().map(inventory),
         })),

@@ -104,6 +104,19 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
     news
 }
 
+/// [`record_change`] without the pause between scans. Returns the `listed_changes` that will cover it.
+pub(crate) fn request_soon(status: &mut DatasetStatus) -> u64 {
+    record_change(status);
+    status.scans_requested += u64::from(status.listing_changes.is_none());
+    status.source_changes
+}
+
+/// Why the sources cannot be scanned at present.
+pub(crate) fn problem(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
+    let failure = || scanned_condition(status).filter(|_| !status.is_scanned()).map(|it| it.message.clone());
+    scanner(status, clusters).err().or_else(failure)
+}
+
 /// Has the sources scanned for an operation that might otherwise take an old copy for the current version. Returns why it
 /// waits. If the sources cannot be scanned, the copies are the newest data that there is, and the operation's remark says so.
 pub fn scan_first(

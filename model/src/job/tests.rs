@@ -1,9 +1,12 @@
 //! Tests of the DataProcess state machine with a simulated agent.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
 use serde_json::json;
 
 use super::*;
-use crate::kinds::{ClusterSpec, ClusterStatus, DatasetMountStatus, DatasetSpec, DatasetStatus};
+use crate::kinds::{Cluster, ClusterSpec, ClusterStatus, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus};
 
 fn cluster(name: &str, platform: &str) -> (String, Cluster) {
     let mut cluster = Cluster::new("", name, ClusterSpec::default());
@@ -16,10 +19,12 @@ fn cluster(name: &str, platform: &str) -> (String, Cluster) {
 struct Fixture {
     operation: DataProcess,
     clusters: BTreeMap<String, Cluster>,
-    caches: BTreeSet<String>,
+    caches: BTreeSet<(String, String)>,
     mount: Option<DatasetMount>,
     assigned: Option<(String, ProcessWork)>,
     report: Option<ProcessReport>,
+    /// The dataset's current version.
+    version: u64,
 }
 
 impl Fixture {
@@ -30,13 +35,14 @@ impl Fixture {
         let mut operation = DataProcess::new("n", "train", serde_json::from_value(spec).unwrap());
         operation.metadata.uid = "u".to_owned();
         let clusters = [cluster("machine", "host"), cluster("pods", "kubernetes")].into();
-        Self { operation, clusters, caches: BTreeSet::new(), mount: None, assigned: None, report: None }
+        Self { operation, clusters, caches: BTreeSet::new(), mount: None, assigned: None, report: None, version: 1 }
     }
 
     /// Phase, reason and message after the next step.
     fn step(&mut self) -> (OperationPhase, String, String) {
         let mut dataset = Dataset::new("n", "d", DatasetSpec::default());
-        dataset.status = Some(DatasetStatus { root: Some("r".to_owned()), ..DatasetStatus::default() });
+        dataset.status =
+            Some(DatasetStatus { root: Some("r".to_owned()), version: self.version, ..DatasetStatus::default() });
         let ranked = ["pods", "machine"].map(|name| Candidate {
             cluster: name.to_owned(),
             fits: true,
@@ -45,7 +51,8 @@ impl Fixture {
         });
         let next = step(&Inputs {
             operation: &self.operation,
-            dataset: Some(&dataset),
+            datasets: &[("d".to_owned(), dataset)].into(),
+            written: &BTreeSet::new(),
             clusters: &self.clusters,
             ranked: &ranked,
             caches: &self.caches,
@@ -113,7 +120,7 @@ fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
         phase == OperationPhase::Pending && message.contains("pods: its pods do not have the dataset"),
         "{message}"
     );
-    played.caches.insert("pods".to_owned());
+    played.caches.insert(("d".to_owned(), "pods".to_owned()));
     assert_eq!(played.step().0, OperationPhase::Executing);
     let (cluster, work) = played.assigned.clone().unwrap();
     assert_eq!((cluster.as_str(), work.directory.as_str()), ("pods", ""));
@@ -172,4 +179,21 @@ fn process_fails_if_a_dataset_to_mount_stays_missing() {
     process.operation.status.as_mut().unwrap().operation.started_time = Some(Timestamp::UNIX_EPOCH - DATASET_WAIT * 2);
     let (phase, _, message) = process.step();
     assert!(phase == OperationPhase::Failed && message.contains("misspelt"), "{message}");
+}
+
+#[test]
+fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
+    for (features, pin, reason) in
+        [(crate::features::supported(), "1", "Processed"), (Vec::new(), "", "DatasetChanged")]
+    {
+        let mut process = Fixture::new(json!({}));
+        process.clusters.get_mut("machine").unwrap().status.as_mut().unwrap().features = features;
+        process.step();
+        process.mounted(DatasetMountPhase::Mounted);
+        process.version = 2;
+        process.step();
+        assert_eq!(process.mount.as_ref().unwrap().spec.version, pin);
+        process.set_report(ProcessPhase::Done, "");
+        assert_eq!(process.step().1, reason);
+    }
 }

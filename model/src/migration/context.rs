@@ -178,7 +178,13 @@ impl<'a> State<'a> {
             || (was_listed_since && !is_same)
     }
 
-    fn found<'r>(&self, report: &'r MigrateReport, manifest: &'r Version) -> Found<'r> {
+    /// Prepares the history for the manifest of a pass.
+    fn found<'r>(&mut self, report: &'r MigrateReport, manifest: &'r Version) -> Found<'r> {
+        if report.result.as_ref().is_some_and(|result| result.has_rewrites)
+            && self.known.version_of(&manifest.root).is_none()
+        {
+            versions::record_rewrite(&mut self.known);
+        }
         let cause = if self.inputs.operation.spec.mode.makes_new_copy() { Cause::Migration } else { Cause::Sync };
         let listed_as = report.result.as_ref().and_then(|result| result.listed_as.as_deref());
         Found { manifest, listed_as, cause, time: self.inputs.now }

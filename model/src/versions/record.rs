@@ -64,8 +64,8 @@ fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version>
     }
     let similar = match found.listed_as {
         Some(listing) => listed_as(status, listing),
-        // An older agent has copied the sources just after their scan, and only the totals can be compared.
-        None if found.cause == Cause::Migration => {
+        // An older agent does not say, so only the totals can be compared.
+        None if matches!(found.cause, Cause::Migration | Cause::Restore) => {
             status.current_version().filter(|it| (it.files, it.bytes) == (totals.files, totals.bytes))
         }
         None => None,

@@ -1,10 +1,10 @@
 //! ③⑧ DataProcess: the dataset is mounted in the best-ranked cluster, whose agent runs a job or a script over it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
-use fluvial_model::dataset_controller::{cache_status, writes};
+use fluvial_model::dataset_controller::cache_status;
 use fluvial_model::desired::Work;
 use fluvial_model::job::{self, Inputs};
 use fluvial_model::kinds::cachelocation::CacheLocationSpec;
@@ -13,14 +13,15 @@ use fluvial_model::kinds::{
 };
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::ranking;
+use fluvial_model::report::{ProcessPhase, Report};
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 
 use super::dependencies;
-use super::handler::{Handler, Plan, dataset_of};
-use crate::apply::Change;
+use super::handler::{Handler, Plan};
 use crate::context::PlannerContext;
 use crate::informer::{DatasetName, Dependent, InformerCache, assignments};
+use crate::openlineage;
 
 impl Handler for DataProcess {
     fn dependent(&self) -> Option<Dependent> {
@@ -32,10 +33,17 @@ impl Handler for DataProcess {
 
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let assigned = assignments!(informer, &self.metadata.uid, Process).next();
-        // Once an agent has the work, nothing depends on the dataset any more.
-        let dataset =
-            if assigned.is_none() && !self.phase().is_final() { dataset_of(context, self).await? } else { None };
-        let dataset = dataset.as_ref().map(|stored| &stored.object);
+        let report = assigned.as_ref().and_then(|assigned| assigned.report);
+        // While an agent runs it, nothing depends on the datasets.
+        let is_running = assigned.is_some()
+            && report.is_none_or(|it| matches!(it.phase, ProcessPhase::Waiting | ProcessPhase::Running));
+        let stored =
+            if is_running || self.phase().is_final() { BTreeMap::new() } else { datasets(context, self).await? };
+        let datasets: BTreeMap<_, _> = stored.iter().map(|(name, it)| (name.clone(), it.object.clone())).collect();
+        let dataset = datasets.get(&self.spec.dataset.name).filter(|_| assigned.is_none());
+        let cached = datasets.iter().flat_map(|(name, dataset)| {
+            informer.dataset_work.caches(&dataset.metadata).map(|cache| (name.clone(), cache.cluster.to_owned()))
+        });
         let caches = dataset.map(|dataset| caches(context, informer, dataset)).unwrap_or_default();
         let ranked = dataset.map(|dataset| {
             let choice = ClusterChoice::default();
@@ -47,13 +55,18 @@ impl Handler for DataProcess {
         let mounts: Vec<_> = from.take_while(|((_, name), _)| name.starts_with(&prefix)).map(|(_, at)| at).collect();
         let next = job::step(&Inputs {
             operation: self,
-            dataset,
+            datasets: &datasets,
             clusters: &informer.clusters,
             ranked: &ranked.unwrap_or_default(),
-            caches: &caches.iter().map(|cache| cache.spec.cluster.clone()).collect(),
+            caches: &cached.collect(),
+            written: &mounts
+                .iter()
+                .filter(|at| !is_running && has_written(informer, &at.value))
+                .map(|at| at.value.spec.dataset.clone())
+                .collect(),
             mounts: &mounts.iter().map(|at| &at.value).collect::<Vec<_>>(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
-            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            report,
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataProcess, self).as_ref(),
             now: context.clock.now(),
         });
@@ -67,30 +80,36 @@ impl Handler for DataProcess {
         for at in mounts.iter().filter(|at| !next.mounts.contains(&at.value.spec)) {
             plan.change.delete(at.value.key(), at.revision);
         }
-        if assigned.is_some() && plan.operation.phase().is_final() && !self.phase().is_final() {
-            record_writes(context, self, &mut plan.change).await?;
+        for dataset in &next.datasets {
+            if let Some(before) = stored.get(&dataset.metadata.name).filter(|before| before.object != *dataset) {
+                plan.change.put(context, dataset, Some(before.revision))?;
+            }
         }
+        openlineage::enqueue(context, &mut plan.change, self, &plan.operation);
         Ok(plan)
     }
 }
 
-/// Requests a scan of the datasets that a finished process could write to.
-async fn record_writes(
+/// Reads the datasets that a process names.
+async fn datasets(
     context: &PlannerContext,
     process: &DataProcess,
-    change: &mut Change,
-) -> Result<(), ObjectError> {
-    let claimed = process.spec.claims().into_iter().filter(|claim| !claim.read_only).map(|claim| claim.dataset);
+) -> Result<BTreeMap<String, Stored<Dataset>>, ObjectError> {
+    let claimed = process.spec.claims().into_iter().map(|claim| claim.dataset);
     let names: BTreeSet<String> = claimed.chain([process.spec.dataset.name.clone()]).collect();
+    let mut found = BTreeMap::new();
     for name in names {
         let stored = context.objects.get::<Dataset>(&process.metadata.namespace, &name, Consistency::Stale).await?;
-        if let Some(Stored { object: mut dataset, revision }) = stored
-            && writes::record_process_end(&mut dataset)
-        {
-            change.put(context, &dataset, Some(revision))?;
-        }
+        found.extend(stored.map(|stored| (name, stored)));
     }
-    Ok(())
+    Ok(found)
+}
+
+fn has_written(informer: &InformerCache, mount: &DatasetMount) -> bool {
+    let dataset = DatasetName::new(&mount.metadata.namespace, &mount.spec.dataset);
+    let own = informer.dataset_work.of(dataset.as_str()).filter(|(_, id, _)| id.ends_with(&mount.metadata.uid));
+    own.filter_map(|(.., work)| work.report.as_deref())
+        .any(|stored| matches!(&stored.report, Report::Mount(it) if !it.written.is_empty()))
 }
 
 /// Where the dataset is cached, and how much of it.

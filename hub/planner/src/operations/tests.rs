@@ -104,6 +104,7 @@ async fn context_in(directory: &Path) -> PlannerContext {
         objects,
         clock: Arc::new(SystemClock),
         liveness: Default::default(),
+        lineage_server: None,
         needs_resync: Default::default(),
     }
 }

@@ -30,7 +30,8 @@ fn node(name: &str) -> Identity {
 
 fn start_planner(hub: &TestHub) -> DropGuard {
     let (objects, clock, cancel) = (hub.hub.objects().clone(), Arc::new(SystemClock), CancellationToken::new());
-    let context = PlannerContext { objects, clock, liveness: Arc::default(), needs_resync: Arc::default() };
+    let context =
+        PlannerContext { objects, clock, liveness: Arc::default(), lineage_server: None, needs_resync: Arc::default() };
     tokio::spawn(planner::run(context, cancel.clone()));
     cancel.drop_guard()
 }

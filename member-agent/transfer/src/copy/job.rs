@@ -214,6 +214,9 @@ pub struct CopyReport {
     /// The root that a scan of the same files finds.
     #[serde(default)]
     pub listed_root: Option<Root>,
+    /// A file of a mirror got other contents of the same size and time.
+    #[serde(default)]
+    pub has_rewrites: bool,
     /// What was done; if nothing was, what is to be done.
     #[serde(default)]
     pub changes: Changes,

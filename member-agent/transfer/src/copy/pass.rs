@@ -1,11 +1,12 @@
 //! One pass: list both ends, plan, check the limits, write, remove, verify and commit.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use fluvial_base::file_report::Reason;
-use fluvial_base::manifest::{Built, RelativePath, Root, TreeBuilder};
+use fluvial_base::manifest::{Aspect, Built, Change, RelativePath, Root, TreeBuilder, diff};
 use fluvial_base::transfer::{Changes, Limit};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -281,6 +282,7 @@ fn report(
         bytes_reused: meter.reused.load(Ordering::Relaxed),
         parts_reused: meter.parts_reused.load(Ordering::Relaxed),
         server: Some(shared.job.server()),
+        has_rewrites: manifest.is_some() && has_rewrites(shared, root),
         listed_root: manifest.map(|(_, listed)| listed),
         changes,
         stopped_by,
@@ -288,6 +290,17 @@ fn report(
         foreign: foreign.into_iter().map(|file| file.path).collect(),
         inventory: None,
     })
+}
+
+fn has_rewrites(shared: &Shared, root: Root) -> bool {
+    let Mode::Mirror { previous: Some(previous), .. } = shared.job.mode else { return false };
+    let compared = diff(previous, root, &shared.blocks.getter(), &mut |difference| match difference.change {
+        Change::Changed { what, .. } if matches!(what[..], [Aspect::Digest] | [Aspect::Digest, Aspect::Mode]) => {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    });
+    compared != Ok(ControlFlow::Continue(()))
 }
 
 /// Records a mirror's new version, or makes a whole new copy visible.

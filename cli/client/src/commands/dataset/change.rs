@@ -188,10 +188,15 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
             client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
         }
     }
-    if old.status.as_ref().is_some_and(|status| !status.homes.is_empty()) {
+    if let Some(status) = old.status.as_ref().filter(|it| !it.homes.is_empty() || !it.versions.is_empty()) {
         let copies = format!("{}/copies", path(namespace, name)?);
         let transfer = client::with_query(&copies, [("to", new.metadata.name.as_str())]);
-        client::write(client, Method::POST, &transfer, None).await.context("transferring its copies")?;
+        match client::write(client, Method::POST, &transfer, None).await {
+            Err(failure) if failure.code() == Some(403) && status.homes.is_empty() => {
+                eprintln!("warning: its history is not carried over: {failure}")
+            }
+            outcome => _ = outcome.context("transferring its copies and history")?,
+        }
     }
     delete::remove(client, &path(namespace, name)?).await.map(drop)
 }

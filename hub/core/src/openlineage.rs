@@ -1,0 +1,55 @@
+//! The HTTP client of an OpenLineage server.
+
+use std::time::Duration;
+
+use fluvial_base::causes::chain;
+use reqwest::{StatusCode, Url, header};
+use secrecy::{ExposeSecret as _, SecretString};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where events are sent. The URL may hold credentials, so it is never shown.
+#[derive(Clone)]
+pub struct LineageServer {
+    url: Url,
+    api_key: Option<SecretString>,
+    client: reqwest::Client,
+}
+
+/// Why an event was not delivered.
+#[derive(Debug)]
+pub enum SendError {
+    /// The server will never accept this event.
+    Rejected(StatusCode),
+    Failed(String),
+}
+
+impl LineageServer {
+    /// A URL without a path gets the standard one.
+    ///
+    /// # Errors
+    /// If it is not an HTTP or HTTPS URL.
+    pub fn new(url: &str, api_key: Option<SecretString>) -> Result<Self, String> {
+        let parsed = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let mut url = parsed.ok_or("must be a URL that begins with http:// or https://")?;
+        if url.path() == "/" {
+            url.set_path("/api/v1/lineage");
+        }
+        let client = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).timeout(TIMEOUT);
+        Ok(Self { url, api_key, client: client.build().map_err(|error| chain(&error))? })
+    }
+
+    /// Posts one event.
+    pub async fn send(&self, event: Vec<u8>) -> Result<(), SendError> {
+        let mut request = self.client.post(self.url.clone()).header(header::CONTENT_TYPE, "application/json");
+        if let Some(key) = &self.api_key {
+            request = request.bearer_auth(key.expose_secret());
+        }
+        match request.body(event).send().await.map_err(|error| SendError::Failed(chain(&error.without_url())))?.status()
+        {
+            status if status.is_success() => Ok(()),
+            status if matches!(status.as_u16(), 400 | 409 | 413 | 422) => Err(SendError::Rejected(status)),
+            status => Err(SendError::Failed(format!("the server answered {status}"))),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! ⑧ An outbox of OpenLineage events. Each is stored with the step of its job and deleted once it is delivered, so it arrives
+//! at least once, whichever hub leads, and a server that is down holds up no job.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use fluvial_hub_core::openlineage::{LineageServer, SendError};
+use fluvial_model::causes::chain;
+use fluvial_model::kinds::DataProcess;
+use fluvial_model::store::Txn;
+use fluvial_model::versions::openlineage::event;
+use fluvial_raft::{Consistency, ListRequest};
+use tracing::warn;
+
+use crate::apply::Change;
+use crate::context::PlannerContext;
+
+const PREFIX: &str = "/system/openlineage/";
+/// Bounds the outbox while the server is down.
+const MAX_AGE_MILLISECONDS: i64 = 24 * 3600 * 1000;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// Keys sort by time.
+fn key(millisecond: i64, id: &str) -> String {
+    format!("{PREFIX}{millisecond:016}-{id}")
+}
+
+/// Adds the event of a job's step, if it has one and a server is set.
+pub(crate) fn enqueue(context: &PlannerContext, change: &mut Change, before: &DataProcess, after: &DataProcess) {
+    let now = context.clock.now();
+    if let Some(event) = context.lineage_server.as_ref().and_then(|_| event(before, after, now)) {
+        change.put_bytes(key(now.as_millisecond(), &after.metadata.uid), None, event.to_string().into_bytes());
+    }
+}
+
+/// Empties the outbox for as long as this hub leads.
+pub(crate) async fn deliver(context: &PlannerContext) -> Infallible {
+    let Some(server) = &context.lineage_server else { return std::future::pending().await };
+    let mut pause = POLL_INTERVAL;
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = match deliver_page(context, server).await {
+            Ok(()) => POLL_INTERVAL,
+            Err(error) => {
+                warn!(%error, "OpenLineage events were not delivered; they are retried for a day");
+                MAX_BACKOFF.min(pause * 2)
+            }
+        };
+    }
+}
+
+async fn deliver_page(context: &PlannerContext, server: &LineageServer) -> Result<(), String> {
+    let (store, oldest) =
+        (&context.objects.store, key(context.clock.now().as_millisecond() - MAX_AGE_MILLISECONDS, ""));
+    let request = ListRequest {
+        prefix: PREFIX.to_owned(),
+        limit: Some(1000),
+        consistency: Consistency::Stale,
+        ..ListRequest::default()
+    };
+    for event in store.list(request).await.map_err(|error| chain(&error))?.items {
+        if event.key < oldest {
+            warn!(key = %event.key, "dropped an OpenLineage event that could not be delivered for a day");
+        } else {
+            match server.send(event.value.to_vec()).await {
+                Ok(()) => {}
+                Err(SendError::Rejected(status)) => {
+                    warn!(key = %event.key, %status, "the OpenLineage server rejected an event")
+                }
+                Err(SendError::Failed(why)) => return Err(why),
+            }
+        }
+        store.txn(Txn::delete(event.key, event.mod_revision)).await.map_err(|error| chain(&error))?;
+    }
+    Ok(())
+}

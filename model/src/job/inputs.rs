@@ -1,0 +1,52 @@
+//! ③ What all steps of a DataProcess decide on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+
+use crate::dependency::DependencyState;
+use crate::desired::ProcessWork;
+use crate::kinds::{Cluster, DataProcess, Dataset, DatasetMount};
+use crate::ranking::Candidate;
+use crate::report::ProcessReport;
+
+/// The platform whose agents run processes by themselves.
+const HOST: &str = "host";
+
+/// The inputs for reconciling a DataProcess.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub operation: &'a DataProcess,
+    /// Those of the datasets that it names which exist.
+    pub datasets: &'a BTreeMap<String, Dataset>,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The candidate clusters, best first.
+    pub ranked: &'a [Candidate],
+    /// Their cache assignments: dataset and cluster.
+    pub caches: &'a BTreeSet<(String, String)>,
+    /// The operation's own mounts.
+    pub mounts: &'a [&'a DatasetMount],
+    /// The datasets to which those have reported writes.
+    pub written: &'a BTreeSet<String>,
+    /// The current assignment: cluster and work.
+    pub assigned: Option<(&'a str, &'a ProcessWork)>,
+    /// The assigned agent's report.
+    pub report: Option<&'a ProcessReport>,
+    /// The state of the dependency, if the process runs after another operation.
+    pub dependency_state: Option<&'a DependencyState>,
+    pub now: Timestamp,
+}
+
+impl<'a> Inputs<'a> {
+    pub(super) fn dataset(&self) -> Option<&'a Dataset> {
+        self.datasets.get(&self.operation.spec.dataset.name)
+    }
+
+    pub(super) fn is_cached(&self, dataset: &str, cluster: &str) -> bool {
+        self.caches.contains(&(dataset.to_owned(), cluster.to_owned()))
+    }
+}
+
+pub(super) fn runs_jobs_on_hosts(cluster: &Cluster) -> bool {
+    cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == HOST)
+}
