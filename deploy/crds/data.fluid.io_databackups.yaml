@@ -37,6 +37,11 @@ spec:
               dataset:
                 type: string
                 description: A dataset of the same namespace.
+              version:
+                type: string
+                description: |-
+                  The number, tag or root of the version to back up. By default it is what the sources have, or the version that the
+                  dataset is rolled back to.
               repository:
                 type: string
                 description: The BackupRepository.
@@ -496,6 +501,10 @@ spec:
                     description: The state observed at that time, for each event rule.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
+              version:
+                type: integer
+                format: int64
+                description: The number of the version that `spec.version` or a rollback has chosen.
               reasons:
                 type: array
                 items:

@@ -46,6 +46,9 @@ spec:
                 description: A dataset by name; the operation's own namespace if none is given.
                 required:
                 - name
+              version:
+                type: string
+                description: The number, tag or root of a version that a Placement or mount holds. Defaults to the current version.
               loadMetadata:
                 type: boolean
                 description: List the sources again before anything is loaded.
@@ -998,6 +1001,10 @@ spec:
                       type: integer
                       format: int64
                   x-kubernetes-preserve-unknown-fields: true
+              version:
+                type: integer
+                format: int64
+                description: The number of the version that `spec.version` named at first.
               awaitedChanges:
                 type: integer
                 format: int64

@@ -189,6 +189,11 @@ spec:
                 - cutover
                 description: What the operation does.
                 type: string
+              version:
+                type: string
+                description: |-
+                  The number, tag or root of the version to copy. By default it is what the sources have, or the version that the
+                  dataset is rolled back to.
               verify:
                 description: How the bytes at the target are compared with those that were read at the source.
                 type: string
@@ -1137,6 +1142,10 @@ spec:
                     description: The state observed at that time, for each event rule.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
+              version:
+                type: integer
+                format: int64
+                description: The number of the version that `spec.version` or a rollback has chosen.
               plan:
                 type: object
                 properties:

@@ -37,6 +37,9 @@ spec:
                     type: string
                   namespace:
                     type: string
+                  version:
+                    type: string
+                    description: The number, tag or root of a version to mount read-only. Defaults to the one that is current at the start.
                   mountPath:
                     type: string
                   subPath:
@@ -4914,6 +4917,79 @@ spec:
               result:
                 type: string
                 description: The output that the process wrote to the file named by `FLUVIAL_RESULT`, for later steps to use.
+              inputs:
+                type: array
+                items:
+                  description: A version of a dataset in the same namespace.
+                  type: object
+                  properties:
+                    dataset:
+                      type: string
+                    uid:
+                      description: 'The dataset''s uid: a later one of the same name has other versions.'
+                      type: string
+                    version:
+                      type: integer
+                      format: int64
+                    root:
+                      type: string
+                  x-kubernetes-preserve-unknown-fields: true
+                description: The versions that it reads.
+              outputs:
+                type: array
+                items:
+                  description: A version of a dataset in the same namespace.
+                  type: object
+                  properties:
+                    dataset:
+                      type: string
+                    uid:
+                      description: 'The dataset''s uid: a later one of the same name has other versions.'
+                      type: string
+                    version:
+                      type: integer
+                      format: int64
+                    root:
+                      type: string
+                  x-kubernetes-preserve-unknown-fields: true
+                description: The versions that hold what it wrote.
+              volumes:
+                type: array
+                items:
+                  description: A dataset that a process has mounted.
+                  type: object
+                  properties:
+                    claim:
+                      description: '`NAME` or `NAME@REF`.'
+                      type: string
+                    start:
+                      description: Its version when the process started.
+                      type: object
+                      properties:
+                        dataset:
+                          type: string
+                        uid:
+                          description: 'The dataset''s uid: a later one of the same name has other versions.'
+                          type: string
+                        version:
+                          type: integer
+                          format: int64
+                        root:
+                          type: string
+                      x-kubernetes-preserve-unknown-fields: true
+                    mode:
+                      description: What a process sees of changes to a dataset.
+                      type: string
+                    awaitedScan:
+                      description: The dataset's `listedChanges` from which on its version has all that the process wrote.
+                      type: integer
+                      format: int64
+                  x-kubernetes-preserve-unknown-fields: true
+                description: How it sees each of its datasets, `spec.dataset` first.
+              exitedTime:
+                type: string
+                format: date-time
+                description: When the hub learnt that it had exited.
               infos:
                 type: object
                 additionalProperties:

@@ -286,11 +286,130 @@ spec:
               root:
                 type: string
                 description: The manifest root of the current version.
-              earlierRoots:
+              version:
+                type: integer
+                format: int64
+                description: The number of the current version.
+              versions:
+                type: array
+                items:
+                  description: One content that a dataset has had.
+                  type: object
+                  properties:
+                    number:
+                      description: Counts from 1, and is never given to another content.
+                      type: integer
+                      format: int64
+                    time:
+                      description: When it was first seen.
+                      type: string
+                      format: date-time
+                    replacedTime:
+                      description: When it last stopped being the current version.
+                      type: string
+                      format: date-time
+                    root:
+                      description: The manifest that is read. The first copy replaces it by one with digests.
+                      type: string
+                    aliases:
+                      description: The roots of its other manifests, which know more or fewer digests.
+                      type: array
+                      items:
+                        type: string
+                    listing:
+                      description: A short hash of its paths, sizes, times and modes.
+                      type: string
+                    digested:
+                      description: Whether `root` has every file's digest.
+                      type: boolean
+                    files:
+                      type: integer
+                      format: int64
+                    directories:
+                      type: integer
+                      format: int64
+                    bytes:
+                      type: integer
+                      format: int64
+                    cause:
+                      description: What first saw a version.
+                      type: string
+                    rewrites:
+                      description: 'Part of its files'' ETags: see `status.rewrites`.'
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
+                    tags:
+                      type: array
+                      items:
+                        type: string
+                    inUse:
+                      description: A mount, Placement or job has pinned it.
+                      type: boolean
+                    madeBy:
+                      description: The jobs that wrote it.
+                      type: array
+                      items:
+                        description: A DataProcess that wrote a version. The record outlives it.
+                        type: object
+                        properties:
+                          name:
+                            type: string
+                          uid:
+                            type: string
+                          creator:
+                            type: string
+                          time:
+                            description: When it ended.
+                            type: string
+                            format: date-time
+                          inputs:
+                            type: array
+                            items:
+                              description: A version of a dataset in the same namespace.
+                              type: object
+                              properties:
+                                dataset:
+                                  type: string
+                                uid:
+                                  description: 'The dataset''s uid: a later one of the same name has other versions.'
+                                  type: string
+                                version:
+                                  type: integer
+                                  format: int64
+                                root:
+                                  type: string
+                              x-kubernetes-preserve-unknown-fields: true
+                        x-kubernetes-preserve-unknown-fields: true
+                  x-kubernetes-preserve-unknown-fields: true
+                description: The history, in the order of the numbers.
+              rollback:
+                type: object
+                properties:
+                  version:
+                    type: integer
+                    format: int64
+                  time:
+                    type: string
+                    format: date-time
+                description: Keeps a version current, whatever the sources have.
+                x-kubernetes-preserve-unknown-fields: true
+              placedVersions:
+                type: object
+                description: The number that each Placement's `version` named at first, by `UID@REF`.
+                additionalProperties:
+                  type: integer
+                  format: int64
+              rewrites:
+                type: integer
+                format: int64
+                maximum: 4294967295
+                description: How often files were found rewritten with the same size and time, which ETags would otherwise not show.
+              earlierUids:
                 type: array
                 items:
                   type: string
-                description: The roots of up to 100 earlier versions, the newest first. They do not keep manifests from being deleted.
+                description: The uids that the dataset had before it was renamed.
               digested:
                 type: boolean
                 description: Whether every file's digest is part of `root`, or only sizes and times as listed.
@@ -528,6 +647,71 @@ spec:
                     mirror:
                       description: Whether it is updated in place, and may share its directory with other files.
                       type: boolean
+                    kept:
+                      description: The roots of the versions that it keeps, which are read from it together with the files that were set aside.
+                      type: array
+                      items:
+                        type: string
+                    keptBytes:
+                      description: The size of those files.
+                      type: integer
+                      format: int64
+                    keeping:
+                      description: The work on the versions that a home keeps.
+                      type: object
+                      properties:
+                        writtenFor:
+                          description: The roots for which files may have been set aside.
+                          type: array
+                          items:
+                            type: string
+                        damaged:
+                          description: The kept roots that lack files, each with the path of one.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        fillsStorage:
+                          description: The mirror is the whole Storage, so nothing can be set aside.
+                          type: boolean
+                        pass:
+                          description: The DataMigrate whose pass is updating the mirror.
+                          type: string
+                        replacedBy:
+                          description: The home, as `STORAGE=URI`, that is to take over its kept versions. It is removed afterwards.
+                          type: string
+                        maintenance:
+                          description: An agent is removing or adding files that are set aside. Passes wait for it.
+                          type: object
+                          properties:
+                            id:
+                              description: Never used again, so that an old report counts for nothing.
+                              type: string
+                            cluster:
+                              type: string
+                            roots:
+                              description: The versions whose files stay.
+                              type: array
+                              items:
+                                type: string
+                            from:
+                              description: The home, as `STORAGE=URI`, from which the versions in `imports` are taken over.
+                              type: string
+                            imports:
+                              type: array
+                              items:
+                                type: string
+                          x-kubernetes-preserve-unknown-fields: true
+                        failure:
+                          description: Why the last maintenance failed.
+                          type: object
+                          properties:
+                            attempt:
+                              description: A hash of its circumstances. It is not repeated while they last.
+                              type: string
+                            message:
+                              type: string
+                          x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
               engines:
                 type: array
