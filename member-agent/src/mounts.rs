@@ -16,8 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use fluvial_engine::Engine;
-use fluvial_model::desired::DatasetKey;
-use fluvial_model::job;
+use fluvial_model::desired::{DatasetKey, JOB_MOUNTS};
 use fluvial_model::manifest::Root;
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device::{self, FS_TYPE, MountLine};
@@ -407,7 +406,7 @@ async fn change_guard(change: fn(&Path, &str) -> io::Result<()>, directory: &Pat
 /// Whether a DatasetMount at this directory is [guarded](DesiredMount::guarded).
 #[must_use]
 pub fn needs_guard(directory: &Path) -> bool {
-    !directory.starts_with(job::MOUNTS)
+    !directory.starts_with(JOB_MOUNTS)
 }
 
 /// The source name in mount tables: the dataset and the mount id.
@@ -421,16 +420,16 @@ pub fn source(dataset: &DatasetKey, mount: &str) -> String {
 /// # Errors
 /// If that root cannot be created or restricted.
 pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
-    if !Path::new(directory).starts_with(job::MOUNTS) {
+    if !Path::new(directory).starts_with(JOB_MOUNTS) {
         return Ok(false);
     }
     let close = || {
-        std::fs::create_dir_all(job::MOUNTS)?;
-        std::fs::set_permissions(job::MOUNTS, std::fs::Permissions::from_mode(0o700))
+        std::fs::create_dir_all(JOB_MOUNTS)?;
+        std::fs::set_permissions(JOB_MOUNTS, std::fs::Permissions::from_mode(0o700))
     };
     let closed = fluvial_seams::spawn_blocking(close).await;
     let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
-    closed.map(|()| true).map_err(|source| Error::Directory { directory: job::MOUNTS.to_owned(), source })
+    closed.map(|()| true).map_err(|source| Error::Directory { directory: JOB_MOUNTS.to_owned(), source })
 }
 
 /// Creates a mount point's parent directories and returns its canonical path.

@@ -353,7 +353,8 @@ mod tests {
             assert!(matches!(transfer(&mut old, &mut unfit), Err(Refusal::UnfitRecipient(_))));
         }
         transfer(&mut old, &mut new).unwrap();
-        assert_eq!(new.status, Some(DatasetStatus { observed_generation: 1, ..status(&["one"]) }));
+        let earlier_uids = vec![old.metadata.uid.clone()];
+        assert_eq!(new.status, Some(DatasetStatus { observed_generation: 1, earlier_uids, ..status(&["one"]) }));
         assert!(old.status.unwrap().homes.is_empty());
     }
 

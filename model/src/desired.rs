@@ -23,6 +23,8 @@ use crate::uri::Uri;
 
 /// The key prefix of all assignments.
 pub const ASSIGNMENTS: &str = "/assignments/";
+/// The host directory for the mounts of processes.
+pub const JOB_MOUNTS: &str = "/run/fluvial/processes";
 
 /// The key prefix of one cluster's assignments.
 #[must_use]

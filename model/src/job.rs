@@ -19,7 +19,7 @@ use self::inputs::runs_jobs_on_hosts;
 use self::results::Results;
 use self::volumes::Unresolved;
 use crate::dependency;
-use crate::desired::{DatasetKey, ProcessMount, ProcessWork};
+use crate::desired::{DatasetKey, JOB_MOUNTS, ProcessMount, ProcessWork};
 use crate::kinds::dataprocess::{ClaimedDataset, VolumeMode};
 use crate::kinds::{
     ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus,
@@ -28,8 +28,6 @@ use crate::kinds::{
 use crate::ranking::Candidate;
 use crate::report::{ProcessPhase, ProcessReport};
 
-/// The host directory for the mounts of processes.
-pub const MOUNTS: &str = "/run/fluvial/processes";
 /// How the message of a mount begins whose dataset does not exist.
 pub const NO_DATASET: &str = "there is no dataset";
 /// How long a process waits for such a dataset to be created.
@@ -161,7 +159,7 @@ fn place(inputs: &Inputs<'_>, status: DataProcessStatus) -> Plan {
 
 /// The mounts that the process needs on a host.
 fn mounts(operation: &DataProcess, status: &DataProcessStatus, cluster: &str) -> Vec<DatasetMountSpec> {
-    let directory = format!("{MOUNTS}/{}", operation.metadata.uid);
+    let directory = format!("{JOB_MOUNTS}/{}", operation.metadata.uid);
     let mount = |dataset: &str, directory: String, read_only| DatasetMountSpec {
         dataset: dataset.to_owned(),
         cluster: cluster.to_owned(),
@@ -205,6 +203,9 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
         others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
     };
+    for volume in &mut status.volumes {
+        volume.write_token = inputs.write_tokens.get(&volume.start.dataset).cloned();
+    }
     "Starting".clone_into(&mut status.operation.reason);
     Plan { status, mounts: mounts.to_vec(), assignment: Some((cluster, work)), ..Plan::default() }
 }

@@ -178,6 +178,8 @@ pub struct JobVolume {
     /// Its version when the process started.
     pub start: VersionId,
     pub mode: VolumeMode,
+    /// What its mounts reported before the process started. A write changes that.
+    pub write_token: Option<String>,
     /// The dataset's `listedChanges` from which on its version has all that the process wrote.
     pub awaited_scan: Option<u64>,
 }

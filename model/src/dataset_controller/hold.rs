@@ -7,13 +7,13 @@ use std::path::Path;
 
 use super::context::{Inputs, Plan, WorkById, report};
 use super::writes::{self, Refusal, WriteAccess};
-use crate::desired::Work;
+use crate::desired::{JOB_MOUNTS, Work};
 use crate::engines::{self, EngineMount};
 use crate::kinds::{
     Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountPhase, Operation as _, OperationPhase, Storage,
 };
 use crate::report::Report;
-use crate::{features, job, route};
+use crate::{features, route};
 
 /// Writers that the status names.
 const NAMED: usize = 5;
@@ -105,7 +105,7 @@ pub(crate) fn breakage(
             return Some("one of the sources sets readOnly, so the whole mirror would be read-only".to_owned());
         }
         let has_owners = route::mount_endpoints(before).iter().chain(&endpoints).any(|it| it.uri.is_folder());
-        return (has_owners && Path::new(&mount.spec.directory).starts_with(job::MOUNTS))
+        return (has_owners && Path::new(&mount.spec.directory).starts_with(JOB_MOUNTS))
             .then(|| "its job would no longer own the files that it has written; let the job end first".to_owned());
     }
     unreadable(cluster, after, clusters, storages)

@@ -26,8 +26,8 @@ pub struct Inputs<'a> {
     pub caches: &'a BTreeSet<(String, String)>,
     /// The operation's own mounts.
     pub mounts: &'a [&'a DatasetMount],
-    /// The datasets to which those have reported writes.
-    pub written: &'a BTreeSet<String>,
+    /// The write tokens that those have reported, by dataset.
+    pub write_tokens: &'a BTreeMap<String, String>,
     /// The current assignment: cluster and work.
     pub assigned: Option<(&'a str, &'a ProcessWork)>,
     /// The assigned agent's report.

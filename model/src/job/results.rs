@@ -52,8 +52,9 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
             continue;
         }
         // Only Fluvial's own mounts on hosts tell whether this job wrote.
-        let has_written =
-            inputs.written.contains(name) || !is_on_host || known.engine_in(&status.operation.executor).is_some();
+        let has_written = inputs.write_tokens.get(name) != volume.write_token.as_ref()
+            || !is_on_host
+            || known.engine_in(&status.operation.executor).is_some();
         // A restored dataset is not scanned without cause.
         if volume.awaited_scan.is_none() && (has_written || known.scanned_root.is_some()) {
             volume.awaited_scan = Some(rescan::request_soon(known));

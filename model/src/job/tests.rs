@@ -23,8 +23,9 @@ struct Fixture {
     mount: Option<DatasetMount>,
     assigned: Option<(String, ProcessWork)>,
     report: Option<ProcessReport>,
-    /// The dataset's current version.
-    version: u64,
+    dataset: Dataset,
+    write_tokens: BTreeMap<String, String>,
+    now: Timestamp,
 }
 
 impl Fixture {
@@ -34,15 +35,27 @@ impl Fixture {
         spec["processor"] = json!({ "script": { "source": "exit 0" } });
         let mut operation = DataProcess::new("n", "train", serde_json::from_value(spec).unwrap());
         operation.metadata.uid = "u".to_owned();
+        let status = json!({ "root": "r", "version": 1, "versions": [{ "number": 1 }, { "number": 2 }] });
+        let dataset = Dataset {
+            status: serde_json::from_value(status).unwrap(),
+            ..Dataset::new("n", "d", DatasetSpec::default())
+        };
         let clusters = [cluster("machine", "host"), cluster("pods", "kubernetes")].into();
-        Self { operation, clusters, caches: BTreeSet::new(), mount: None, assigned: None, report: None, version: 1 }
+        Self {
+            operation,
+            clusters,
+            caches: BTreeSet::new(),
+            mount: None,
+            assigned: None,
+            report: None,
+            dataset,
+            write_tokens: BTreeMap::new(),
+            now: Timestamp::UNIX_EPOCH,
+        }
     }
 
     /// Phase, reason and message after the next step.
     fn step(&mut self) -> (OperationPhase, String, String) {
-        let mut dataset = Dataset::new("n", "d", DatasetSpec::default());
-        dataset.status =
-            Some(DatasetStatus { root: Some("r".to_owned()), version: self.version, ..DatasetStatus::default() });
         let ranked = ["pods", "machine"].map(|name| Candidate {
             cluster: name.to_owned(),
             fits: true,
@@ -51,8 +64,8 @@ impl Fixture {
         });
         let next = step(&Inputs {
             operation: &self.operation,
-            datasets: &[("d".to_owned(), dataset)].into(),
-            written: &BTreeSet::new(),
+            datasets: &[("d".to_owned(), self.dataset.clone())].into(),
+            write_tokens: &self.write_tokens,
             clusters: &self.clusters,
             ranked: &ranked,
             caches: &self.caches,
@@ -60,7 +73,7 @@ impl Fixture {
             assigned: self.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work)),
             report: self.report.as_ref(),
             dependency_state: None,
-            now: Timestamp::UNIX_EPOCH,
+            now: self.now,
         });
         let known = self.mount.take().and_then(|mount| mount.status);
         self.mount = next
@@ -72,6 +85,10 @@ impl Fixture {
         let reported = next.status.operation.clone();
         self.operation.status = Some(next.status);
         (reported.phase, reported.reason, reported.message)
+    }
+
+    fn known(&mut self) -> &mut DatasetStatus {
+        self.dataset.status.as_mut().unwrap()
     }
 
     fn mounted(&mut self, phase: DatasetMountPhase) {
@@ -190,10 +207,31 @@ fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
         process.clusters.get_mut("machine").unwrap().status.as_mut().unwrap().features = features;
         process.step();
         process.mounted(DatasetMountPhase::Mounted);
-        process.version = 2;
+        process.known().version = 2;
         process.step();
         assert_eq!(process.mount.as_ref().unwrap().spec.version, pin);
         process.set_report(ProcessPhase::Done, "");
         assert_eq!(process.step().1, reason);
+    }
+}
+
+#[test]
+fn a_new_version_is_an_output_only_if_the_process_has_written() {
+    for has_written in [true, false] {
+        let mut process = Fixture::new(json!({}));
+        process.dataset.spec.access_modes = vec!["ReadWriteMany".to_owned()];
+        process.write_tokens.insert("d".to_owned(), "mounted".to_owned());
+        process.step();
+        process.mounted(DatasetMountPhase::Mounted);
+        process.step();
+        process.write_tokens.extend(has_written.then(|| ("d".to_owned(), "written".to_owned())));
+        process.set_report(ProcessPhase::Done, "");
+        assert_eq!(process.step().1, "ListingResults");
+        process.known().version = 2;
+        process.known().listed_changes = 1;
+        process.now += SignedDuration::from_secs(10);
+        let (phase, _, message) = process.step();
+        assert_eq!((phase, message.contains("may have read parts of both")), (OperationPhase::Complete, !has_written));
+        assert_eq!(process.operation.status.unwrap().outputs.len(), usize::from(has_written));
     }
 }

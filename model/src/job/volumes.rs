@@ -8,6 +8,7 @@ use crate::dataset_controller::writes::{WriteAccess, access};
 use crate::kinds::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
 use crate::kinds::dataset::history::VersionId;
 use crate::kinds::{Cluster, Dataset};
+use crate::reads::NO_SUCH_VERSION;
 use crate::{features, registration, route, versions};
 
 /// Why a job does not start.
@@ -49,12 +50,12 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     if let Some(reference) = &claim.version {
         let version = status
             .resolve(reference)
-            .map_err(|why| Unresolved::Fails("VersionNotFound", format!("dataset {name} {why}")))?;
+            .map_err(|why| Unresolved::Fails(NO_SUCH_VERSION, format!("dataset {name} {why}")))?;
         if let Some(why) = features::cluster_too_old(cluster, &[features::VERSIONS.to_owned()]) {
             return Err(Unresolved::Waits(why));
         }
         let (claim, start) = (format!("{name}@{reference}"), dataset.version_id(version));
-        return Ok(JobVolume { claim, start, mode: VolumeMode::Pinned, awaited_scan: None });
+        return Ok(JobVolume { claim, start, mode: VolumeMode::Pinned, write_token: None, awaited_scan: None });
     }
     // Reported changes get one scan, so that a dataset that always changes does not hold the job up for ever.
     let is_stale = rescan::pending_scan(&status, inputs.clusters).is_some()
@@ -72,7 +73,13 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     } else {
         VolumeMode::Following
     };
-    Ok(JobVolume { claim: name.clone(), start: dataset.version_id(version), mode, awaited_scan: None })
+    Ok(JobVolume {
+        claim: name.clone(),
+        start: dataset.version_id(version),
+        mode,
+        write_token: None,
+        awaited_scan: None,
+    })
 }
 
 fn is_writable(dataset: &Dataset, cluster: &Cluster, is_native: bool) -> bool {

@@ -59,11 +59,7 @@ impl Handler for DataProcess {
             clusters: &informer.clusters,
             ranked: &ranked.unwrap_or_default(),
             caches: &cached.collect(),
-            written: &mounts
-                .iter()
-                .filter(|at| !is_running && has_written(informer, &at.value))
-                .map(|at| at.value.spec.dataset.clone())
-                .collect(),
+            write_tokens: &write_tokens(informer, mounts.iter().filter(|_| !is_running).map(|at| &at.value)),
             mounts: &mounts.iter().map(|at| &at.value).collect::<Vec<_>>(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report,
@@ -105,11 +101,22 @@ async fn datasets(
     Ok(found)
 }
 
-fn has_written(informer: &InformerCache, mount: &DatasetMount) -> bool {
-    let dataset = DatasetName::new(&mount.metadata.namespace, &mount.spec.dataset);
-    let own = informer.dataset_work.of(dataset.as_str()).filter(|(_, id, _)| id.ends_with(&mount.metadata.uid));
-    own.filter_map(|(.., work)| work.report.as_deref())
-        .any(|stored| matches!(&stored.report, Report::Mount(it) if !it.written.is_empty()))
+/// The tokens that change with every write to these mounts, by dataset.
+fn write_tokens<'a>(
+    informer: &InformerCache,
+    mounts: impl Iterator<Item = &'a DatasetMount>,
+) -> BTreeMap<String, String> {
+    let mut tokens = BTreeMap::<String, String>::new();
+    for mount in mounts {
+        let dataset = DatasetName::new(&mount.metadata.namespace, &mount.spec.dataset);
+        let own = informer.dataset_work.of(dataset.as_str()).filter(|(_, id, _)| id.ends_with(&mount.metadata.uid));
+        for stored in own.filter_map(|(.., work)| work.report.as_deref()) {
+            if let Report::Mount(report) = &stored.report {
+                tokens.entry(mount.spec.dataset.clone()).or_default().push_str(&report.written);
+            }
+        }
+    }
+    tokens
 }
 
 /// Where the dataset is cached, and how much of it.

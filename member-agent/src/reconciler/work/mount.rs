@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use fluvial_model::desired::MountWork;
+use fluvial_model::desired::{JOB_MOUNTS, MountWork};
 use fluvial_model::report::{MountReport, Problem, Report};
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device;
@@ -17,7 +17,7 @@ use crate::{blocks, locate};
 /// Fails for good if this agent cannot mount.
 pub(super) fn check_privileges(work: &MountWork) -> Result<(), WorkError> {
     device::check_privileges().map_err(|error| {
-        let is_for_job = Path::new(&work.directory).starts_with(fluvial_model::job::MOUNTS);
+        let is_for_job = Path::new(&work.directory).starts_with(JOB_MOUNTS);
         let context = if is_for_job { "a job on a host reads through a mount, but " } else { "" };
         let message = format!("{context}{error}");
         WorkError::Problem(Problem { reason: "CannotMount".to_owned(), message, retrying: false })
