@@ -93,6 +93,8 @@ pub struct HubConfig {
     pub clock: Option<SharedClock>,
     /// Whether this hub runs the planner when it leads. Disabled only in tests of other components.
     pub plans: bool,
+    /// Whether it keeps the file index up to date. Disabled in the simulation, which has only one thread.
+    pub indexes_files: bool,
     /// Receives the OpenLineage events of jobs.
     pub lineage_server: Option<LineageServer>,
     /// Log compaction settings.
@@ -117,6 +119,7 @@ impl HubConfig {
             timings: Timings::default(),
             clock: None,
             plans: true,
+            indexes_files: true,
             lineage_server: None,
             log: LogLimits::default(),
             certificate_lifetime: LEAF_LIFETIME,
@@ -278,7 +281,9 @@ impl Hub {
             tasks.spawn(follower.run());
             tasks.spawn(lead(objects.clone(), clock.clone()));
             tasks.spawn(run_maintenance(maintained_blocks, objects.clone()));
-            tasks.spawn(run_indexer(files));
+            if config.indexes_files {
+                tasks.spawn(run_indexer(files));
+            }
             if record.first {
                 tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());
             } else {

@@ -118,6 +118,7 @@ impl Plan {
     pub fn config(&self, home: PathBuf) -> HubConfig {
         let mut config = HubConfig::new(home);
         config.plans = false;
+        config.indexes_files = false;
         config.log = LogLimits { snapshot_after: self.snapshot_after, keep: self.keep_log, history: self.history };
         config.timings.request = self.request;
         config

@@ -34,11 +34,6 @@ impl Drop for StopOnDrop {
 /// Updates the index until it is dropped.
 pub fn run_indexer(index: Arc<FileIndex>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        // Simulated hubs have no manifests.
-        #[cfg(debug_assertions)]
-        if fluvial_seams::simulation::running() {
-            return;
-        }
         let (stop, mut indexer) = (StopOnDrop::default(), Indexer::new(index));
         loop {
             tokio::time::sleep(INTERVAL).await;
