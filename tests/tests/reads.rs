@@ -151,10 +151,11 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
     paths.iter().for_each(|path| write(&folder, path, b"x"));
     fs::create_dir_all(folder.join("a/empty/deeper")).unwrap();
     std::os::unix::fs::symlink("b", folder.join("a.link")).unwrap();
+    std::os::unix::fs::symlink("ab", folder.join("directory.link")).unwrap();
     let mut keys = Vec::new();
     for name in ["set", "set-2"] {
         up.api.path_dataset(name, &folder);
-        keys.extend(paths.map(|path| format!("{name}/{path}")));
+        keys.extend(paths.iter().chain(&["a.link"]).map(|path| format!("{name}/{path}")));
     }
     let s3 = Settings::of(&up.api, &["set"]);
     for prefix in ["", "set", "set/", "set/a", "set/a/", "set/a-b", "set/a/y", "set/b", "set/b/", "none/", "/"] {
