@@ -4980,6 +4980,9 @@ spec:
                     mode:
                       description: What a process sees of changes to a dataset.
                       type: string
+                    writeToken:
+                      description: What its mounts reported before the process started. A write changes that.
+                      type: string
                     awaitedScan:
                       description: The dataset's `listedChanges` from which on its version has all that the process wrote.
                       type: integer
