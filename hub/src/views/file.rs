@@ -89,10 +89,8 @@ pub(super) async fn read(
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let root = version(&state.objects, &dataset, query.root.as_deref()).await?;
-    let path = path(Some(&query.path))?;
-    let (get, link) = (state.blocks.getter(), path.clone());
-    let path = tree::reading(&state, move || links::resolve(root, &link, &get)).await?.unwrap_or(path);
-    let Item::File(file) = tree::look_up(&state, root, &path).await? else {
+    let (path, item) = follow(&state, root, path(Some(&query.path))?).await?;
+    let Item::File(file) = item else {
         return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));
     };
     let tag = etag(&file, reads::rewrites(&dataset, root));
@@ -109,6 +107,19 @@ pub(super) async fn read(
         None => Body::empty(),
     };
     Ok((status, AppendHeaders(answer.headers(&file, &tag)), [("fluvial-root", root.to_string())], body).into_response())
+}
+
+/// The entry that a path leads to, and its path without links. Resolving takes a lookup for each component, so a regular file is
+/// looked for first.
+async fn follow(state: &ViewsState, root: Root, path: RelativePath) -> Result<(RelativePath, Item), ApiError> {
+    match tree::look_up(state, root, &path).await {
+        Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchPath { .. } | ApiError::BadRequest(_)) => {}
+        found => return Ok((path, found?)),
+    }
+    let (get, link) = (state.blocks.getter(), path.clone());
+    let path = tree::reading(state, move || links::resolve(root, &link, &get)).await?.unwrap_or(path);
+    let item = tree::look_up(state, root, &path).await?;
+    Ok((path, item))
 }
 
 /// Streams a range from the first agent that can read it.
