@@ -77,7 +77,7 @@ pub struct DesiredMount {
     pub content: MountContent,
     /// Whether it needs a [`guard`]. Pods and jobs do not: they use bind mounts, which never show the bare directory.
     pub guarded: bool,
-    /// Whom its reads are counted for.
+    /// The consumer that its usage is attributed to.
     pub consumer: Consumer,
 }
 

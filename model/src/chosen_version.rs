@@ -30,11 +30,11 @@ pub(crate) fn choose(
         ("", Some(rollback)) => rollback.version.to_string(),
         _ => resolved.map_or_else(|| reference.to_owned(), |number| number.to_string()),
     };
-    let unknown = |why| ("NoSuchVersion", format!("dataset \"{}\" {why}", dataset.metadata.name));
+    let unknown = |why| (reads::NO_SUCH_VERSION, format!("dataset \"{}\" {why}", dataset.metadata.name));
     let version = status.resolve(&reference).map_err(unknown)?.clone();
     let mut sources = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
     if sources.is_empty() {
-        return Err(("VersionGone", reads::no_copy_left(dataset, &version.root)));
+        return Err((reads::VERSION_GONE, reads::no_copy_left(dataset, &version.root)));
     }
     // The dataset's own sources must match the manifest too.
     sources.iter_mut().for_each(|source| source.root = Some(version.root.clone()));

@@ -26,7 +26,7 @@ pub struct DatasetVersion {
     pub rewrites: Option<u32>,
     /// Whether source files must have the recorded modification time. Copies in Storages may have their own.
     pub check_mtime: bool,
-    /// The user who reads, if the dataset records its readers.
+    /// The reader's user name, if the dataset records its readers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reader: String,
 }

@@ -1,4 +1,4 @@
-//! What a job is told when a host cannot give it what it asks for.
+//! Errors and warnings for job requirements that a host cannot meet.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd as _;

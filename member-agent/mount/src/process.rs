@@ -42,7 +42,7 @@ pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT: Duration = Duration::from_secs(10);
 /// Interval for releasing closed files.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the agent is told what was read.
+/// The interval between usage reports to the agent.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between attempts to open the write targets of a cutover.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(2);

@@ -177,7 +177,7 @@ pub enum FromAgent {
         /// Whether to put a [guard](crate::guard) beneath the mount.
         #[serde(default)]
         guarded: bool,
-        /// Whom to count reads for. An agent that collects no [usage](crate::usage) leaves it out.
+        /// The consumer of the reads. An agent that collects no [usage](crate::usage) leaves it out.
         #[serde(default)]
         consumer: Option<Box<Consumer>>,
     },

@@ -13,14 +13,12 @@ use crate::engines::Access;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{DataProcess, Dataset, DatasetMount, Placement};
 use crate::meta::ConditionStatus;
+use crate::reads::{NO_SUCH_VERSION, VERSION_GONE};
 use crate::report::Report;
 use crate::resource::Resource as _;
 use crate::route::{self, Source};
 use crate::{features, reads, registration};
 
-/// How the messages of final failures begin.
-const NO_SUCH_VERSION: &str = "NoSuchVersion";
-const VERSION_GONE: &str = "VersionGone";
 /// The dataset has this condition only while it is false.
 const CONDITION: &str = "VersionsPlaced";
 
