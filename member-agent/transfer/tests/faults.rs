@@ -200,8 +200,10 @@ async fn a_changed_file_is_copied_whole_and_a_new_one_is_left_to_the_next_pass()
     let times = AtomicUsize::new(0);
     let change: Hook = Box::new(move |path, offset| {
         if path.as_str() == "large/odd" && offset == 4 << 20 && times.fetch_add(1, Ordering::SeqCst) == 0 {
-            write(&root, "large/odd", &bytes(9, (13 << 20) + 17), 0o644, 99);
             write(&root, "added", b"new", 0o644, 99);
+            // In one step: the other parts are read meanwhile, and a half-written file would be copied as it is.
+            write(&root, "next", &bytes(9, (13 << 20) + 17), 0o644, 99);
+            fs::rename(root.join("next"), root.join("large/odd")).unwrap();
         }
     });
     let backend = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));

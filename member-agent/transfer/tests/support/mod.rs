@@ -251,7 +251,9 @@ pub fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
 /// Asserts that two trees are equal, naming what differs.
 pub fn assert_same(expected: &Path, found: &Path) {
     let (expected, found) = (describe(expected), describe(found));
-    assert_eq!(expected, found);
+    for path in expected.keys().chain(found.keys()) {
+        assert_eq!(expected.get(path), found.get(path), "{}", path.display());
+    }
 }
 
 /// Interrupts the copy thirty times, after seeded random delays of up to `longest` milliseconds, then finishes it.
