@@ -68,6 +68,9 @@ pub struct CacheWork {
     pub dataset: DatasetKey,
     /// The version to hold.
     pub root: String,
+    /// Its number, if it is the dataset's current version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current_version: Option<u64>,
     /// Where its bytes are read.
     pub sources: Vec<Endpoint>,
     /// The version has digests, but `sources` are the user's and not a home, so their files may change.

@@ -8,15 +8,18 @@
 //! Invariants: the work is assigned to one cluster and only its agent's report ends it, so nothing runs twice; finished
 //! work stays assigned, because the agent keeps the log only that long; a final phase never changes.
 
+mod environment;
 mod inputs;
 mod results;
 mod volumes;
 
 use jiff::SignedDuration;
 
+pub use self::environment::processor;
 pub use self::inputs::Inputs;
 use self::inputs::runs_jobs_on_hosts;
 use self::results::Results;
+pub use self::results::{DATASET_CHANGED, version_change};
 use self::volumes::Unresolved;
 use crate::dependency;
 use crate::desired::{DatasetKey, JOB_MOUNTS, ProcessMount, ProcessWork};
@@ -194,7 +197,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         name: metadata.name.clone(),
         mount_path: spec.dataset.mount_path.clone(),
         sub_path: spec.dataset.sub_path.clone().unwrap_or_default(),
-        processor: Box::new(spec.processor.clone()),
+        processor: Box::new(processor(spec)),
         retries: spec.retries(),
         timeout_seconds: spec.timeout_seconds,
         cancel: false,

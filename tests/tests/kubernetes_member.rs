@@ -249,7 +249,15 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
         Ok(log) if log.contains("third") => Ok(()),
         log => Err((log, api.get("dataprocess", "job"))),
     });
+    let script = json!({ "image": BUSYBOX, "source": "until grep -qs fourth /data/note; do sleep 0.2; done" });
+    let unpinned = json!({
+        "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataProcess", "metadata": { "name": "unpinned" },
+        "spec": { "dataset": { "name": "models", "mountPath": "/data" }, "processor": { "script": script } },
+    });
+    member.cluster.create(&unpinned.to_string()).unwrap();
+    member.cluster.wait_long(DEADLINE, "dataprocess", "unpinned", "/status/reason", |now| now == "Running");
     publish("and a fourth\n");
+    member.cluster.wait_long(2 * DEADLINE, "dataprocess", "unpinned", "/status/reason", |now| now == "DatasetChanged");
     api.fluvial(&["op", "wait", "job", "--timeout", "60s"]).unwrap();
     assert_eq!(api.fluvial(&["op", "logs", "job"]).unwrap(), "the third\nthe third\nsecond\n");
     api.fluvial(&["op", "delete", "job"]).unwrap();

@@ -51,6 +51,8 @@ fn a_job_sees_one_version_or_fails() {
         }
         assert_eq!(api.get("dataprocess", name).unwrap()["status"]["inputs"][0]["version"], 1);
     }
+    let log = job(api, "synced@2 --volume bare=/srv --name told --wait", "echo $FLUVIAL_VERSIONS");
+    assert_eq!(run(api, "op logs told"), "{\"/mnt\":\"2\"}\n", "{log:?}");
     for (options, error) in
         [("bare@nope", "no version \"nope\""), ("bare --volume misspelt=/srv", "no dataset misspelt")]
     {

@@ -3,6 +3,7 @@
 //! Invariants: a process has one Job, suspended while the process is paused; if the Job is deleted, the process fails
 //! and is not rerun; a finished process never changes.
 
+mod following;
 mod pinned;
 mod recurring;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use fluvial_model::dependency;
 use fluvial_model::field::FieldErrors;
+use fluvial_model::job::DATASET_CHANGED;
 use fluvial_model::kinds::dataprocess::PODS_END;
 use fluvial_model::kinds::{DataProcess, DataProcessStatus, EventKind, Operation as _, OperationKind, OperationPhase};
 use fluvial_model::resource::Resource as _;
@@ -62,7 +64,7 @@ impl Context {
     async fn advance(
         &self,
         process: &DataProcess,
-        DataProcessStatus { operation: status, result, .. }: &mut DataProcessStatus,
+        DataProcessStatus { operation: status, result, inputs, .. }: &mut DataProcessStatus,
     ) -> Result<Duration, Error> {
         use OperationPhase::{Cancelled, Complete, Executing, Failed, Paused};
         let meta = &process.metadata;
@@ -90,7 +92,10 @@ impl Context {
             let pods = if over { self.pods_of(&meta.namespace, &name).await? } else { Vec::new() };
             if let Some((well, reason, message)) = ended(&job, &pods) {
                 *result = pod_result(&pods);
-                status.finish(if well { Complete } else { Failed }, &reason, &message, now());
+                match self.first_version_change(&meta.namespace, inputs).filter(|_| well) {
+                    Some(change) => status.finish(Failed, DATASET_CHANGED, &change, now()),
+                    None => status.finish(if well { Complete } else { Failed }, &reason, &message, now()),
+                }
                 return Ok(POLL_INTERVAL);
             }
             let (is_paused, is_pause_requested) =
@@ -140,6 +145,9 @@ impl Context {
                 Blocked::Fails((reason, message)) => status.finish(Failed, reason, &message, now()),
             }
             return Ok(POLL_INTERVAL);
+        }
+        if !meta.labels.contains_key(FROM_HUB) {
+            *inputs = self.followed_versions(&meta.namespace, &job);
         }
         let made = jobs.patch(&name, &apply_params(), &Patch::Apply(job)).await;
         match made {

@@ -151,6 +151,7 @@ fn current_version(next: &Plan, sources: &[Source], cluster: &str) -> Option<Cac
     let source = route::nearest(sources, cluster)?;
     Some(CacheWork {
         root: source.root.clone().unwrap_or(root),
+        current_version: Some(next.status.version),
         sources: source.endpoints.clone(),
         sources_may_change: source.is_mirror || (next.status.digested && source.root.is_none()),
         ..CacheWork::default()

@@ -18,6 +18,8 @@ const WRITE_REPORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(8);
 const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// Jobs that one version records.
 const MAX_PRODUCERS: usize = 16;
+/// The reason of a job that has not seen one version.
+pub const DATASET_CHANGED: &str = "DatasetChanged";
 
 #[derive(Default)]
 pub(super) struct Results {
@@ -32,23 +34,22 @@ pub(super) struct Results {
 
 /// Has the writable datasets scanned and, when they are, records the job's inputs and outputs.
 pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on_host: bool) -> Results {
-    let waited = inputs.now.duration_since(*status.exited_time.get_or_insert(inputs.now));
+    let exited = *status.exited_time.get_or_insert(inputs.now);
+    let waited = inputs.now.duration_since(exited);
     let (mut datasets, mut outputs) = (inputs.datasets.clone(), BTreeSet::new());
     let mut results = Results { failure: unreadable_input(inputs), ..Results::default() };
     if status.volumes.is_empty() {
         // An older hub has started it.
         datasets.values_mut().for_each(|dataset| _ = writes::record_process_end(dataset));
     }
-    for volume in status.volumes.iter_mut().filter(|volume| volume.mode != VolumeMode::Pinned) {
+    for (index, volume) in status.volumes.iter_mut().enumerate().filter(|(_, volume)| volume.mode != VolumeMode::Pinned)
+    {
         let VersionId { dataset: name, uid, version: start, .. } = &volume.start;
         let Some(dataset) = datasets.get_mut(name).filter(|dataset| dataset.metadata.uid == *uid) else { continue };
         let known = dataset.status.get_or_insert_default();
-        let change = (known.version != *start).then(|| format!(
-            "dataset {name} went from version {start} to {} while the job ran, so it may have read parts of both; name a version, as in {name}@{}",
-            known.version, known.version
-        ));
+        let change = version_change(&volume.start, known.version);
         if volume.mode == VolumeMode::Following {
-            results.failure = results.failure.or(change.map(|message| ("DatasetChanged", message)));
+            results.failure = results.failure.or(change.map(|message| (DATASET_CHANGED, message)));
             continue;
         }
         // Only Fluvial's own mounts on hosts tell whether this job wrote.
@@ -67,7 +68,13 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
                 outputs.extend(current.map(|version| dataset.version_id(&version)));
             }
             _ if !has_written && waited > WRITE_REPORT_TIMEOUT => {
-                results.warnings.extend(change.map(|it| format!("; warning: {it}")))
+                // What only the last scan has found may be older than the job, and another volume may be an unused output.
+                let replaced = known.versions.iter().find(|it| it.number == *start).and_then(|it| it.replaced_time);
+                if index == 0 && replaced.is_none_or(|time| time < exited) {
+                    results.failure = results.failure.or(change.map(|message| (DATASET_CHANGED, message)));
+                } else {
+                    results.warnings.extend(change.map(|it| format!("; warning: {it}")));
+                }
             }
             Some(why) if waited > SCAN_TIMEOUT => {
                 let message = format!("its files are at the sources of dataset {name}, which cannot be listed: {why}");
@@ -87,12 +94,23 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
     Results { datasets: datasets.into_values().collect(), ..results }
 }
 
+/// What to tell a job whose volume follows its dataset, if that is now at another version.
+#[must_use]
+pub fn version_change(VersionId { dataset, version: start, .. }: &VersionId, current: u64) -> Option<String> {
+    (current != *start).then(|| {
+        format!(
+            "dataset {dataset} went from version {start} to {current} while the job ran, so it may have read parts of \
+             both; name a version, as in {dataset}@{current}"
+        )
+    })
+}
+
 /// A job that has ignored a read error has not seen its version.
 fn unreadable_input(inputs: &Inputs<'_>) -> Option<(&'static str, String)> {
     inputs.mounts.iter().find_map(|mount| {
         let why = &mount.status.as_ref().filter(|status| !status.unreadable.is_empty())?.unreadable;
         let (name, version) = (&mount.spec.dataset, &mount.spec.version);
-        Some(("DatasetChanged", format!("it could not read version {version} of dataset {name}: {why}")))
+        Some((DATASET_CHANGED, format!("it could not read version {version} of dataset {name}: {why}")))
     })
 }
 

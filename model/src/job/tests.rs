@@ -217,7 +217,9 @@ fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
 
 #[test]
 fn a_new_version_is_an_output_only_if_the_process_has_written() {
-    for has_written in [true, false] {
+    use OperationPhase::{Complete, Failed};
+    for (has_written, seconds_after_exit, expected) in [(true, -1, Complete), (false, 1, Complete), (false, -1, Failed)]
+    {
         let mut process = Fixture::new(json!({}));
         process.dataset.spec.access_modes = vec!["ReadWriteMany".to_owned()];
         process.write_tokens.insert("d".to_owned(), "mounted".to_owned());
@@ -229,9 +231,10 @@ fn a_new_version_is_an_output_only_if_the_process_has_written() {
         assert_eq!(process.step().1, "ListingResults");
         process.known().version = 2;
         process.known().listed_changes = 1;
+        process.known().versions[0].replaced_time = Some(process.now + SignedDuration::from_secs(seconds_after_exit));
         process.now += SignedDuration::from_secs(10);
         let (phase, _, message) = process.step();
-        assert_eq!((phase, message.contains("may have read parts of both")), (OperationPhase::Complete, !has_written));
+        assert_eq!((phase, message.contains("may have read parts of both")), (expected, !has_written));
         assert_eq!(process.operation.status.unwrap().outputs.len(), usize::from(has_written));
     }
 }

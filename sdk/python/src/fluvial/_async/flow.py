@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 from abc import ABC, abstractmethod
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from .. import _kinds as kinds
 from .._fs.changes import flush
-from .._host import VERSIONS, is_job_mount
+from .._host import is_job_mount
 from .._process import Work, script
 from .._specs import Named, dataset_reference, is_uri, name_of, selects
 from .._steps import Step, StepOptions, append, assemble
@@ -220,9 +219,6 @@ class AsyncSteps(ABC):
         mount_path = mount_path or ("/run/dataset" if callable(work) else "/data")
         variables = {"FLUVIAL_DATA": os.fspath(mount_path), **(env or {})}
         claims = [(f"volume-{n}", path, flow._local(data)) for n, (path, data) in enumerate((volumes or {}).items())]
-        named = {os.fspath(path): split_reference(one)[1] for _, path, one in [("", mount_path, flow._named), *claims]}
-        if versions := compact(**named):
-            variables[VERSIONS] = json.dumps(versions)
         processor = script(work, args, kwargs or {}, include, interpreter) | compact(
             image=image,
             env=[{"name": name, "value": str(value)} for name, value in variables.items()],
