@@ -18,6 +18,7 @@ mod output;
 mod query;
 pub mod row_filter;
 mod times;
+mod tokens;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};

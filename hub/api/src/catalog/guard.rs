@@ -252,6 +252,9 @@ impl GuardedConnection {
     /// # Errors
     /// SQLite's error; see [`Self::explain`].
     pub fn prepare(&self, sql: &str) -> rusqlite::Result<Statement<'_>> {
+        if let Some(files) = &self.files {
+            files.begin(sql);
+        }
         // The statement as it was written gives the better error message.
         self.connection
             .prepare(&times::comparable(sql))

@@ -7,6 +7,7 @@
 //! other.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 
 use fluvial_api::catalog::{ColumnType, TABLES};
 use jiff::Timestamp;
@@ -14,7 +15,9 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::Offset;
 use rusqlite::Connection;
 
-const COLLATION: &str = "fv_time";
+use super::tokens::{Token, bare_name, tokens};
+
+pub(super) const COLLATION: &str = "fv_time";
 /// After any part of an operand, this applies to the whole comparison.
 const COLLATE: &str = " COLLATE fv_time";
 const COMPARISONS: &[&str] = &["<", "<=", ">", ">=", "=", "==", "!=", "<>", "between", "in", "is"];
@@ -27,8 +30,22 @@ const BEFORE_EXPRESSION: &[&str] =
 /// The keywords that end a comparison.
 const AFTER_COMPARISON: &[&str] = &[",", "and", "or", "then", "from", "where", "join", "group", "order", "union"];
 
+const AFTER_SORT_TERM: &[&str] = &["", ";", ",", ")", "asc", "desc", "nulls", "limit", "rows"];
+
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    connection.create_collation(COLLATION, |left, right| sort_key(left).cmp(&sort_key(right)))
+    connection.create_collation(COLLATION, compare)
+}
+
+fn compare(left: &str, right: &str) -> Ordering {
+    /// A time as the columns have it, without the `Z` that sorts after a fraction's point.
+    fn stored(text: &str) -> Option<&str> {
+        let text = text.strip_suffix('Z').filter(|it| begins_with_date(it) && it.as_bytes().get(10) == Some(&b'T'))?;
+        (text.len() == 19 || (text.as_bytes().get(19) == Some(&b'.') && !text.ends_with('0'))).then_some(text)
+    }
+    // Sorting a million files would spend its time in parsing.
+    stored(left)
+        .zip(stored(right))
+        .map_or_else(|| sort_key(left).cmp(&sort_key(right)), |(left, right)| left.cmp(right))
 }
 
 /// The name of a result column, without what the rewriting added to its expression.
@@ -53,37 +70,9 @@ fn sort_key(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// A word, a quoted text or a symbol, with its offset.
-type Token<'a> = (usize, &'a str);
-
-/// Splits a statement, leaving out spaces and comments. A qualified name is one token.
-fn tokens(sql: &str) -> Vec<Token<'_>> {
-    let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '.';
-    let is_operator = |c: char| "<>=!".contains(c);
-    let (mut tokens, mut at) = (Vec::new(), 0);
-    while let Some(first) = sql[at..].chars().next() {
-        let rest = &sql[at..];
-        let pairs = [("'", "'"), ("\"", "\""), ("`", "`"), ("[", "]"), ("--", "\n"), ("/*", "*/")];
-        let length = match pairs.iter().find(|(open, _)| rest.starts_with(open)) {
-            Some((open, close)) => rest[open.len()..].find(close).map(|inner| open.len() + inner + close.len()),
-            None if rest.starts_with("->>") => Some(3),
-            None if rest.starts_with("->") => Some(2),
-            None if is_word(first) => rest.find(|c| !is_word(c)),
-            None if is_operator(first) => rest.find(|c| !is_operator(c)),
-            None => Some(first.len_utf8()),
-        };
-        let text = &rest[..length.unwrap_or(rest.len())];
-        if !first.is_whitespace() && !text.starts_with("--") && !text.starts_with("/*") {
-            tokens.push((at, text));
-        }
-        at += text.len();
-    }
-    tokens
-}
-
 /// The type of the catalog's columns of this name, which may be qualified or quoted.
 fn column_type(word: &str) -> Option<ColumnType> {
-    let name = word.rsplit('.').next()?.trim_matches(['"', '`', '[', ']']);
+    let name = bare_name(word);
     TABLES.iter().flat_map(|table| table.columns).find(|column| column.name == name).map(|column| column.kind)
 }
 
@@ -129,6 +118,20 @@ impl Statement<'_> {
         self.before(left) == "collate" || right.any(|word| word == "collate")
     }
 
+    /// Whether a token is a time column that is a whole term of `ORDER BY`, or the only argument of `max` or `min`.
+    fn is_sorted_time(&self, index: usize) -> bool {
+        if column_type(self.text(index)) != Some(ColumnType::Time) {
+            return false;
+        }
+        let (before, after) = (self.before(index), self.text(index + 1));
+        if before == "(" {
+            return after == ")" && COMPARING_FUNCTIONS.contains(&self.before(index - 1));
+        }
+        let clause =
+            (0..index).rev().map(|at| self.text(at)).find(|it| ["order", "group", "select", "(", ")"].contains(it));
+        clause == Some("order") && ["by", ","].contains(&before) && AFTER_SORT_TERM.contains(&after)
+    }
+
     /// The tokens after which the collation belongs, in order.
     fn operands(&self) -> Vec<usize> {
         /// An open parenthesis.
@@ -139,6 +142,7 @@ impl Statement<'_> {
         }
         let (mut found, mut groups, mut row_end) = (Vec::new(), Vec::<Group>::new(), None);
         for index in 0..self.0.len() {
+            found.extend(self.is_sorted_time(index).then_some(index));
             match (self.text(index), groups.last_mut()) {
                 ("(", _) => groups.push(Group { start: index, is_list: false, is_past_columns: false }),
                 ("from", Some(group)) => group.is_past_columns = true,
@@ -223,6 +227,18 @@ mod tests {
         ] {
             let sql = format!("SELECT {condition} FROM (SELECT '2020-01-01T12:00:00Z' AS created_at) d");
             assert_eq!(database.query_row(&comparable(&sql), [], |row| row.get(0)).ok(), Some(true), "{condition}");
+        }
+    }
+
+    #[test]
+    fn times_within_one_second_are_sorted() {
+        let database = Connection::open_in_memory().unwrap();
+        register(&database).unwrap();
+        let times = "SELECT '2020-01-01T12:00:00' || column1 AS created_at FROM (VALUES ('.5Z'), ('.55Z'), ('Z'))";
+        for query in ["max(created_at) FROM t", "created_at FROM t ORDER BY 'a', t.created_at DESC"] {
+            let sql = format!("WITH t AS ({times}) SELECT {query}");
+            let latest: String = database.query_row(&comparable(&sql), [], |row| row.get(0)).unwrap();
+            assert_eq!(latest, "2020-01-01T12:00:00.55Z", "{query}");
         }
     }
 

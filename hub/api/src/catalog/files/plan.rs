@@ -2,6 +2,8 @@
 //!
 //! SQLite checks every condition again, except `=` on a version, where the value may be a tag.
 
+use std::ffi::c_int;
+
 use fluvial_api::catalog::Table;
 use rusqlite::types::ValueRef;
 use rusqlite::vtab::{Filters, IndexConstraintOp as Op, IndexInfo};
@@ -47,6 +49,9 @@ impl Conditions {
 pub(super) fn is_version(column: &str) -> bool {
     column.ends_with("version")
 }
+
+/// The number of a plan whose statement reads a version column, but passes no condition on one.
+pub(super) const READS_UNCHOSEN_VERSION: c_int = 1;
 
 /// A condition before its value is known: the column's position, the test, and whether the value is literal.
 type Term = (usize, Test, bool);
@@ -94,6 +99,10 @@ pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()
         usage.set_omit(is_version(name(*column)) && *test == Test::Equal);
     }
     let terms: Vec<Term> = chosen.into_iter().map(|(_, term)| term).collect();
+    let reads_version = (0..table.columns.len()).any(|at| info.col_used() & (1 << at) != 0 && is_version(name(at)));
+    if reads_version && !terms.iter().any(|(column, ..)| is_version(name(*column))) {
+        info.set_idx_num(READS_UNCHOSEN_VERSION);
+    }
     let (cost, rows) = estimate(&terms.iter().map(|(column, test, _)| (name(*column), *test)).collect::<Vec<_>>());
     info.set_estimated_cost(cost);
     info.set_estimated_rows(rows);

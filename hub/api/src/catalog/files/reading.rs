@@ -1,7 +1,7 @@
 //! ② What one statement reads files from: a state of the catalog, a state of the index, and the blocks.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use rusqlite::ffi;
 
 use super::heads::{self, DatasetName};
 use super::index::{Candidates, FileIndex, IndexReader, Key, is_damage};
+use super::indirect;
 use crate::catalog::query::{Deadline, Failure, QueryError, lock};
 use crate::catalog::row_filter::RowFilter;
 
@@ -27,6 +28,7 @@ pub struct FileAccess {
     filter: Arc<RowFilter>,
     deadline: Arc<Mutex<Deadline>>,
     reading: Mutex<Option<Arc<Reading>>>,
+    pub(super) has_indirect_condition: AtomicBool,
     /// SQLite passes on only the text of an error.
     pub(super) failure: Mutex<Option<QueryError>>,
 }
@@ -38,8 +40,14 @@ impl FileAccess {
             filter: Arc::new(filter),
             deadline,
             reading: Mutex::default(),
+            has_indirect_condition: AtomicBool::new(false),
             failure: Mutex::default(),
         })
+    }
+
+    /// Takes note of the statement that is about to run.
+    pub fn begin(&self, sql: &str) {
+        self.has_indirect_condition.store(indirect::has_version_condition(sql), Ordering::Relaxed);
     }
 
     /// Releases what the statement has read, and returns the error that ended it here, if any.

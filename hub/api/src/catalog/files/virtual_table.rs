@@ -6,8 +6,9 @@ use std::ffi::{CStr, CString, c_int};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use fluvial_api::catalog::{Cell, Column, ComputedRow, Table};
+use fluvial_api::catalog::{Cell, Column, ColumnType, ComputedRow, Table};
 use rusqlite::Connection;
 use rusqlite::types::Null;
 use rusqlite::vtab::{
@@ -16,7 +17,8 @@ use rusqlite::vtab::{
 
 use super::plan::{self, Conditions};
 use super::reading::{FileAccess, Reading};
-use crate::catalog::query::{Failure, lock};
+use crate::catalog::query::{Failure, QueryError, lock};
+use crate::catalog::times;
 
 /// Produces a table's rows: at least those that meet the conditions.
 pub(super) trait Scan: Sized + 'static {
@@ -56,7 +58,11 @@ unsafe impl<S: Scan> VTab<'_> for VirtualTable<S> {
     ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
         let declare = |Column { name, kind, .. }: &Column| {
             // With the default collation, SQLite would conclude `v.version = 'tag'` from `f.version = 'tag'` in a join.
-            let collation = if plan::is_version(name) { "RTRIM" } else { "BINARY" };
+            let collation = match kind {
+                _ if plan::is_version(name) => "RTRIM",
+                ColumnType::Time => times::COLLATION,
+                _ => "BINARY",
+            };
             format!("\"{name}\" {} COLLATE {collation}", kind.declared())
         };
         let columns: Vec<String> = S::TABLE.columns.iter().map(declare).collect();
@@ -93,7 +99,16 @@ impl<S: Scan> Cursor<S> {
 
 // SAFETY: the struct is `repr(C)` and begins with `sqlite3_vtab_cursor`.
 unsafe impl<S: Scan> VTabCursor for Cursor<S> {
-    fn filter(&mut self, _number: c_int, plan: Option<&str>, values: &Filters<'_>) -> rusqlite::Result<()> {
+    fn filter(&mut self, number: c_int, plan: Option<&str>, values: &Filters<'_>) -> rusqlite::Result<()> {
+        if number == plan::READS_UNCHOSEN_VERSION && self.access.has_indirect_condition.load(Ordering::Relaxed) {
+            let Table { name: table, columns, .. } = S::TABLE;
+            let column = columns.iter().map(|it| it.name).rfind(|name| plan::is_version(name)).unwrap_or_default();
+            let message = format!(
+                "{table} shows current versions, and a condition in HAVING, NOT IN or an expression chooses no others: \
+                 add one such as {column} > 0 to WHERE"
+            );
+            return Err(self.report(Failure::Query(QueryError::Sql { message })));
+        }
         let conditions = plan::bind(&S::TABLE, plan.unwrap_or_default(), values)?;
         let scan = conditions.map(|conditions| S::start(self.access.reading()?, conditions));
         self.scan = scan.transpose().map_err(|failure| self.report(failure))?;
