@@ -14,10 +14,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::agents::ask;
-use super::lookup::{dataset, version};
+use super::lookup::dataset;
 use super::state::ViewsState;
 use crate::audit::{AuditAction, Origin};
-use crate::reads::{AccessKey, candidates};
+use crate::reads::{AccessKey, candidates, resolve};
 use crate::status::ApiError;
 
 /// Default and maximum lifetime of a key, in seconds.
@@ -50,7 +50,7 @@ pub(super) async fn create(
         return Err(ApiError::BadRequest(format!("ttlSeconds is {ttl}; it must be from 1 to {MAX_TTL}")));
     }
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let root = version(&state.objects, &dataset, reference.as_deref()).await?;
+    let root = resolve(&state.objects, &dataset, reference.as_deref()).await?;
     let mut agents =
         candidates(&state.objects, &dataset, root, Client { cluster: &cluster, machine: &machine }).await?;
     let mut seen = BTreeSet::new();

@@ -23,10 +23,10 @@ use serde_json::json;
 use thiserror::Error;
 
 use super::agents::{AgentRequestError, ask};
-use super::lookup::{dataset, path, version};
+use super::lookup::{dataset, path};
 use super::state::ViewsState;
 use super::tree;
-use crate::reads::{candidates, secrets, sources};
+use crate::reads::{candidates, resolve, secrets, sources};
 use crate::status::ApiError;
 
 /// Bytes asked for at a time.
@@ -88,7 +88,7 @@ pub(super) async fn read(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let root = version(&state.objects, &dataset, query.root.as_deref()).await?;
+    let root = resolve(&state.objects, &dataset, query.root.as_deref()).await?;
     let (path, item) = follow(&state, root, path(Some(&query.path))?).await?;
     let Item::File(file) = item else {
         return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));

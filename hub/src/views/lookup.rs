@@ -25,19 +25,14 @@ pub(super) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> R
     found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(subject(name)))
 }
 
-/// The version that was asked for, or the dataset's current one.
-pub(super) async fn version(objects: &Objects, dataset: &Dataset, asked: Option<&str>) -> Result<Root, ApiError> {
-    resolve(objects, dataset, asked).await
-}
-
-/// One side of a diff: a [`version`] of the dataset, or of another in its namespace that the caller may compare too.
+/// One side of a diff: a version of the dataset, or of another in its namespace that the caller may compare too.
 pub(super) async fn comparable_version(
     objects: &Objects,
     dataset: &Dataset,
     asked: Option<&str>,
     caller: &Extensions,
 ) -> Result<Root, ApiError> {
-    let own = version(objects, dataset, asked).await;
+    let own = resolve(objects, dataset, asked).await;
     let root = asked.unwrap_or_default();
     let (Err(ApiError::NoSuchVersion { .. }), Ok(other)) = (&own, root.parse()) else { return own };
     let namespace = dataset.metadata.namespace.as_str();

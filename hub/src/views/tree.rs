@@ -18,8 +18,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::lookup::{comparable_version, dataset, path, version};
+use super::lookup::{comparable_version, dataset, path};
 use super::state::{TREE_PERMIT_TIMEOUT, ViewsState};
+use crate::reads::resolve;
 use crate::status::ApiError;
 
 /// Default and maximum entries per response.
@@ -57,7 +58,10 @@ async fn permit(state: &ViewsState) -> Result<OwnedSemaphorePermit, ApiError> {
 
 pub(super) fn read_error(error: ReadError) -> ApiError {
     match error {
-        ReadError::NotADirectory { .. } | ReadError::Path(_) => ApiError::BadRequest(error.to_string()),
+        ReadError::NotADirectory { path } => {
+            ApiError::BadRequest(format!("{path:?} is not a directory of this version"))
+        }
+        ReadError::Path(_) => ApiError::BadRequest(error.to_string()),
         // The block may arrive with the next push, or be on a hub that is offline.
         ReadError::Missing { block } => ApiError::Unavailable {
             message: format!("block {block} of this version is not on any hub that can be reached"),
@@ -99,7 +103,7 @@ pub(super) async fn list(
     Query(query): Query<TreeQuery>,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let root = version(&state.objects, &dataset, query.root.as_deref()).await?;
+    let root = resolve(&state.objects, &dataset, query.root.as_deref()).await?;
     let directory = path(query.path.as_deref())?;
     if query.stat {
         let mut item = look_up(&state, root, &directory).await?;
