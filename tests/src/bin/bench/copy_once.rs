@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use fluvial_model::manifest::RelativePath;
+use fluvial_tests::azurite::Azurite;
 use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Progress, SourceMount, copy};
 use tokio::sync::watch;
@@ -17,10 +18,11 @@ pub(crate) const ENDPOINT: &str = "BENCH_S3_ENDPOINT";
 pub(crate) const ACCESS_KEY: &str = "BENCH_S3_ACCESS_KEY";
 pub(crate) const SECRET_KEY: &str = "BENCH_S3_SECRET_KEY";
 pub(crate) const REGION: &str = "BENCH_S3_REGION";
+pub(crate) const AZURITE_ENDPOINT: &str = "BENCH_AZURITE_ENDPOINT";
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// `file:///DIR` or `s3://BUCKET/PREFIX`.
+    /// `file:///DIR`, `s3://BUCKET/PREFIX` or `azblob://CONTAINER/PREFIX`.
     source: String,
     target: String,
     /// Directory for the journal and blocks.
@@ -30,12 +32,15 @@ pub(crate) struct Arguments {
     mirror: bool,
 }
 
-/// Builds a location, with S3 credentials from the environment.
+/// Builds a location, with its server and credentials from the environment.
 pub(crate) fn location(uri: String) -> Result<Location> {
-    let s3 = uri.starts_with("s3://");
+    let variable = |name: &str| std::env::var(name).with_context(|| format!("reading {name}"));
     let mut location = Location::new(uri);
-    if s3 {
-        let variable = |name: &str| std::env::var(name).with_context(|| format!("reading {name}"));
+    if location.uri.starts_with("azblob://") {
+        location.options.insert("endpoint".into(), variable(AZURITE_ENDPOINT)?);
+        location.options.insert("account_name".into(), "devstoreaccount1".into());
+        location.secrets.insert("account_key".into(), Azurite::KEY.into());
+    } else if location.uri.starts_with("s3://") {
         location.options.insert("endpoint".into(), variable(ENDPOINT)?);
         location.options.insert("region".into(), variable(REGION)?);
         location.secrets.insert("access_key_id".into(), variable(ACCESS_KEY)?.into());

@@ -9,6 +9,7 @@
 //! on timing.
 #![allow(clippy::print_stdout, reason = "this program reports on stdout")]
 
+mod azure;
 mod backup;
 mod bind;
 mod catalog;
@@ -60,7 +61,7 @@ struct Arguments {
 enum Area {
     /// Three hubs against three etcd members: writes, linearizable reads, watches, a killed leader.
     Hub,
-    /// Verified copies of trees between paths and S3 against rclone.
+    /// Verified copies of trees between paths, S3 and Azure against rclone.
     Transfer,
     /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
     Mount,

@@ -84,7 +84,7 @@ impl Rclone {
     }
 
     /// Runs one of its commands.
-    async fn run(&self, arguments: &[&str]) -> Result<Usage> {
+    pub(crate) async fn run(&self, arguments: &[&str]) -> Result<Usage> {
         let mut command = Command::new(&self.program);
         // Isolate rclone from the user's configuration.
         command.env_clear().envs(self.environment.iter().map(|(key, value)| (key, value)));

@@ -18,7 +18,7 @@ use crate::measured::{self, Usage};
 use crate::movers::{CopyTool, CopyTools, End};
 use crate::rclone::Setting;
 use crate::size::Size;
-use crate::{copy_once, programs, resync};
+use crate::{azure, copy_once, programs, resync};
 
 const AREA: &str = "transfer";
 const BUCKET: &str = "bench";
@@ -41,6 +41,13 @@ struct Shape {
 struct Tree {
     shape: Shape,
     bytes: u64,
+}
+
+impl Tree {
+    /// Its files or MiB, as the unit has it.
+    fn amount(&self) -> f64 {
+        if self.shape.unit == Unit::FilesPerSecond { self.shape.files as f64 } else { self.bytes as f64 / MIB }
+    }
 }
 
 /// The benchmark's parameters.
@@ -125,6 +132,9 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
             peaks.ours.extend(rounds.ours);
             peaks.peer.extend(rounds.peer);
         }
+        let workload =
+            azure::Workload { name: shape.name, amount: tree.amount(), unit: shape.unit, rounds: plan.rounds };
+        azure::run(&bench.this, bench.folder.path(), &bench.movers.rclone, workload, report).await?;
     }
     resync::run(&bench.this, bench.folder.path(), report).await?;
     let highest = |runs: &[Usage]| [runs.iter().map(|run| run.peak_mib).fold(0.0, f64::max)];
@@ -141,8 +151,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
 }
 
 fn add_lines(report: &mut Report, tree: &Tree, route: Route, rounds: &Rounds, mover: CopyTool) -> Result<()> {
-    let Shape { name, files, unit, .. } = tree.shape;
-    let amount = if unit == Unit::FilesPerSecond { files as f64 } else { tree.bytes as f64 / MIB };
+    let (Shape { name, unit, .. }, amount) = (tree.shape, tree.amount());
     let speed = |runs: &[Usage]| runs.iter().map(|run| amount / run.seconds).collect::<Vec<_>>();
     let ours = speed(&rounds.ours);
     let both_ends = route == Route::S3ToS3;
