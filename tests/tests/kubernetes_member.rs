@@ -267,7 +267,7 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
         .unwrap();
     member.until_read_again("old", "second");
 
-    for (name, claim, reason) in [("job", "models@2", "Processed"), ("typo", "models@nope", "VersionNotPlaced")] {
+    for (name, claim, reason) in [("own", "models@2", "Processed"), ("typo", "models@nope", "VersionNotPlaced")] {
         let script = json!({
             "image": BUSYBOX, "source": "cat /data/note /old/note > $FLUVIAL_RESULT",
             "volumes": [{ "name": "old", "persistentVolumeClaim": { "claimName": claim } }],
@@ -281,7 +281,7 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
         member.cluster.create(&job.to_string()).unwrap();
         member.cluster.wait_long(2 * DEADLINE, "dataprocess", name, "/status/reason", |now| now == reason);
     }
-    assert_eq!(member.cluster.get("dataprocess", "job").unwrap()["status"]["result"], "the third\nsecond");
+    assert_eq!(member.cluster.get("dataprocess", "own").unwrap()["status"]["result"], "the third\nsecond");
 
     api.kubectl(&["delete", "placement", "old", "newer"]).unwrap();
     until_reason(&member.cluster, "dataset", "models.2", "VersionNotPlaced");
