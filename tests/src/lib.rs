@@ -1,8 +1,8 @@
 //! Shared helpers for system tests: test bed programs, real per-test servers, and polling. The tests are in
 //! `tests/tests`, one module per subject.
 //!
-//! Helpers fail by panicking, since only tests call them and a setup failure is a test failure. Deliberately absent:
-//! server mocks. A test that needs S3 starts MinIO.
+//! Helpers fail by panicking, since only tests call them and a setup failure is a test failure. A test that needs S3
+//! starts MinIO; [`memory_s3`] is only for measuring and counting.
 #![allow(clippy::panic, reason = "test helpers fail by panicking")]
 
 pub use fluvial_simulation::{history, random};
@@ -22,7 +22,9 @@ pub mod hdfs;
 pub mod hostile;
 pub mod issuer;
 pub mod kubernetes;
+pub mod line;
 pub mod members;
+pub mod memory_s3;
 pub mod minio;
 pub mod mount;
 pub mod network;
@@ -32,6 +34,7 @@ pub mod postgres;
 pub mod promise;
 pub mod proxy;
 pub mod reference;
+mod server_thread;
 pub mod steps;
 pub mod tree;
 pub mod wait;

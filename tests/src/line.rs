@@ -1,0 +1,199 @@
+//! A long line: a TCP proxy with a round trip, a rate and a window.
+//!
+//! Connecting takes one round trip. The connections from one IP address take turns at the rate, in each direction, so every
+//! machine of a [`crate::network::Network`] has a line of its own. Deliberately absent: packet loss and TCP's slow start.
+
+use std::collections::{HashMap, VecDeque};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::server_thread::ServerThread;
+
+/// The most that a connection sends in one turn.
+const TURN: usize = 64 << 10;
+/// How far ahead a connection may book the wire, so that the wire stays busy while this thread waits for a processor.
+const QUEUE: Duration = Duration::from_millis(20);
+/// Turns that are under way on one connection, or wait for a slow receiver.
+const TURNS_UNDER_WAY: usize = 1024;
+
+/// The properties of a line.
+#[derive(Debug, Clone, Copy)]
+pub struct Shape {
+    pub round_trip: Duration,
+    pub bytes_per_second: u64,
+    /// Bytes that one connection may send in a round trip.
+    pub window: usize,
+}
+
+impl Shape {
+    /// A line with the largest window that Linux sends by default, 4 MiB.
+    pub const fn new(round_trip_ms: u64, mbit_per_second: u64) -> Self {
+        let round_trip = Duration::from_millis(round_trip_ms);
+        Self { round_trip, bytes_per_second: mbit_per_second * 125_000, window: 4 << 20 }
+    }
+}
+
+/// What has crossed a line.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub connections: u64,
+    pub bytes_to_server: u64,
+    pub bytes_to_client: u64,
+}
+
+#[derive(Default)]
+struct Counters {
+    connections: AtomicU64,
+    to_server: AtomicU64,
+    to_client: AtomicU64,
+}
+
+/// The proxy; ends with its connections when dropped.
+pub struct Line {
+    server: ServerThread,
+    counters: Arc<Counters>,
+}
+
+impl Line {
+    /// Starts it on loopback in front of `HOST:PORT` or `http://HOST:PORT`, where nothing has to listen yet.
+    pub fn start(server: &str, shape: Shape) -> Self {
+        Self::start_at("127.0.0.1", server, shape)
+    }
+
+    /// Like `start`, listening on `host`.
+    pub fn start_at(host: &str, server: &str, shape: Shape) -> Self {
+        let (server, counters) = (server.trim_start_matches("http://").to_owned(), Arc::new(Counters::default()));
+        let (shared, mut wires) = (counters.clone(), HashMap::<_, Arc<[Wire; 2]>>::new());
+        let server = ServerThread::start(host, move |mut client, machine| {
+            let (server, counters, wires) = (server.clone(), shared.clone(), wires.entry(machine).or_default().clone());
+            async move {
+                counters.connections.fetch_add(1, Ordering::Relaxed);
+                sleep(shape.round_trip).await;
+                let mut server = TcpStream::connect(server).await?;
+                server.set_nodelay(true)?;
+                let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+                tokio::try_join!(
+                    carry(from_client, to_server, shape, &wires[0], &counters.to_server),
+                    carry(from_server, to_client, shape, &wires[1], &counters.to_client),
+                )
+            }
+        });
+        Self { server, counters }
+    }
+
+    /// `HOST:PORT`.
+    pub fn address(&self) -> String {
+        self.server.address.to_string()
+    }
+
+    /// `http://HOST:PORT`.
+    pub fn endpoint(&self) -> String {
+        format!("http://{}", self.server.address)
+    }
+
+    /// Returns and resets the counts.
+    pub fn take_traffic(&self) -> Traffic {
+        let Counters { connections, to_server, to_client } = &*self.counters;
+        let [connections, bytes_to_server, bytes_to_client] =
+            [connections, to_server, to_client].map(|count| count.swap(0, Ordering::Relaxed));
+        Traffic { connections, bytes_to_server, bytes_to_client }
+    }
+}
+
+/// One direction of a line, with the time until which it is booked.
+#[derive(Default)]
+struct Wire(Mutex<Option<Instant>>);
+
+impl Wire {
+    /// Returns when the last of these bytes leaves.
+    fn book(&self, now: Instant, bytes: usize, shape: Shape) -> Instant {
+        let mut booked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = booked.map_or(now, |until| until.max(now));
+        *booked.insert(start + Duration::from_secs_f64(bytes as f64 / shape.bytes_per_second as f64))
+    }
+}
+
+/// Carries one direction of a connection to its end.
+async fn carry(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    shape: Shape,
+    wire: &Wire,
+    count: &AtomicU64,
+) -> io::Result<()> {
+    let (sender, mut under_way) = mpsc::channel(TURNS_UNDER_WAY);
+    let send = async move {
+        let (mut acknowledgements, mut window, mut buffer) = (VecDeque::new(), shape.window, vec![0; TURN]);
+        loop {
+            while let Some((at, bytes)) = acknowledgements.pop_front_if(|(at, _)| window == 0 || *at <= Instant::now())
+            {
+                wait_until(at).await;
+                window += bytes;
+            }
+            // What was sent before a reset still arrives.
+            let Ok(bytes @ 1..) = from.read(&mut buffer[..window.min(TURN)]).await else { break };
+            let leaves = wire.book(Instant::now(), bytes, shape);
+            window -= bytes;
+            acknowledgements.push_back((leaves + shape.round_trip, bytes));
+            count.fetch_add(bytes as u64, Ordering::Relaxed);
+            if sender.send((leaves + shape.round_trip / 2, buffer[..bytes].to_vec())).await.is_err() {
+                break;
+            }
+            wait_until(leaves - QUEUE).await;
+        }
+        Ok(())
+    };
+    let deliver = async {
+        while let Some((arrives, bytes)) = under_way.recv().await {
+            wait_until(arrives).await;
+            to.write_all(&bytes).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(send, deliver).map(drop)
+}
+
+/// Unlike a timer, does not wait for the next millisecond if the time has come.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        sleep_until(time).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::{Shutdown, TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn bytes_queue_for_the_wire_and_idle_time_is_not_saved_up() {
+        let (wire, now, shape, second) = (Wire::default(), Instant::now(), Shape::new(0, 8), Duration::from_secs(1));
+        assert_eq!(wire.book(now, 1_000_000, shape), now + second);
+        assert_eq!(wire.book(now, 1_000_000, shape), now + 2 * second);
+        assert_eq!(wire.book(now + 9 * second, 1_000_000, shape), now + 10 * second);
+    }
+
+    #[test]
+    fn many_windows_and_the_end_of_a_stream_cross_in_both_directions() {
+        let echo = TcpListener::bind("127.0.0.1:0").unwrap();
+        let line = Line::start(&echo.local_addr().unwrap().to_string(), Shape { window: 1000, ..Shape::new(2, 100) });
+        std::thread::spawn(move || echo.accept().and_then(|(stream, _)| io::copy(&mut &stream, &mut &stream)));
+        let (sent, mut back) = (crate::tree::bytes(1, 20_000), Vec::new());
+        let mut client = TcpStream::connect(line.address()).unwrap();
+        client.write_all(&sent).unwrap();
+        client.shutdown(Shutdown::Write).unwrap();
+        client.read_to_end(&mut back).unwrap();
+        assert!(back == sent);
+        assert_eq!(line.take_traffic(), Traffic { connections: 1, bytes_to_server: 20_000, bytes_to_client: 20_000 });
+    }
+}

@@ -1,0 +1,115 @@
+//! An S3 server in memory, for measurements in which MinIO would be the bottleneck, and for counting requests.
+//!
+//! It follows the Amazon S3 API Reference for ListObjects (both versions), GetObject, HeadObject, PutObject, DeleteObject and
+//! multipart uploads, with MD5 ETags and verified CRC-64/NVME checksums. Every bucket exists. Deliberately absent: signature
+//! checks, and all other calls, which get `NotImplemented`. Tests of compatibility use MinIO.
+
+mod bucket;
+mod calls;
+mod list;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use http::{HeaderMap, Request};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+
+use self::bucket::{Generated, Hasher, Object};
+pub use self::calls::Requests;
+use self::calls::Store;
+use crate::server_thread::ServerThread;
+
+/// The server; ends when dropped.
+pub struct MemoryS3 {
+    server: ServerThread,
+    store: Arc<Mutex<Store>>,
+}
+
+fn lock(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
+    store.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl MemoryS3 {
+    /// An access key and a secret for clients that need one.
+    pub const KEY: &'static str = "unchecked";
+    pub const REGION: &'static str = "us-east-1";
+
+    /// Starts it on loopback.
+    pub fn start() -> Self {
+        let store = Arc::new(Mutex::new(Store::default()));
+        let shared = store.clone();
+        let server = ServerThread::start("127.0.0.1", move |stream, _| {
+            let store = shared.clone();
+            let service = service_fn(move |request: Request<Incoming>| {
+                let store = store.clone();
+                async move {
+                    let (head, mut body) = request.into_parts();
+                    let mut hasher = Hasher::default();
+                    while let Some(frame) = body.frame().await {
+                        hasher.push(&frame?.into_data().unwrap_or_default());
+                    }
+                    Ok::<_, hyper::Error>(lock(&store).respond(&head, hasher.finish(&head.headers)).map(Full::new))
+                }
+            });
+            http1::Builder::new().serve_connection(TokioIo::new(stream), service)
+        });
+        Self { server, store }
+    }
+
+    /// `http://127.0.0.1:PORT`.
+    pub fn endpoint(&self) -> String {
+        format!("http://{}", self.server.address)
+    }
+
+    /// The arguments of `dataset create` and `storage create` for such a server, or a proxy in front of it.
+    pub fn options(endpoint: &str) -> Vec<String> {
+        let (region, key) = (Self::REGION, Self::KEY);
+        [("endpoint", endpoint), ("region", region), ("access_key_id", key), ("secret_access_key", key)]
+            .map(|(name, value)| format!("--option={name}={value}"))
+            .into()
+    }
+
+    pub fn put_object(&self, bucket: &str, key: &str, data: &[u8]) {
+        let object = object_of(data);
+        lock(&self.store).bucket(bucket).objects.insert(key.to_owned(), object);
+    }
+
+    pub fn get_object(&self, bucket: &str, key: &str) -> Option<Bytes> {
+        lock(&self.store).bucket(bucket).get(key).map(|object| object.read(0..object.size()))
+    }
+
+    /// Removes the objects whose keys begin with `prefix`, except generated ones.
+    pub fn remove(&self, bucket: &str, prefix: &str) {
+        lock(&self.store).bucket(bucket).objects.retain(|key, _| !key.starts_with(prefix));
+    }
+
+    /// Gives a bucket `count` objects with the same `data`, which take no memory. `key` must ascend with its argument.
+    pub fn generate(&self, bucket: &str, count: u64, key: fn(u64) -> String, data: &[u8]) {
+        lock(&self.store).bucket(bucket).generated = Some(Generated { count, key, object: object_of(data) });
+    }
+
+    /// Answers `503 SlowDown` to requests beyond this rate.
+    pub fn throttle(&self, requests_per_second: Option<u32>) {
+        lock(&self.store).rate = requests_per_second;
+    }
+
+    /// Prints each request with its time to standard error from now on.
+    pub fn trace(&self) {
+        lock(&self.store).is_traced = true;
+    }
+
+    /// Returns and resets the counts.
+    pub fn take_requests(&self) -> Requests {
+        std::mem::take(&mut lock(&self.store).requests)
+    }
+}
+
+fn object_of(data: &[u8]) -> Object {
+    let mut hasher = Hasher::default();
+    hasher.push(data);
+    hasher.finish(&HeaderMap::new())
+}

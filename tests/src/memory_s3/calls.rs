@@ -1,0 +1,207 @@
+//! Counts, throttles and answers requests.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Method, Response};
+use jiff::Timestamp;
+use percent_encoding::percent_decode_str;
+
+use super::bucket::{Bucket, Object};
+use super::list;
+
+const CHECKSUM: &str = "x-amz-checksum-crc64nvme";
+const SMALLEST_PART: usize = 5 << 20;
+/// A throttled store takes the requests of this much time at once.
+const BURST: Duration = Duration::from_millis(200);
+const NO_UPLOAD: Refusal = (404, "NoSuchUpload");
+const NOT_IMPLEMENTED: Refusal = (501, "NotImplemented");
+
+/// A status and an error code.
+type Refusal = (u16, &'static str);
+type Reply = Result<(http::response::Builder, Bytes), Refusal>;
+
+/// Requests by kind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Requests {
+    pub list: u64,
+    pub head: u64,
+    pub get: u64,
+    pub put: u64,
+    /// Deletions, and the starts and ends of uploads.
+    pub other: u64,
+    /// Those that got `SlowDown`, which count nowhere else.
+    pub throttled: u64,
+}
+
+impl Requests {
+    pub const fn total(&self) -> u64 {
+        self.list + self.head + self.get + self.put + self.other + self.throttled
+    }
+}
+
+struct Upload {
+    metadata: Object,
+    parts: BTreeMap<String, Object>,
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    buckets: BTreeMap<String, Bucket>,
+    uploads: BTreeMap<String, Upload>,
+    pub(super) requests: Requests,
+    /// Requests a second.
+    pub(super) rate: Option<u32>,
+    /// Until when the admitted requests have used up the rate.
+    booked: Option<Instant>,
+    pub(super) is_traced: bool,
+}
+
+impl Store {
+    pub(super) fn bucket(&mut self, name: &str) -> &mut Bucket {
+        self.buckets.entry(name.to_owned()).or_default()
+    }
+
+    pub(super) fn respond(&mut self, head: &Parts, body: Object) -> Response<Bytes> {
+        let (response, body) = self.call(head, body).unwrap_or_else(|(status, code)| {
+            (Response::builder().status(status), format!("<Error><Code>{code}</Code></Error>").into())
+        });
+        response.body(body).expect("the headers are valid")
+    }
+
+    fn admits(&mut self) -> bool {
+        let (Some(rate), now) = (self.rate, Instant::now()) else { return true };
+        let start = self.booked.map_or(now, |until| until.max(now));
+        let admits = start <= now + BURST;
+        if admits {
+            self.booked = Some(start + Duration::from_secs(1) / rate);
+        }
+        admits
+    }
+
+    fn call(&mut self, head: &Parts, body: Object) -> Reply {
+        let path = percent_decode_str(head.uri.path().trim_start_matches('/')).decode_utf8_lossy();
+        let (bucket, key) = path.split_once('/').unwrap_or((&path, ""));
+        let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
+        let query: BTreeMap<_, _> = query.into_owned().filter(|(name, _)| !name.starts_with("X-Amz-")).collect();
+        if self.is_traced {
+            let range = header(head, "range").unwrap_or_default();
+            eprintln!("{:.3} {} {path} {query:?} {range}", Timestamp::now(), head.method);
+        }
+        if !self.admits() {
+            self.requests.throttled += 1;
+            return Err((503, "SlowDown"));
+        }
+        *match head.method {
+            Method::GET if key.is_empty() => &mut self.requests.list,
+            Method::GET => &mut self.requests.get,
+            Method::HEAD => &mut self.requests.head,
+            Method::PUT => &mut self.requests.put,
+            _ => &mut self.requests.other,
+        } += 1;
+        let is_unknown = |name: &str| ["acl", "location", "tagging", "versioning", "versions"].contains(&name);
+        if query.keys().any(|name| is_unknown(name)) || head.headers.contains_key("x-amz-copy-source") {
+            return Err(NOT_IMPLEMENTED);
+        }
+        let empty = |status: u16| Ok((Response::builder().status(status), Bytes::new()));
+        match (head.method.as_str(), key, query.get("uploadId")) {
+            ("GET", "", _) if query.contains_key("uploads") => Err(NOT_IMPLEMENTED),
+            ("GET", "", _) => xml("ListBucketResult", &list::page(self.bucket(bucket), &query)),
+            ("HEAD" | "PUT", "", _) => empty(200),
+            ("GET" | "HEAD", _, None) => read(head, self.bucket(bucket).get(key).ok_or((404, "NoSuchKey"))?),
+            ("PUT", _, None) => write(head, body, key, &mut self.bucket(bucket).objects),
+            ("DELETE", _, None) => {
+                self.bucket(bucket).objects.remove(key);
+                empty(204)
+            }
+            ("POST", _, None) if query.contains_key("uploads") => {
+                let id = rand::random::<u64>().to_string();
+                self.uploads.insert(id.clone(), Upload { metadata: body, parts: BTreeMap::new() });
+                xml("InitiateMultipartUploadResult", &format!("<UploadId>{id}</UploadId>"))
+            }
+            ("PUT", _, Some(id)) => {
+                let number = query.get("partNumber").ok_or((400, "InvalidArgument"))?;
+                write(head, body, number, &mut self.uploads.get_mut(id).ok_or(NO_UPLOAD)?.parts)
+            }
+            // Says only whether the upload exists.
+            ("GET", _, Some(id)) => self.uploads.get(id).ok_or(NO_UPLOAD).and(xml("ListPartsResult", "")),
+            ("DELETE", _, Some(id)) => self.uploads.remove(id).ok_or(NO_UPLOAD).and(empty(204)),
+            ("POST", _, Some(id)) => {
+                let object = complete(self.uploads.get(id).ok_or(NO_UPLOAD)?, &body)?;
+                let (etag, checksum) = (&object.etag, verified(head, &object)?);
+                let result = format!("<ETag>\"{etag}\"</ETag><ChecksumCRC64NVME>{checksum}</ChecksumCRC64NVME>");
+                self.uploads.remove(id);
+                self.bucket(bucket).objects.insert(key.to_owned(), object);
+                xml("CompleteMultipartUploadResult", &result)
+            }
+            _ => Err(NOT_IMPLEMENTED),
+        }
+    }
+}
+
+fn header<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
+    head.headers.get(name)?.to_str().ok()
+}
+
+fn xml(root: &str, contents: &str) -> Reply {
+    let document = format!("<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{contents}</{root}>");
+    Ok((Response::builder().header("content-type", "application/xml"), document.into()))
+}
+
+/// The object's checksum, unless the request names another.
+fn verified(head: &Parts, object: &Object) -> Result<String, Refusal> {
+    let checksum = object.checksum();
+    if header(head, CHECKSUM).is_none_or(|sent| sent == checksum) { Ok(checksum) } else { Err((400, "BadDigest")) }
+}
+
+fn write(head: &Parts, object: Object, name: &str, objects: &mut BTreeMap<String, Object>) -> Reply {
+    let response = Response::builder().header("etag", format!("\"{}\"", object.etag));
+    let response = response.header(CHECKSUM, verified(head, &object)?);
+    objects.insert(name.to_owned(), object);
+    Ok((response, Bytes::new()))
+}
+
+fn complete(upload: &Upload, request: &Object) -> Result<Object, Refusal> {
+    let request = request.read(0..request.size());
+    let part = |rest: &str| upload.parts.get(rest.split_once('<')?.0);
+    let parts: Option<Vec<_>> = String::from_utf8_lossy(&request).split("<PartNumber>").skip(1).map(part).collect();
+    let parts = parts.ok_or((400, "InvalidPart"))?;
+    if parts.iter().rev().skip(1).any(|part| part.size() < SMALLEST_PART) {
+        return Err((400, "EntityTooSmall"));
+    }
+    Ok(upload.metadata.with_parts(&parts))
+}
+
+fn read(head: &Parts, object: &Object) -> Reply {
+    if header(head, "if-match").is_some_and(|etag| etag.trim_matches('"') != object.etag) {
+        return Err((412, "PreconditionFailed"));
+    }
+    let mut response = Response::builder()
+        .header("etag", format!("\"{}\"", object.etag))
+        .header("last-modified", object.modified.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
+    for (name, value) in &object.headers {
+        response = response.header(name, value);
+    }
+    let size = object.size();
+    let mut range = 0..size;
+    if let Some(asked) = header(head, "range") {
+        range = parse_range(asked, size).filter(|range| !range.is_empty()).ok_or((416, "InvalidRange"))?;
+        response =
+            response.status(206).header("content-range", format!("bytes {}-{}/{size}", range.start, range.end - 1));
+    } else if head.headers.contains_key("x-amz-checksum-mode") {
+        response = response.header(CHECKSUM, object.checksum());
+    }
+    let response = response.header("content-length", range.len());
+    Ok((response, if head.method == Method::HEAD { Bytes::new() } else { object.read(range) }))
+}
+
+fn parse_range(text: &str, size: usize) -> Option<Range<usize>> {
+    Some(match text.strip_prefix("bytes=")?.split_once('-')? {
+        ("", length) => size.saturating_sub(length.parse().ok()?)..size,
+        (first, "") => first.parse().ok()?..size,
+        (first, last) => first.parse().ok()?..size.min(last.parse::<usize>().ok()?.saturating_add(1)),
+    })
+}
