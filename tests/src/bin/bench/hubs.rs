@@ -32,35 +32,38 @@ impl Hubs {
     pub(crate) async fn start(program: PathBuf, count: usize) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("bench-hubs-").tempdir()?;
         let kubeconfig = folder.path().join("kubeconfig");
-        let addresses: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
-        let fluvial = |arguments: &[&str], dir: Option<usize>| {
-            let mut command = Command::new(&program);
-            command.arg("--kubeconfig").arg(&kubeconfig).args(arguments);
-            if let Some(hub) = dir {
-                command.args(["--listen", &addresses[hub], "--data-dir"]).arg(folder.path().join(format!("hub-{hub}")));
-            }
-            let output = stdout_of(command.output().context("starting fluvial")?);
-            output.map_err(|error| anyhow::anyhow!("`fluvial {}` failed: {error}", arguments[..2].join(" ")))
-        };
+        let addresses = vec![format!("127.0.0.1:{}", free_port())];
         let mut init = Command::new(&program);
         init.args(["hub", "init", "--listen", &addresses[0], "--data-dir"]).arg(folder.path().join("hub-0"));
         let made = stdout_of(init.arg("--kubeconfig").arg(&kubeconfig).output().context("starting fluvial")?);
         made.map_err(|error| anyhow::anyhow!("`fluvial hub init` failed: {error}"))?;
         let tls = Arc::new(kubeconfig_tls(&kubeconfig)?);
-        let mut processes = BTreeMap::from([(0, start_hub(&program, folder.path(), 0))]);
-        let url = format!("https://{}", addresses[0]);
-        hubs(&addresses[0], &tls, 1).await;
-        for hub in 1..count {
-            let line = fluvial(&["token", "create", "--hub"], None)?;
-            let token = line.split_whitespace().skip_while(|word| *word != "--token").nth(1);
-            let token = token.with_context(|| format!("no token in {line:?}"))?;
-            fluvial(&["hub", "join", "--hub", &url, "--token", token], Some(hub))?;
-            processes.insert(hub, start_hub(&program, folder.path(), hub));
-            hubs(&addresses[0], &tls, hub + 1).await;
-        }
-        let hubs = Self { program, hubs: processes, addresses, tls, folder };
+        let mut hubs = Self { program, hubs: BTreeMap::new(), addresses, tls, folder };
+        hubs.run(0);
         hubs.leader().await;
+        for _ in 1..count {
+            hubs.join().await?;
+        }
         Ok(hubs)
+    }
+
+    /// Adds a hub, and waits until it is a voter.
+    pub(crate) async fn join(&mut self) -> Result<()> {
+        let run = |command: &mut Command| {
+            stdout_of(command.output().context("starting fluvial")?)
+                .map_err(|error| anyhow::anyhow!("adding a hub: {error}"))
+        };
+        let line = run(self.command().args(["token", "create", "--hub"]))?;
+        let token = line.split_whitespace().skip_while(|word| *word != "--token").nth(1);
+        let token = token.with_context(|| format!("no token in {line:?}"))?;
+        let (hub, url, address) =
+            (self.count(), format!("https://{}", self.addresses[0]), format!("127.0.0.1:{}", free_port()));
+        let arguments = ["hub", "join", "--hub", &url, "--token", token, "--listen", &address, "--data-dir"];
+        run(self.command().args(arguments).arg(self.data_dir(hub)))?;
+        self.addresses.push(address);
+        self.run(hub);
+        self.leader().await;
+        Ok(())
     }
 
     /// A directory that is removed with the hubs.
@@ -153,7 +156,8 @@ async fn hubs(address: &str, tls: &ClientConfig, voters: usize) -> String {
         let leader = hubs.iter().find(|hub| hub["leader"] == true).context("nobody leads")?;
         Ok(leader["address"].as_str().unwrap_or_default().to_owned())
     };
-    wait_for_async(DEADLINE, &format!("{voters} hubs to vote"), async || {
+    // A new hub may have to copy a catalog of gigabytes.
+    wait_for_async(10 * DEADLINE, &format!("{voters} hubs to vote"), async || {
         ask().await.map_err(|error: anyhow::Error| format!("{error:#}"))
     })
     .await
