@@ -72,7 +72,7 @@ cluster:
 bench-setup AREA='all':
     case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; catalog) tests/bed/install benches python-sdk ;; python) tests/bed/install minio python-sdk ;; bind|place) tests/bed/install kubernetes ;; *) tests/bed/install benches ;; esac
 
-# Measure one area against its peers: hub, fleet, catalog, mount, engines, transfer, backup, bind, place or python. BENCH_SIZE=small|full
+# Measure one area against its peers: hub, fleet, catalog, mount, engines, transfer, wan, backup, bind, place or python. BENCH_SIZE=small|full
 bench AREA *ARGS: (bench-setup AREA)
     if [[ {{AREA}} == python ]]; then \
       cargo build --release --locked -p fluvial; \

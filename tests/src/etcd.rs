@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use crate::bed::{bed_bin, free_port};
 use crate::federation::{DEADLINE, Process};
+use crate::line::{Line, Shape};
 use crate::output::stdout_of;
 use crate::wait::wait_for;
 
@@ -25,6 +26,8 @@ pub struct Etcd {
     members: BTreeMap<usize, Process>,
     clients: Vec<u16>,
     peers: Vec<u16>,
+    /// The lines in front of the peer ports, if any.
+    lines: Vec<Line>,
     tls: bool,
     folder: TempDir,
 }
@@ -48,14 +51,20 @@ fn make_certificates(folder: &Path) {
 impl Etcd {
     /// Starts them; [`Etcd::wait`] waits until they answer.
     pub fn start(members: usize, tls: bool) -> Self {
+        Self::start_apart(members, tls, None)
+    }
+
+    /// Like `start`, with such a line between each two.
+    pub fn start_apart(members: usize, tls: bool, shape: Option<Shape>) -> Self {
         let folder =
             tempfile::Builder::new().prefix("etcd-").tempdir().expect("failed to create a temporary directory");
         if tls {
             make_certificates(folder.path());
         }
-        let ports = || (0..members).map(|_| free_port()).collect();
+        let ports = || (0..members).map(|_| free_port()).collect::<Vec<_>>();
         let (clients, peers) = (ports(), ports());
-        let mut etcd = Self { program: bed_bin("etcd"), members: BTreeMap::new(), clients, peers, tls, folder };
+        let lines = peers.iter().filter_map(|port| Some(Line::start(&format!("127.0.0.1:{port}"), shape?))).collect();
+        let mut etcd = Self { program: bed_bin("etcd"), members: BTreeMap::new(), clients, peers, lines, tls, folder };
         for member in 0..members {
             etcd.run(member);
         }
@@ -67,13 +76,14 @@ impl Etcd {
         let folder = self.folder.path();
         let url = |port: &u16| format!("{}://127.0.0.1:{port}", if self.tls { "https" } else { "http" });
         let (client, peer) = (url(&self.clients[member]), url(&self.peers[member]));
-        let cluster: Vec<_> = self.peers.iter().enumerate().map(|(n, port)| format!("m{n}={}", url(port))).collect();
+        let advertised = |n: usize| url(&self.lines.get(n).map_or(self.peers[n], Line::port));
+        let cluster: Vec<_> = (0..self.peers.len()).map(|n| format!("m{n}={}", advertised(n))).collect();
         let mut command = Command::new(&self.program);
         command.env_clear();
         command.args(["--name", &format!("m{member}"), "--logger", "zap", "--log-level", "error"]);
         command.arg("--data-dir").arg(folder.join(format!("m{member}")));
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &advertised(member)]);
         command.args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", "new"]);
         if self.tls {
             command.args(["--client-cert-auth", "--peer-client-cert-auth"]);

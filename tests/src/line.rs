@@ -49,7 +49,7 @@ pub struct Traffic {
     pub bytes_to_client: u64,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Counters {
     connections: AtomicU64,
     to_server: AtomicU64,
@@ -57,6 +57,7 @@ struct Counters {
 }
 
 /// The proxy; ends with its connections when dropped.
+#[derive(Debug)]
 pub struct Line {
     server: ServerThread,
     counters: Arc<Counters>,
@@ -87,6 +88,10 @@ impl Line {
             }
         });
         Self { server, counters }
+    }
+
+    pub fn port(&self) -> u16 {
+        self.server.address.port()
     }
 
     /// `HOST:PORT`.

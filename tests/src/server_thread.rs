@@ -10,6 +10,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const BACKLOG: u32 = 4096;
 
 /// Ends with all its connections when dropped.
+#[derive(Debug)]
 pub(crate) struct ServerThread {
     pub(crate) address: SocketAddr,
     _stop: DropGuard,

@@ -6,6 +6,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use fluvial_tests::connection::{Call, Connection, Protocol, client_tls};
 use fluvial_tests::federation::DEADLINE;
+use fluvial_tests::line::Shape;
 use fluvial_tests::wait::wait_for_async;
 use http::Method;
 use rustls::ClientConfig;
@@ -25,8 +26,13 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Starts them and waits until they have a leader.
     pub(crate) async fn start() -> Result<Self> {
+        Self::start_apart(None).await
+    }
+
+    /// Like `start`, with such a line between each two.
+    pub(crate) async fn start_apart(shape: Option<Shape>) -> Result<Self> {
         programs::peer("etcd")?;
-        let members = fluvial_tests::etcd::Etcd::start(MEMBERS, true);
+        let members = fluvial_tests::etcd::Etcd::start_apart(MEMBERS, true, shape);
         let read = |name: &str| std::fs::read(members.file(name));
         let tls = Arc::new(client_tls(&read("ca.pem")?, &read("cert.pem")?, &read("key.pem")?)?);
         let etcd = Self { members, tls };

@@ -20,6 +20,7 @@ pub(crate) enum Unit {
     Cores,
     Seconds,
     Leaders,
+    Requests,
     RequestsPerObject,
     Pods,
 }
@@ -39,6 +40,7 @@ impl Unit {
             Self::Cores => "cores",
             Self::Seconds => "s",
             Self::Leaders => "leaders",
+            Self::Requests => "requests",
             Self::RequestsPerObject => "requests/object",
             Self::Pods => "pods",
         }
@@ -57,6 +59,7 @@ impl Unit {
             | Self::Cores
             | Self::Seconds
             | Self::Leaders
+            | Self::Requests
             | Self::RequestsPerObject => false,
         }
     }

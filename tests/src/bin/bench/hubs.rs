@@ -10,6 +10,7 @@ use bytes::Bytes;
 use fluvial_tests::bed::free_port;
 use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
 use fluvial_tests::federation::{DEADLINE, Process, stdout_of};
+use fluvial_tests::line::{Line, Shape};
 use fluvial_tests::wait::wait_for_async;
 use http::Method;
 use rustls::ClientConfig;
@@ -23,6 +24,9 @@ pub(crate) struct Hubs {
     program: PathBuf,
     hubs: BTreeMap<usize, Process>,
     addresses: Vec<String>,
+    /// The lines through which hubs reach each other, if any.
+    lines: Vec<Line>,
+    shape: Option<Shape>,
     tls: Arc<ClientConfig>,
     folder: TempDir,
 }
@@ -30,15 +34,22 @@ pub(crate) struct Hubs {
 impl Hubs {
     /// Creates and starts `count` hubs, and waits until all are voters.
     pub(crate) async fn start(program: PathBuf, count: usize) -> Result<Self> {
+        Self::start_apart(program, count, None).await
+    }
+
+    /// Like `start`, with such a line between each two.
+    pub(crate) async fn start_apart(program: PathBuf, count: usize, shape: Option<Shape>) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("bench-hubs-").tempdir()?;
         let kubeconfig = folder.path().join("kubeconfig");
         let addresses = vec![format!("127.0.0.1:{}", free_port())];
         let mut init = Command::new(&program);
         init.args(["hub", "init", "--listen", &addresses[0], "--data-dir"]).arg(folder.path().join("hub-0"));
+        let lines = Vec::from_iter(shape.map(|shape| Line::start(&addresses[0], shape)));
+        init.args(lines.last().map(advertise));
         let made = stdout_of(init.arg("--kubeconfig").arg(&kubeconfig).output().context("starting fluvial")?);
         made.map_err(|error| anyhow::anyhow!("`fluvial hub init` failed: {error}"))?;
         let tls = Arc::new(kubeconfig_tls(&kubeconfig)?);
-        let mut hubs = Self { program, hubs: BTreeMap::new(), addresses, tls, folder };
+        let mut hubs = Self { program, hubs: BTreeMap::new(), addresses, lines, shape, tls, folder };
         hubs.run(0);
         hubs.leader().await;
         for _ in 1..count {
@@ -59,7 +70,8 @@ impl Hubs {
         let (hub, url, address) =
             (self.count(), format!("https://{}", self.addresses[0]), format!("127.0.0.1:{}", free_port()));
         let arguments = ["hub", "join", "--hub", &url, "--token", token, "--listen", &address, "--data-dir"];
-        run(self.command().args(arguments).arg(self.data_dir(hub)))?;
+        self.lines.extend(self.shape.map(|shape| Line::start(&address, shape)));
+        run(self.command().args(arguments).arg(self.data_dir(hub)).args(self.lines.last().map(advertise)))?;
         self.addresses.push(address);
         self.run(hub);
         self.leader().await;
@@ -96,7 +108,9 @@ impl Hubs {
         for hub in self.hubs.keys() {
             leader = hubs(&self.addresses[*hub], &self.tls, self.addresses.len()).await;
         }
-        self.addresses.iter().position(|address| *address == leader).unwrap_or_default()
+        (0..self.count())
+            .find(|hub| self.lines.get(*hub).map_or(self.address(*hub), Line::address) == leader)
+            .unwrap_or_default()
     }
 
     /// The number of hubs.
@@ -130,6 +144,10 @@ impl Hubs {
         let addresses = (0..self.count()).map(|n| self.address((leader + n) % self.count())).collect();
         Side { api: Api::Fluvial, addresses, tls: self.tls.clone() }
     }
+}
+
+fn advertise(line: &Line) -> String {
+    format!("--advertise={}", line.address())
 }
 
 fn start_hub(program: &Path, folder: &Path, hub: usize) -> Process {

@@ -12,7 +12,7 @@ use crate::side::Side;
 /// Objects that reads are spread over.
 const SEEDS: u64 = 1000;
 /// Clients that write them.
-const SEEDERS: u64 = 8;
+const SEEDERS: u64 = 50;
 
 /// The request type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -38,6 +38,7 @@ mod resync;
 mod side;
 mod size;
 mod transfer;
+mod wan;
 mod watchers;
 
 use anyhow::{Context as _, Result};
@@ -63,6 +64,8 @@ enum Area {
     Hub,
     /// Verified copies of trees between paths, S3 and Azure against rclone.
     Transfer,
+    /// Copies, relays, listings, mounts and hubs across long lines, against tuned peers.
+    Wan(wan::Arguments),
     /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
     Mount,
     /// The native cache against Alluxio, JuiceFS and mount programs, all run by Fluvial.
@@ -107,6 +110,7 @@ async fn run() -> Result<()> {
         match area {
             Area::Hub => hub::run(size, &mut report).await,
             Area::Transfer => transfer::run(size, &mut report).await,
+            Area::Wan(arguments) => wan::run(size, arguments, &mut report).await,
             Area::Mount => mount::run(size, &mut report).await,
             Area::Engines => engines::run(size, &mut report),
             Area::Backup => backup::run(size, &mut report).await,

@@ -10,6 +10,8 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tokio::process::Command;
 
+use crate::footprint::cpu_seconds;
+
 /// Memory poll interval. The kernel tracks the peak, so only growth just before exit can be missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Timeout for one run.
@@ -61,6 +63,21 @@ pub(crate) async fn run(mut command: Command, log: &Path) -> Result<Usage> {
     let printed = || std::fs::read_to_string(log).unwrap_or_default();
     ensure!(exit.success(), "{name} ended with {exit}: {}", printed());
     Ok(Usage { seconds, cpu_seconds: children_cpu()? - before, peak_mib: peak_kib as f64 / 1024.0 })
+}
+
+/// Measures `act`: the CPU time of running `processes` and of the children that exit meanwhile, and the peak memory of the
+/// largest of `processes`.
+pub(crate) fn during(processes: &[u32], act: impl FnOnce() -> Result<()>) -> Result<Usage> {
+    let cpu = || processes.iter().map(|process| cpu_seconds(*process)).chain([children_cpu()]).sum::<Result<f64>>();
+    for process in processes {
+        std::fs::write(format!("/proc/{process}/clear_refs"), "5").context("resetting the peak memory")?;
+    }
+    let (before, started) = (cpu()?, Instant::now());
+    act()?;
+    let seconds = started.elapsed().as_secs_f64();
+    let peak = |process| high_water_kib(&std::fs::read_to_string(format!("/proc/{process}/status")).ok()?);
+    let peak_kib = processes.iter().filter_map(peak).max().unwrap_or_default();
+    Ok(Usage { seconds, cpu_seconds: cpu()? - before, peak_mib: peak_kib as f64 / 1024.0 })
 }
 
 fn children_cpu() -> Result<f64> {

@@ -1,0 +1,114 @@
+//! The `wan` benchmark: copies, listings, mounts and hubs across long lines ([`fluvial_tests::line`]).
+//!
+//! Fluvial is the real program with its defaults. Every copy, also a peer's, is compared with its source after the clock has
+//! stopped. A case that fails is named at the end, and the others still run.
+
+mod buckets;
+mod consensus;
+mod deployment;
+mod first_read;
+mod listings;
+mod nodes;
+mod peers;
+mod relays;
+mod results;
+mod settings;
+mod workload;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, bail};
+use clap::{Args, ValueEnum};
+use fluvial_tests::line::Shape;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
+
+use self::buckets::Direction;
+use self::relays::Listener;
+use self::settings::{FAR, Run, Settings};
+use self::workload::Workload;
+use crate::figures::Report;
+use crate::programs;
+use crate::size::Size;
+
+const FAR_AND_FAST: Shape = Shape::new(150, 1000);
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// Run only these cases.
+    #[arg(long, value_name = "CASE", value_delimiter = ',')]
+    only: Vec<Case>,
+    /// A factor for the number of small files and the size of large ones. Default: 1, and 10 at size `full`.
+    #[arg(long)]
+    scale: Option<f64>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Case {
+    FromSmall,
+    ToSmall,
+    FromLarge,
+    ToLarge,
+    LocalAgain,
+    RelaySmall,
+    RelayLarge,
+    RelayReverse,
+    Nodes,
+    List,
+    ListFlat,
+    Mount,
+    Hubs,
+}
+
+impl Case {
+    fn measure(self, run: &mut Run<'_>) -> Result<()> {
+        let scale = run.scale;
+        let (small, large) = (|files| Workload::small(files, scale), |files, mib| Workload::large(files, mib, scale));
+        match self {
+            Self::FromSmall => buckets::copy(run, Direction::From, small(3000)),
+            Self::ToSmall => buckets::copy(run, Direction::To, small(3000)),
+            Self::FromLarge => buckets::copy(run, Direction::From, large(4, 128)),
+            Self::ToLarge => buckets::copy(run, Direction::To, large(4, 128)),
+            Self::LocalAgain => listings::local_again(run, Workload { size: 0, ..small(300_000) }),
+            Self::RelaySmall => relays::copy(run, Listener::Source, FAR, small(20_000)),
+            Self::RelayLarge => relays::copy(run, Listener::Source, FAR_AND_FAST, large(4, 256)),
+            Self::RelayReverse => relays::copy(run, Listener::Target, FAR_AND_FAST, large(4, 256)),
+            Self::Nodes => nodes::copy(run, Workload { size: 1 << 20, ..small(320) }),
+            Self::List => listings::in_directories(run, small(1_000_000).files),
+            Self::ListFlat => listings::flat(run, small(1_000_000).files),
+            Self::Mount => first_read::read(run, large(1, 256)),
+            Self::Hubs => Handle::current().block_on(consensus::load(run)),
+        }
+    }
+}
+
+/// Runs the benchmark.
+pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
+    let Arguments { only, scale, settings } = arguments;
+    let scale = scale.unwrap_or(if size == Size::Full { 10.0 } else { 1.0 });
+    programs::fluvial()?;
+    let mut failed = Vec::new();
+    for case in if only.is_empty() { Case::value_variants() } else { &only } {
+        // Cases block this task, so this is where the caller notices Ctrl-C.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let name = case.to_possible_value().unwrap_or_default().get_name().to_owned();
+        let (started, mut run) = (Instant::now(), Run { name: &name, scale, settings: &settings, report });
+        // The test bed fails by panicking.
+        let ended = block_in_place(|| catch_unwind(AssertUnwindSafe(|| case.measure(&mut run))));
+        match ended.unwrap_or_else(|_| Err(anyhow!("see the panic above"))) {
+            Ok(()) => eprintln!("{name}: done in {:.0?}", started.elapsed()),
+            Err(error) => {
+                eprintln!("{name} failed: {error:#}");
+                failed.push(name);
+            }
+        }
+    }
+    if !failed.is_empty() {
+        eprint!("{}", report.table());
+        bail!("these cases failed: {}", failed.join(", "));
+    }
+    Ok(())
+}

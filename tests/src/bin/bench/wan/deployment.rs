@@ -1,0 +1,98 @@
+//! Fluvial's side: a hub and agents as processes, and the commands of a user.
+
+use std::process::Command;
+
+use anyhow::{Result, anyhow};
+use fluvial_tests::bed::fluvial_bin;
+use fluvial_tests::federation::{Federation, Process};
+use fluvial_tests::mount::mount_processes;
+use jiff::Timestamp;
+
+use super::settings::Settings;
+use super::workload::Place;
+use crate::measured::{self, Usage};
+
+pub(super) const DATASET: &str = "data";
+pub(super) const CLUSTER: &str = "a";
+/// The Storage that copies go to.
+pub(super) const TARGET: &str = "target";
+
+pub(super) struct Deployment<'a> {
+    agents: Vec<Process>,
+    pub(super) federation: Federation,
+    settings: &'a Settings,
+}
+
+impl<'a> Deployment<'a> {
+    /// A hub that listens on `host`.
+    pub(super) fn without_agents(settings: &'a Settings, host: &str) -> Self {
+        Self { agents: Vec::new(), federation: Federation::start_at(host), settings }
+    }
+
+    /// A hub and the agent of [`CLUSTER`].
+    pub(super) fn start(settings: &'a Settings) -> Result<Self> {
+        let mut deployment = Self::without_agents(settings, "127.0.0.1");
+        deployment.add_agent(Command::new(fluvial_bin()), CLUSTER, None, &[])?;
+        Ok(deployment)
+    }
+
+    /// Joins the agent of a cluster, or of a further `node`, and runs it with `program`.
+    pub(super) fn add_agent(
+        &mut self,
+        mut program: Command,
+        cluster: &str,
+        node: Option<&str>,
+        arguments: &[&str],
+    ) -> Result<()> {
+        let (federation, role) = (&self.federation, if node.is_some() { "node" } else { "member" });
+        let folder = federation.member_dir(node.unwrap_or(cluster));
+        let (data, token) = (format!("--data-dir={}", folder.display()), federation.token(&["--cluster", cluster]));
+        let name = node.map(|node| format!("--node-name={node}"));
+        self.fluvial(&[role, "join", "--hub", &federation.urls[0], "--token", &token, &data], name.as_slice())?;
+        self.agents
+            .push(Process::start(program.args([role, "run", &data]).args(arguments), &folder.with_extension("log")));
+        federation.api.wait_until("cluster", cluster, "/status", |status| {
+            let mut nodes = status["nodes"].as_array().into_iter().flatten();
+            status["state"] == "Ready"
+                && (!arguments.contains(&"--listen") || status["address"].as_str().is_some_and(|at| !at.is_empty()))
+                && node.is_none_or(|name| nodes.any(|node| node["node"] == name))
+        });
+        Ok(())
+    }
+
+    fn fluvial(&self, arguments: &[&str], more: &[String]) -> Result<()> {
+        let (started, name) = (Timestamp::now(), arguments[..2].join(" "));
+        let ended = self.federation.api.fluvial_with(arguments, more);
+        if self.settings.trace {
+            eprintln!("{:.3} `fluvial {name}` ended; it began at {started:.3}", Timestamp::now());
+        }
+        ended.map(drop).map_err(|error| anyhow!("`fluvial {name}` failed: {error}"))
+    }
+
+    pub(super) fn create_storage(&self, name: &str, cluster: &str, place: &Place<'_>) -> Result<()> {
+        self.fluvial(&["storage", "create", name, "--cluster", cluster, "--uri"], &place.arguments())
+    }
+
+    pub(super) fn create_dataset(&self, source: &Place<'_>, flags: &[&str]) -> Result<()> {
+        let mut arguments = source.arguments();
+        arguments.extend(self.settings.source_options().filter(|_| matches!(source, Place::Prefix(..))));
+        self.fluvial(&[&["dataset", "create", DATASET], flags, &["--mount"]].concat(), &arguments)
+    }
+
+    pub(super) fn sync(&self) -> Result<()> {
+        let parallelism = self.settings.parallelism.map(|streams| format!("--parallelism={streams}"));
+        self.fluvial(&["sync", DATASET, "--to", TARGET, "--path=/", "--wait", "--timeout=30m"], parallelism.as_slice())
+    }
+
+    /// Measures from `dataset create` to the verified copy.
+    pub(super) fn first_copy(&self, source: &Place<'_>) -> Result<Usage> {
+        self.measure(|| self.create_dataset(source, &[]).and_then(|()| self.sync()))
+    }
+
+    /// Counts the hub, the agents, their mount processes and the commands.
+    pub(super) fn measure(&self, act: impl FnOnce() -> Result<()>) -> Result<Usage> {
+        let mut processes = mount_processes(self.federation.folder());
+        processes.extend(self.agents.iter().map(Process::id).chain([self.federation.hub_process(1)]));
+        measured::during(&processes, act)
+    }
+}

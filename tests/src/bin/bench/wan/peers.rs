@@ -1,0 +1,78 @@
+//! rclone and juicefs sync, tuned for a long line. Neither verifies or syncs what it writes.
+
+use std::process::Command;
+
+use anyhow::Result;
+use fluvial_tests::memory_s3::MemoryS3;
+use tokio::runtime::Handle;
+
+use super::settings::{BUCKET, Settings};
+use super::workload::{Place, Workload};
+use crate::measured::{self, Usage};
+use crate::programs;
+
+/// One request for each object, and one listing for all directories.
+const RCLONE_FLAGS: &str = "--size-only --fast-list --ignore-checksum --use-server-modtime --s3-disable-checksum \
+    --s3-no-head --s3-no-check-bucket --s3-upload-cutoff=16M --s3-chunk-size=8M --s3-upload-concurrency=8 \
+    --multi-thread-cutoff=16M --multi-thread-streams=8";
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Peer {
+    Rclone,
+    Juicefs,
+}
+
+impl Peer {
+    pub(super) fn all(settings: &Settings) -> &'static [Self] {
+        if settings.no_peers { &[] } else { &[Self::Rclone, Self::Juicefs] }
+    }
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Rclone => "rclone",
+            Self::Juicefs => "juicefs sync",
+        }
+    }
+
+    pub(super) fn sync(self, source: &Place<'_>, target: &Place<'_>, workload: Workload) -> Result<Usage> {
+        let threads = if workload.is_small() { "128" } else { "32" };
+        let mut command = self.command("sync", &[source, target])?;
+        match self {
+            Self::Rclone => command.args(["--transfers", threads, "--checkers", threads]).args(RCLONE_FLAGS.split(' ')),
+            Self::Juicefs => command.args(["--threads", threads]),
+        };
+        measure(command)
+    }
+
+    /// A command that knows nothing of the user's configuration.
+    pub(super) fn command(self, verb: &str, places: &[&Place<'_>]) -> Result<Command> {
+        let (program, flag) = match self {
+            Self::Rclone => ("rclone", "--config="),
+            Self::Juicefs => ("juicefs", "--no-agent"),
+        };
+        let mut command = Command::new(programs::peer(program)?);
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.envs([("HOME", "/nonexistent"), ("AWS_EC2_METADATA_DISABLED", "true")]);
+        command.args([flag, verb]).args(places.iter().map(|place| self.address(place)));
+        Ok(command)
+    }
+
+    fn address(self, place: &Place<'_>) -> String {
+        let key = MemoryS3::KEY;
+        match (place, self) {
+            (Place::Folder(folder), _) => format!("{}/", folder.display()),
+            (Place::Prefix(_, line, prefix), Self::Rclone) => format!(
+                ":s3,provider=Minio,access_key_id={key},secret_access_key={key},endpoint='{}':{BUCKET}/{prefix}/",
+                line.endpoint()
+            ),
+            (Place::Prefix(_, line, prefix), Self::Juicefs) => {
+                format!("minio://{key}:{key}@{}/{BUCKET}/{prefix}/", line.address())
+            }
+        }
+    }
+}
+
+pub(super) fn measure(command: Command) -> Result<Usage> {
+    let log = tempfile::NamedTempFile::new()?;
+    Handle::current().block_on(measured::run(command.into(), log.path()))
+}

@@ -1,0 +1,79 @@
+//! The samples of a case, and the lines that compare Fluvial's with those of the fastest peer.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use fluvial_tests::line::Shape;
+use fluvial_tests::memory_s3::Requests;
+
+use super::settings::{AREA, Run};
+use super::workload::Workload;
+use crate::figures::{Case, Unit, median};
+use crate::measured::Usage;
+
+pub(super) const OURS: &str = "fluvial";
+
+type Sample = (Usage, Requests);
+
+pub(super) struct Results {
+    case: String,
+    note: String,
+    /// By program.
+    samples: BTreeMap<&'static str, Vec<Sample>>,
+}
+
+impl Results {
+    pub(super) fn new(case: &str, workload: Workload, shape: Option<Shape>) -> Self {
+        let line = shape.map(|shape| format!(", {:?}, {} Mbit/s", shape.round_trip, shape.bytes_per_second / 125_000));
+        let note = format!("{} files of {} bytes{}", workload.files, workload.size, line.unwrap_or_default());
+        Self { case: case.to_owned(), note, samples: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, program: &'static str, usage: Usage, requests: Requests) {
+        eprintln!("{}: {program}: {usage:.2?} {requests:?}", self.case);
+        self.samples.entry(program).or_default().push((usage, requests));
+    }
+
+    fn values(&self, program: &str, value: impl Fn(&Sample) -> f64) -> Vec<f64> {
+        self.samples.get(program).into_iter().flatten().map(value).collect()
+    }
+
+    /// Prints seconds, requests, processor time and memory. `bar` is the target for the seconds.
+    pub(super) fn print(&self, run: &mut Run<'_>, bar: Option<f64>) -> Result<()> {
+        let seconds = |program: &str| median(&self.values(program, |(usage, _)| usage.seconds));
+        let peers = self.samples.keys().copied().filter(|program| *program != OURS);
+        let fastest = peers.min_by(|one, other| seconds(one).total_cmp(&seconds(other)));
+        let peer_name = fastest.unwrap_or("none");
+        let mut print = |suffix, unit, bar, value: fn(&Sample) -> f64| {
+            let (ours, peer) = (&self.values(OURS, value), &self.values(peer_name, value));
+            if unit == Unit::Requests && median(ours) == 0.0 {
+                return Ok(());
+            }
+            let (case, note) = (format!("{}{suffix}", self.case), self.note.clone());
+            run.report.add(Case { area: AREA, case, unit, ours, peer, peer_name, bar, note })
+        };
+        print("", Unit::Seconds, fastest.and(bar), |(usage, _)| usage.seconds)?;
+        print("-requests", Unit::Requests, None, |(_, requests)| requests.total() as f64)?;
+        print("-cpu", Unit::Seconds, None, |(usage, _)| usage.cpu_seconds)?;
+        print("-rss", Unit::Mib, None, |(usage, _)| usage.peak_mib)
+    }
+
+    /// Prints Fluvial's `amount` per second beside a named limit.
+    pub(super) fn print_rate(
+        &self,
+        run: &mut Run<'_>,
+        (amount, unit): (f64, Unit),
+        (limit, peer_name): (f64, &str),
+        bar: Option<f64>,
+    ) -> Result<()> {
+        let ours = &self.values(OURS, |(usage, _)| amount / usage.seconds);
+        let (case, note) = (format!("{}-rate", self.case), self.note.clone());
+        run.report.add(Case { area: AREA, case, unit, ours, peer: &[limit], peer_name, bar, note })
+    }
+
+    /// Prints how much of the line Fluvial has used.
+    pub(super) fn print_share(&self, run: &mut Run<'_>, moved: Workload, shape: Shape, bar: Option<f64>) -> Result<()> {
+        let line = shape.bytes_per_second as f64 / f64::from(1 << 20);
+        self.print_rate(run, (moved.mib(), Unit::MibPerSecond), (line, "the line"), bar)
+    }
+}
