@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use fluvial_base::backends;
 use serde_json::Value;
 
 use crate::dialect::MAX_WARNINGS;
@@ -21,8 +22,9 @@ pub fn warnings(spec: &Value) -> Vec<String> {
         keys.extend(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
     }
     // Dotted names have their warning from `dialect`.
-    keys.retain(|key| *key != "skip_unsupported" && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
+    keys.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
     let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
+    warnings.extend(mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS));
     let following = || mounts().filter(|mount| mount["followLinks"] == true);
     let follows = following().next().is_some();
     if follows && !following().any(is_folder) {
@@ -35,6 +37,12 @@ pub fn warnings(spec: &Value) -> Vec<String> {
         warnings.push(format!("the dataset can only be mounted read-only, because {why}"));
     }
     warnings
+}
+
+/// A warning if a mount point has the scheme of a backend, but not its syntax.
+fn left_to_engines(mount_point: &str) -> Option<String> {
+    backends::of_uri(mount_point).filter(|backend| backend.is_shared_with_engines())?;
+    Some(format!("only an external engine can mount this source: {}", Uri::parse(mount_point).err()?))
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -1,24 +1,17 @@
-//! ① Storage URIs: `file:///dir`, `s3://bucket/prefix`, `oss://bucket/prefix`, `gs://bucket/prefix`,
-//! `azblob://container/prefix`, `webhdfs://host:port/dir`, `https://host/dir/`, and, in a Kubernetes cluster,
-//! `pvc://claim/dir`.
+//! ① Storage URIs, such as `file:///dir` or `s3://bucket/prefix`, checked against the table of [`backends`].
 //!
-//! Invariants: a parsed URI has a known scheme, no user, password, query or fragment, and a path without `..`, NUL or
-//! empty segments. Its string form is canonical: it uses none of the [`ALIASES`], and has no trailing slash except for
-//! HTTP, where that marks a directory.
+//! Invariants: a parsed URI has a known scheme, no password, query or fragment, and a path without `..`, NUL or empty
+//! segments. Its string form is canonical: it uses no alias of a scheme, and has no trailing slash except for HTTP, where
+//! that marks a directory.
 
 use std::fmt;
 
+use fluvial_base::backends::hf::RepositoryPath;
+use fluvial_base::backends::{self, Authority, Backend, BucketRule, Writes};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::names::{NameRule, printable};
-
-/// The schemes that this release can read.
-const SCHEMES: &[&str] = &["file", "s3", "oss", "gs", "azblob", "webhdfs", "http", "https", "pvc"];
-/// Scheme aliases used by Fluid's engines.
-const ALIASES: [(&str, &str); 3] = [("local", "file"), ("minio", "s3"), ("s3a", "s3")];
-/// The schemes that this release can write.
-const WRITABLE: &[&str] = &["file", "s3", "oss", "gs", "azblob"];
 
 /// A checked location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -34,7 +27,7 @@ pub struct Uri {
 pub enum UriError {
     #[error("\"{0}\" is not a URI: write SCHEME://…, for example file:///data/set or s3://bucket/prefix")]
     NotAUri(String),
-    #[error("scheme \"{0}\" is not supported: use one of file, s3, oss, gs, azblob, webhdfs, http, https, pvc")]
+    #[error("scheme \"{0}\" is not supported: use one of {all}", all = backends::schemes(|_| true))]
     Scheme(String),
     #[error("\"{0}\" contains a user or password: pass credentials as options")]
     Credentials(String),
@@ -43,9 +36,7 @@ pub enum UriError {
     #[error("\"{0}\" must name an absolute directory without a host: file:///dir")]
     FilePath(String),
     #[error("\"{0}\" needs a {1}")]
-    Bucket(String, String),
-    #[error("\"{0}\" needs a host: {1}://HOST:PORT/…")]
-    Host(String, &'static str),
+    Needs(String, String),
     #[error("\"{0}\" needs the name of a PersistentVolumeClaim: pvc://CLAIM/DIR")]
     Claim(String),
     #[error("\"{0}\" has a path with \"..\", \".\", an empty part, a backslash or a control character")]
@@ -58,48 +49,26 @@ pub enum UriError {
 pub const ENGINE_URI: &str = "engine://mount";
 const MAX_URI: usize = 1024;
 
-/// A store's naming rule for buckets or containers.
-struct BucketRule {
-    scheme: &'static str,
-    /// The store's term: bucket or container.
-    of: &'static str,
-    holds: fn(&str) -> bool,
-    /// The allowed characters besides lower-case letters.
-    letters: &'static str,
-}
-
-const BUCKET_RULES: [BucketRule; 4] = [
-    BucketRule { scheme: "s3", of: "bucket", holds: bucket_name, letters: "digits, '.' or '-'" },
-    BucketRule { scheme: "oss", of: "bucket", holds: oss_bucket_name, letters: "digits or '-'" },
-    BucketRule { scheme: "gs", of: "bucket", holds: gcs_bucket_name, letters: "digits, '.', '_' or '-'" },
-    BucketRule { scheme: "azblob", of: "container", holds: container_name, letters: "digits or '-'" },
-];
-
-impl BucketRule {
-    fn expectation(&self) -> String {
-        let Self { scheme, of, letters, .. } = self;
-        format!("{of}: {scheme}://{}/PREFIX (3 to 63 lower-case letters, {letters})", of.to_uppercase())
-    }
-}
-
-/// The canonical name of a supported scheme; `None` for another engine's scheme.
+/// Whether a mount point of this scheme must be a valid [`Uri`]. Any other may be meant for an external engine.
 #[must_use]
-pub fn own_scheme(scheme: &str) -> Option<&'static str> {
-    let alias = ALIASES.iter().find(|(alias, _)| *alias == scheme).map(|(_, own)| *own);
-    alias.or_else(|| SCHEMES.iter().copied().find(|known| *known == scheme))
+pub fn is_reserved_scheme(scheme: &str) -> bool {
+    backends::find(scheme).is_some_and(|backend| !backend.is_shared_with_engines())
 }
 
 /// A location of any scheme as a message may quote it: without a user, password, query or fragment.
 #[must_use]
 pub fn redacted(text: &str) -> String {
     let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
+    let backend = backends::of_uri(text);
     // These characters are ordinary in the name of a directory.
-    if rest.starts_with('/') && scheme.strip_suffix("://").is_none_or(|scheme| own_scheme(scheme) == Some("file")) {
+    if rest.starts_with('/') && (scheme.is_empty() || backend.is_some_and(|it| matches!(it.authority, Authority::None)))
+    {
         return text.to_owned();
     }
     // People paste passwords with `/`, `?` or `@` unescaped, so what looks like a port may begin one.
     let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
-    let (login, rest) = rest.rsplit_once('@').filter(|_| may_have_login).map_or(("", rest), |(_, rest)| ("…@", rest));
+    let is_login = |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|it| it.is_name_before_at(login));
+    let (login, rest) = rest.rsplit_once('@').filter(is_login).map_or(("", rest), |(_, rest)| ("…@", rest));
     match rest.find(['?', '#']) {
         Some(at) => format!("{scheme}{login}{}…", &rest[..=at]),
         None => format!("{scheme}{login}{rest}"),
@@ -129,35 +98,23 @@ impl Uri {
         }
         let shown = || printable(&redacted(text));
         let (scheme, rest) = text.split_once("://").ok_or_else(|| UriError::NotAUri(shown()))?;
-        let scheme = own_scheme(scheme).ok_or_else(|| UriError::Scheme(printable(scheme)))?;
+        let backend = backends::find(scheme).ok_or_else(|| UriError::Scheme(printable(scheme)))?;
+        let scheme = backend.scheme;
         let (authority, path) = match rest.find('/') {
             Some(at) => rest.split_at(at),
             None => (rest, ""),
         };
-        // A secret key may contain `/`, and no bucket has a colon.
-        let is_bucket = BUCKET_RULES.iter().any(|rule| rule.scheme == scheme);
-        if authority.contains('@') || (is_bucket && authority.contains(':') && path.contains('@')) {
+        if has_credentials(backend, authority, path) {
             return Err(UriError::Credentials(format!("{scheme}://…")));
         }
-        if rest.contains(['?', '#']) && scheme != "file" {
+        if rest.contains(['?', '#']) && !matches!(backend.authority, Authority::None) {
             return Err(UriError::Query(shown()));
         }
-        if scheme == "file" && (!authority.is_empty() || !path.starts_with('/')) {
-            return Err(UriError::FilePath(shown()));
-        }
-        let broken = BUCKET_RULES.iter().find(|rule| rule.scheme == scheme && !(rule.holds)(authority));
-        if let Some(rule) = broken {
-            return Err(UriError::Bucket(shown(), rule.expectation()));
-        }
-        if scheme == "pvc" && NameRule::Dns1123Subdomain.problem(authority).is_some() {
-            return Err(UriError::Claim(shown()));
-        }
-        if !WRITABLE.contains(&scheme) && !host(authority) {
-            return Err(UriError::Host(shown(), scheme));
-        }
+        check_authority(backend, authority, rest, shown)?;
+        let is_web = matches!(backend.authority, Authority::WebHost);
         let (path, tree) = match path.strip_suffix('/') {
-            Some(path) => (path, scheme.starts_with("http")),
-            None => (path, scheme.starts_with("http") && path.is_empty()),
+            Some(path) => (path, is_web),
+            None => (path, is_web && path.is_empty()),
         };
         let part_ok = |part: &str| {
             !part.is_empty() && part != "." && part != ".." && !part.chars().any(|c| c.is_control() || c == '\\')
@@ -174,7 +131,19 @@ impl Uri {
         &self.scheme
     }
 
-    /// The bucket of an object store, or the claim; empty for a local path.
+    /// Its row in the table of backends; `None` for [`Self::engine`].
+    #[must_use]
+    pub fn backend(&self) -> Option<&'static Backend> {
+        backends::find(&self.scheme)
+    }
+
+    /// Whether it is in an object store.
+    #[must_use]
+    pub fn is_object_store(&self) -> bool {
+        self.backend().is_some_and(|backend| !backend.capabilities.has_directories())
+    }
+
+    /// What precedes the path, such as a bucket, host or claim; empty for a local path.
     #[must_use]
     pub fn authority(&self) -> &str {
         &self.authority
@@ -207,13 +176,13 @@ impl Uri {
     /// Whether the location is read-only.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        !WRITABLE.contains(&self.scheme.as_str())
+        !self.backend().is_some_and(Backend::is_writable)
     }
 
     /// Whether writable mounts support this scheme. They write byte ranges, in place or as upload parts.
     #[must_use]
     pub fn takes_mount_writes(&self) -> bool {
-        matches!(self.scheme.as_str(), "file" | "s3")
+        self.backend().is_some_and(|backend| backend.writes == Writes::Ranges)
     }
 
     /// Appends a path segment.
@@ -240,28 +209,47 @@ fn host(authority: &str) -> bool {
     !authority.is_empty() && !authority.starts_with(':') && authority.chars().all(plain)
 }
 
-fn bucket_name(name: &str) -> bool {
-    let edge = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-    let bytes = name.as_bytes();
-    (3..=63).contains(&bytes.len())
-        && edge(bytes.first())
-        && edge(bytes.last())
-        && bytes.iter().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-'))
+/// `[USER@]HOST[:PORT]`.
+fn user_at_host(authority: &str) -> bool {
+    let (user, server) = authority.rsplit_once('@').map_or((None, authority), |(user, server)| (Some(user), server));
+    let port = server.rsplit(']').next().and_then(|end| end.split_once(':'));
+    user.is_none_or(|user| !user.is_empty() && !user.contains(|c: char| c.is_control() || c.is_whitespace()))
+        && host(server)
+        && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
-/// OSS bucket names follow the S3 rules, without dots.
-fn oss_bucket_name(name: &str) -> bool {
-    bucket_name(name) && !name.contains('.')
+fn has_credentials(backend: &Backend, authority: &str, path: &str) -> bool {
+    if let Some((login, _)) = authority.rsplit_once('@') {
+        return !backend.is_name_before_at(login);
+    }
+    // A secret may contain `/`, so a colon that precedes no port begins one.
+    let may_have_port = match backend.authority {
+        Authority::Bucket(_) | Authority::BucketAtHost(_) | Authority::Repository => false,
+        Authority::UserAtHost => user_at_host(authority),
+        _ => true,
+    };
+    !may_have_port && authority.contains(':') && path.contains('@')
 }
 
-/// GCS bucket names follow the S3 rules, and may have `_` inside.
-fn gcs_bucket_name(name: &str) -> bool {
-    bucket_name(&name.replace('_', "-")) && !name.starts_with('_') && !name.ends_with('_')
-}
-
-/// Azure container names follow the S3 rules, without dots or consecutive hyphens.
-fn container_name(name: &str) -> bool {
-    bucket_name(name) && !name.contains('.') && !name.contains("--")
+/// Checks the start of `rest`, which is what follows `://`.
+fn check_authority(backend: &Backend, authority: &str, rest: &str, shown: impl Fn() -> String) -> Result<(), UriError> {
+    let needs = |what: &str| UriError::Needs(shown(), format!("{what}: {}", backend.form));
+    let needs_bucket =
+        |rule: BucketRule| UriError::Needs(shown(), format!("{}: {} ({})", rule.term, backend.form, rule.describe()));
+    match backend.authority {
+        Authority::None if !rest.starts_with('/') => Err(UriError::FilePath(shown())),
+        Authority::Claim if NameRule::Dns1123Subdomain.problem(authority).is_some() => Err(UriError::Claim(shown())),
+        Authority::Bucket(rule) if !rule.allows(authority) => Err(needs_bucket(rule)),
+        Authority::BucketAtHost(rule) => match authority.split_once('@') {
+            Some((_, server)) if !host(server) => Err(needs("host")),
+            split if !rule.allows(split.map_or(authority, |(bucket, _)| bucket)) => Err(needs_bucket(rule)),
+            _ => Ok(()),
+        },
+        Authority::Host | Authority::WebHost if !host(authority) => Err(needs("host")),
+        Authority::UserAtHost if !user_at_host(authority) => Err(needs("host, and a number for a port")),
+        Authority::Repository if RepositoryPath::parse(rest).is_none() => Err(needs("repository")),
+        _ => Ok(()),
+    }
 }
 
 impl fmt::Display for Uri {
@@ -310,6 +298,13 @@ mod tests {
             ("https://mirror.example.org/set/", "https://mirror.example.org/set/"),
             ("https://mirror.example.org/set/one.bin", "https://mirror.example.org/set/one.bin"),
             ("http://[::1]:8080", "http://[::1]:8080/"),
+            ("abfs://box@acct.dfs.core.windows.net/a/", "abfss://box@acct.dfs.core.windows.net/a"),
+            ("abfss://box/a", "abfss://box/a"),
+            ("cos://bucket-125/a/", "cos://bucket-125/a"),
+            ("sftp://ann@corp@[::1]:2222/~/a/", "sftp://ann@corp@[::1]:2222/~/a"),
+            ("sftp://host", "sftp://host"),
+            ("hf://datasets/Org/set@refs/pr/1/a/", "hf://datasets/Org/set@refs/pr/1/a"),
+            ("hf://gpt2@main", "hf://gpt2@main"),
             ("pvc://my-claim/models/", "pvc://my-claim/models"),
         ] {
             assert_eq!(Uri::parse(text).map(|u| u.to_string()), Ok(canonical.to_owned()), "{text}");
@@ -347,6 +342,16 @@ mod tests {
             "https://user:pass@host/x",
             "https://host/x?token=y",
             "http://ho st/x",
+            "abfss://box@/x",
+            "abfss://B@host/x",
+            "obs://",
+            "sftp:///x",
+            "sftp://ann@/x",
+            "sftp://@host/x",
+            "sftp://ho st/x",
+            "sftp://host:data/x",
+            "sftp://host:70000/x",
+            "hf://datasets",
             "pvc:///x",
             "pvc://My_Claim/x",
         ] {
@@ -363,6 +368,9 @@ mod tests {
             ("s3://key:123/hunter2]@bucket/x", "\"s3://…\" contains a user or password"),
             ("https://ann:hunter2/#@host/x", "\"https://…@host/x\" has a query"),
             ("https://host/f.bin?sig=hunter2", "\"https://host/f.bin?…\" has a query"),
+            ("sftp://ann:hunter2@host/x", "\"sftp://…\" contains a user or password"),
+            ("sftp://ann:hunter2/7@host/x", "\"sftp://…\" contains a user or password"),
+            ("hf://hf_hunter2@org/model", "\"hf://…\" contains a user or password"),
             ("ann:hunter2@host:/data", "\"…@host:/data\" is not a URI"),
         ] {
             let error = Uri::parse(text).unwrap_err().to_string();
@@ -375,7 +383,7 @@ mod tests {
         for text in ["s3://bucket/a:b@2x", "https://host:8443/a@2x", "webhdfs://nn:/user/a@REALM", "file:///a:b@c?d"] {
             assert_eq!(Uri::parse(text).unwrap().to_string(), text);
         }
-        for text in ["s3://bucket/a:b@2x", "file:///a:b@c?d", "/a:b@c?d"] {
+        for text in ["s3://bucket/a:b@2x", "file:///a:b@c?d", "/a:b@c?d", "sftp://ann@host:22/a", "abfs://box@host/a"] {
             assert_eq!(redacted(text), text);
         }
     }

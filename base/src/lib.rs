@@ -1,5 +1,5 @@
 //! The pure types below the model: [`manifest`]s, the [`store`]'s transactions, [`audit`] records, SQL [`table`]
-//! descriptions and [`cache`] state.
+//! descriptions, [`cache`] state and the table of storage [`backends`].
 //!
 //! The replicated store and the data path (transfer, engine, mount, backup) depend only on these, so a change to an API
 //! kind or a decision does not recompile them. All other crates use them through `fluvial-model`, which re-exports them.
@@ -7,6 +7,7 @@
 //! Deliberately absent: API kinds, decisions, I/O, clocks, randomness and logging.
 
 pub mod audit;
+pub mod backends;
 pub mod cache;
 pub mod causes;
 pub mod file_report;

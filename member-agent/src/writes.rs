@@ -102,8 +102,8 @@ impl Writes {
         }
         let key = blake3::hash(json!([endpoint, secrets]).to_string().as_bytes());
         let store = self.stores.get_or_insert_with(&key, || {
-            let backend = locate::location(endpoint, &secrets).map_err(failed)?.open().map_err(failed)?;
-            Ok::<_, Problem>(Arc::new(Store { backend, buffers: self.buffers.clone() }))
+            let location = locate::location(endpoint, &secrets).map_err(failed)?;
+            Store::open(&endpoint.uri, &location, self.buffers.clone()).map(Arc::new).map_err(failed)
         })?;
         Ok(store)
     }

@@ -111,7 +111,7 @@ async fn relayed(routes: Option<Routes>, check: impl AsyncFnOnce(RelayBackend)) 
 async fn relay_forwards_skipped_files_attributes_digests_and_errors() {
     relayed(None, async |relay| {
         let (sender, mut receiver) = mpsc::channel(9);
-        relay.list(relay.source_detail(), sender).await.unwrap();
+        relay.list(Detail::Tags, sender).await.unwrap();
         let tag = receiver.recv().await.unwrap().tag;
         assert_eq!(relay.take_skipped(), archived());
         assert_eq!(relay.directory_mode(&path("d")).await.unwrap(), Some(0o750));

@@ -1,6 +1,6 @@
 //! ④ Feature negotiation. Agents ignore fields that they do not know, so an old one would do half of a newer job.
 //!
-//! A field or kind of work that an agent must not ignore gets a constant here, a place in [`SUPPORTED`] and a case in
+//! A field or kind of work that an agent must not ignore gets a constant here, a place in `SUPPORTED` and a case in
 //! [`needed`]. Sessions, the ledger and the planner do the rest. A name is never reused or given a wider meaning.
 
 use std::collections::BTreeSet;
@@ -23,8 +23,8 @@ pub const NESTED_SOURCES: &str = "nested-sources";
 /// Caches, mounts and volumes that are pinned to a version.
 pub const VERSIONS: &str = "versions";
 
-/// The features of this build.
-pub const SUPPORTED: &[&str] = &[DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, USAGE, VERSIONS];
+/// The features of this build, besides those in the table of backends.
+const SUPPORTED: &[&str] = &[DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, USAGE, VERSIONS];
 
 /// The reason in a status when work waits for the upgrade of an agent.
 pub const AGENT_TOO_OLD: &str = "AgentTooOld";
@@ -33,6 +33,9 @@ pub const AGENT_TOO_OLD: &str = "AgentTooOld";
 #[must_use]
 pub fn needed(work: &Work) -> Vec<String> {
     let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
+    // An agent cannot parse work with an unknown scheme, even if another agent is to open it.
+    let relayed = if let Work::Migrate(migrate) = work.underlying() { &migrate.sources[..] } else { &[] };
+    features.extend(work.endpoints().chain(relayed).filter_map(of_scheme).map(str::to_owned));
     if let Work::Mount(mount) = work.underlying() {
         features.extend(mount.cache_features.iter().cloned());
         features.extend(mount.pinned.then(|| VERSIONS.to_owned()));
@@ -68,7 +71,12 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
     let nested = Endpoint::are_nested(sources.iter()).then_some(NESTED_SOURCES);
     let filtered = sources.iter().any(|source| !source.filter.is_empty()).then_some(SOURCE_FILTERS);
     let kept = reads_area(sources).then_some(KEPT_VERSIONS);
-    kept.into_iter().chain(nested).chain(filtered).map(str::to_owned).collect()
+    let schemes: BTreeSet<_> = sources.iter().filter_map(of_scheme).collect();
+    kept.into_iter().chain(nested).chain(schemes).chain(filtered).map(str::to_owned).collect()
+}
+
+fn of_scheme(endpoint: &Endpoint) -> Option<&'static str> {
+    endpoint.uri.backend()?.feature
 }
 
 /// Whether an agent without [`KEPT_VERSIONS`] would read another version from these sources.
@@ -76,10 +84,11 @@ pub(crate) fn reads_area(sources: &[Endpoint]) -> bool {
     sources.iter().flat_map(|source| &source.version).any(|version| !version.is_present)
 }
 
-/// [`SUPPORTED`], as an agent reports it.
+/// The features of this build, as an agent reports them.
 #[must_use]
 pub fn supported() -> Vec<String> {
-    SUPPORTED.iter().copied().map(str::to_owned).collect()
+    let schemes = crate::backends::ALL.iter().filter_map(|backend| backend.feature);
+    SUPPORTED.iter().copied().chain(schemes).map(str::to_owned).collect()
 }
 
 /// Whether the cluster's agent has reported this feature.

@@ -91,10 +91,8 @@ pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) 
 
 /// Puts copies in directories last if a bucket is copied to a bucket: they lack content types, user metadata and tags.
 pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
-    let is_local = |source: &Source| {
-        source.endpoints.iter().all(|endpoint| endpoint.uri.is_local() || endpoint.uri.is_read_only())
-    };
-    if !target.is_local() && sources.iter().any(|source| source.root.is_none() && !is_local(source)) {
+    let is_local = |source: &Source| source.endpoints.iter().all(|endpoint| !endpoint.uri.is_object_store());
+    if target.is_object_store() && sources.iter().any(|source| source.root.is_none() && !is_local(source)) {
         sources.sort_by_key(is_local);
     }
 }

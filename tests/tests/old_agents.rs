@@ -107,7 +107,7 @@ async fn work_waits_for_the_upgrade_of_a_downgraded_agent_and_can_be_cancelled()
     let api = &federation.api.clone();
     api.path_storage("disk", "a", &federation.folder().join("disk"));
     let cluster = api.get("cluster", "a").unwrap();
-    assert_eq!(cluster["status"]["features"], json!(features::SUPPORTED));
+    assert_eq!(cluster["status"]["features"], json!(features::supported()));
     let instance = cluster["status"]["instance"].as_str().unwrap();
     federation.kill_member("a");
     let tls = CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap().tls("a").unwrap();

@@ -17,13 +17,15 @@ use self::history::{Rollback, UnknownVersion, Version, VersionId};
 pub use self::home::{Cutover, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, WriteHold};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
-use super::source::{EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri};
+use super::source::{
+    EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri, without_engine_options,
+};
 use super::{DATA_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
-use crate::uri::{Uri, UriError, own_scheme};
+use crate::uri::{Uri, UriError, is_reserved_scheme};
 
 /// Maximum mounts per dataset.
 pub const MAX_MOUNTS: usize = 64;
@@ -431,7 +433,7 @@ impl Resource for Dataset {
 
     common_methods!();
 
-    fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
+    fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         annotations::validate_rescan(&self.metadata, errors);
         annotations::validate_history(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
@@ -444,10 +446,18 @@ impl Resource for Dataset {
         if !matches!(self.spec.placement.as_str(), "" | "Exclusive" | "Shared") {
             errors.invalid(&spec.key("placement"), &self.spec.placement, "must be Exclusive or Shared");
         }
-        validate_options(&self.spec.shared_options, &[], &spec, errors);
+        let is_stored = |key: &String, value: &String| old.is_some_and(|old| old.spec.has_option(key, value));
+        validate_options(
+            &without_engine_options(&self.spec.shared_options, &self.spec.mounts, is_stored),
+            &[],
+            &spec,
+            errors,
+        );
         validate_encrypt_options(&self.spec.shared_encrypt_options, &spec.key("sharedEncryptOptions"), errors);
         for (i, mount) in self.spec.mounts.iter().enumerate() {
             validate_mount(mount, &mounts.index(i), errors);
+            let options = without_engine_options(&mount.options, std::slice::from_ref(mount), is_stored);
+            validate_options(&options, &mount.encrypt_options, &mounts.index(i), errors);
         }
         for (i, mount) in self.spec.mounts.iter().enumerate() {
             let nested =
@@ -467,12 +477,12 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     let point = at.key("mountPoint");
     match mount.mount_point.split_once("://") {
         // Schemes of Fluid and other engines are left to them to validate.
-        Some((scheme, _)) if own_scheme(scheme).is_none() && !scheme.is_empty() && mount.mount_point.len() >= 5 => {}
+        Some((scheme, _)) if !is_reserved_scheme(scheme) && !scheme.is_empty() && mount.mount_point.len() >= 5 => {}
         // So is `HOST:/PATH`, as NFS and CephFS write it.
         None if mount
             .mount_point
             .split_once(":/")
-            .is_some_and(|(host, _)| !host.is_empty() && own_scheme(host).is_none()) => {}
+            .is_some_and(|(host, _)| !host.is_empty() && !is_reserved_scheme(host)) => {}
         None if is_server_address(&mount.mount_point) => {}
         _ => validate_uri(&mount.mount_point, &point, errors),
     }
@@ -486,12 +496,11 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     if let Err(error) = mount.filter().compile() {
         errors.push(&at.key(error.field), error.why);
     }
-    validate_options(&mount.options, &mount.encrypt_options, at, errors);
 }
 
 /// Whether a mount point is `HOST:PORT` or `HOST:VOLUME`, as CubeFS and GlusterFS write it.
 fn is_server_address(point: &str) -> bool {
-    let is_host = |host: &str| !host.is_empty() && !host.contains('/') && own_scheme(host).is_none();
+    let is_host = |host: &str| !host.is_empty() && !host.contains('/') && !is_reserved_scheme(host);
     point.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:,/".contains(c))
         && point.split_once(':').is_some_and(|(host, rest)| is_host(host) && !rest.is_empty())
 }
@@ -504,6 +513,11 @@ fn paths_collide(a: &str, b: &str) -> bool {
 }
 
 impl DatasetSpec {
+    fn has_option(&self, key: &String, value: &String) -> bool {
+        let mut all = self.mounts.iter().map(|mount| &mount.options).chain([&self.shared_options]);
+        all.any(|options| options.get(key) == Some(value))
+    }
+
     /// Each source as `URI=PATH`.
     #[must_use]
     pub fn locations(&self) -> Vec<String> {
@@ -555,12 +569,34 @@ mod tests {
             ("s3://bucket/../a", false),
             ("juicefs:///", true),
             ("ceph://10.0.0.1:6789", true),
+            ("sftp://ann:pw@host:data/../a?b", true),
+            ("cos://Bucket.cos.ap-beijing.myqcloud.com//a", true),
+            ("abfs:///a", true),
+            ("hf://a/b:v1", true),
+            ("obs:/export", true),
+            ("sftp:2222", true),
             ("://data", false),
         ] {
             let (mut errors, mount) = (FieldErrors::default(), Mount { mount_point: point.into(), ..Mount::default() });
             validate_mount(&mount, &Path::root("spec"), &mut errors);
             assert_eq!(errors.is_empty(), good, "{point}: {errors:?}");
         }
+    }
+
+    #[test]
+    fn plain_private_key_is_refused_unless_an_engine_may_depend_on_it() {
+        let is_valid = |point: &str, value: &str, is_stored: bool| {
+            let (mut dataset, mut errors) =
+                (Dataset::new("default", "set", DatasetSpec::default()), FieldErrors::default());
+            let options = [("private_key".to_owned(), value.to_owned())].into();
+            dataset.spec.mounts = vec![Mount { mount_point: point.into(), options, ..Mount::default() }];
+            dataset.validate(is_stored.then_some(&dataset), &mut errors);
+            errors.is_empty()
+        };
+        assert!(!is_valid("sftp://ann@host/a", "-----BEGIN", false));
+        assert!(is_valid("sftp://ann@host/a", "-----BEGIN", true));
+        assert!(is_valid("sftp://ann@host/a", "/etc/keys/id", false));
+        assert!(is_valid("sshfs://ann@host/a", "-----BEGIN", false));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::backends::{self, Secrecy};
 use fluvial_base::source_filter::SourceFilter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,27 +14,10 @@ use crate::field::{FieldErrors, Path};
 use crate::names::MAX_SUBDOMAIN;
 use crate::uri::{Uri, UriError, redacted};
 
-/// Option names whose values are secrets, whatever the store; [`dialect`] has those of other engines.
-const SECRET_OPTIONS: &[&str] = &[
-    "access_key_id",
-    "secret_access_key",
-    "session_token",
-    "security_token",
-    "access_key_secret",
-    "account_key",
-    "sas_token",
-    "credential",
-    "token",
-    "delegation",
-    "password",
-    "client_secret",
-    "server_side_encryption_customer_key",
-];
-
 /// Whether an option is secret, so that its value must not appear in a spec.
 #[must_use]
 pub fn is_secret_option(key: &str) -> bool {
-    SECRET_OPTIONS.iter().any(|secret| secret.eq_ignore_ascii_case(key)) || dialect::is_secret(key)
+    backends::secrecy(key) != Secrecy::None || dialect::is_secret(key)
 }
 
 /// A key of a Secret.
@@ -136,6 +120,24 @@ pub fn validate_options(
         );
     }
     validate_encrypt_options(encrypt_options, &path.key("encryptOptions"), errors);
+}
+
+/// The options of some mounts that [`validate_options`] is to see. An external engine may use the name of one backend's
+/// secret too, so that name passes if no mount has the backend, its value is the path of a file, or it `is_stored` already.
+pub(super) fn without_engine_options(
+    options: &BTreeMap<String, String>,
+    mounts: &[Mount],
+    is_stored: impl Fn(&String, &String) -> bool,
+) -> BTreeMap<String, String> {
+    let mut options = options.clone();
+    options.retain(|key, value| {
+        let mut readers = mounts.iter().filter_map(|mount| backends::of_uri(&mount.mount_point));
+        // A key in base64 may begin with a slash too.
+        let is_path = value.starts_with('/') && !value.ends_with('=');
+        backends::secrecy(key) != Secrecy::InBackend
+            || (readers.any(|backend| backend.option(key).is_some()) && !is_path && !is_stored(key, value))
+    });
+    options
 }
 
 /// Checks that each secret option says where its value is.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::backends::{self, Backend};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -82,7 +83,11 @@ impl Resource for Storage {
         let spec = Path::root("spec");
         validate_uri(&self.spec.uri, &spec.key("uri"), errors);
         if let Some(uri) = Uri::parse(&self.spec.uri).ok().filter(Uri::is_read_only) {
-            let why = format!("{} is read-only: a Storage needs file, s3, oss, gs or azblob", uri.scheme());
+            let why = format!(
+                "{} is read-only: a Storage needs one of {}",
+                uri.scheme(),
+                backends::schemes(Backend::is_writable)
+            );
             errors.invalid(&spec.key("uri"), &self.spec.uri, why);
         }
         validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath, Selection};
-use fluvial_transfer::backend::{Attributes, Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
+use fluvial_transfer::backend::{
+    Attributes, Capabilities, Detail, Found, PartLimits, StorageBackend, Tag, TargetState,
+};
 use fluvial_transfer::{Access, TransferError};
 use rustic_core::TreeId;
 use rustic_core::repofile::Node;
@@ -200,8 +202,8 @@ impl StorageBackend for SnapshotBackend {
         self.run(move |inner| inner.read(&path, tag.as_ref(), offset, length)).await
     }
 
-    fn verify_detail(&self) -> Detail {
-        Detail::Full
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::TREE
     }
 
     fn part_limits(&self) -> PartLimits {

@@ -11,7 +11,7 @@ use fluvial_backup::{BackupError, Retention, Save, Saved, save};
 use fluvial_base::file_report::{self, ReportedFile, Summary};
 use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::backend::readonly::{ReadOnly, Source};
-use fluvial_transfer::backend::{Detail, Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Capabilities, Detail, Found, StorageBackend, Tag};
 use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
 
@@ -33,8 +33,8 @@ impl<H: Fn(&str, Option<u64>) -> Result<(), TransferError> + Send + Sync + 'stat
         self.inner.name()
     }
 
-    fn source_detail(&self) -> Detail {
-        self.detail
+    fn capabilities(&self) -> Capabilities {
+        if self.detail == Detail::Tags { Capabilities::OBJECTS } else { Capabilities::TREE }
     }
 
     async fn probe(&self) -> Result<(), TransferError> {

@@ -100,7 +100,7 @@ fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
         "DELETE FROM gated_assignments WHERE id IN (SELECT id FROM assignments)
            OR (SELECT value FROM state WHERE name = ?1) IS NOT (SELECT value FROM state WHERE name = ?2)
            OR EXISTS (SELECT value FROM json_each(features) EXCEPT SELECT value FROM json_each(?3))",
-        params![CURSOR, GATED_CURSOR, serde_json::json!(features::SUPPORTED).to_string()],
+        params![CURSOR, GATED_CURSOR, serde_json::json!(features::supported()).to_string()],
     )?;
     connection.execute("DELETE FROM gated_reports WHERE id NOT IN (SELECT id FROM gated_assignments)", [])?;
     connection.execute("REPLACE INTO state SELECT ?2, value FROM state WHERE name = ?1", [CURSOR, GATED_CURSOR])?;

@@ -7,7 +7,6 @@ use fluvial_engine::PART_BYTES;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::reads::DatasetVersion;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::listing::OpenMount;
 use quick_cache::sync::Cache;
@@ -82,8 +81,9 @@ impl Sources {
         file: &File,
     ) -> Result<Option<std::fs::File>, ReadError> {
         let (backend, below) = self.locate(path)?;
-        let Some(local) = backend.downcast_ref::<LocalBackend>() else { return Ok(None) };
-        let (opened, found) = local.open_file(&below).await.map_err(|error| failed(path, error))?;
+        let Some((opened, found)) = backend.open_local(&below).await.map_err(|error| failed(path, error))? else {
+            return Ok(None);
+        };
         if version.matches(file, &found) { Ok(Some(opened)) } else { Err(ReadError::changed(path)) }
     }
 }

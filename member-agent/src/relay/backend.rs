@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, RelativePath};
 use fluvial_proto::clients::RelayServiceClient;
@@ -13,7 +14,7 @@ use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::skipped::SkipLog;
-use fluvial_transfer::backend::{Attributes, Detail, Found, Tag, is_md5_tag};
+use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
@@ -32,8 +33,8 @@ pub struct RelayBackend {
     client: RelayServiceClient,
     operation: String,
     source: u32,
-    /// The scheme of the source's URI; empty if it is not known.
-    scheme: String,
+    /// Those of the source, as far as they are known.
+    capabilities: Capabilities,
     skipped: SkipLog,
     /// An older agent gives the modes of an object store's directories only in listings: those other than the default.
     listed_modes: Arc<Mutex<HashMap<RelativePath, u32>>>,
@@ -48,7 +49,7 @@ impl RelayBackend {
             client: RelayServiceClient::new(channel),
             operation: operation.to_owned(),
             source,
-            scheme: String::new(),
+            capabilities: Capabilities::TREE,
             skipped: SkipLog::default(),
             listed_modes: Arc::default(),
         }
@@ -57,7 +58,8 @@ impl RelayBackend {
     /// Names the scheme of the source's URI, which decides what its tags prove and whether it has attributes.
     #[must_use]
     pub fn with_scheme(self, scheme: &str) -> Self {
-        Self { scheme: scheme.to_owned(), ..self }
+        let of_source = backends::find(scheme).map_or(Capabilities::TREE, |backend| backend.capabilities);
+        Self { capabilities: Capabilities { is_local: false, ..of_source }, ..self }
     }
 
     /// Records what listings skip in `skipped`.
@@ -66,7 +68,7 @@ impl RelayBackend {
     }
 
     fn is_object_store(&self) -> bool {
-        matches!(self.scheme.as_str(), "s3" | "oss" | "gs" | "azblob")
+        !self.capabilities.has_directories()
     }
 
     /// The attributes of a response. An older agent sends none.
@@ -244,20 +246,8 @@ impl Source for RelayBackend {
         self.skipped.take()
     }
 
-    fn source_detail(&self) -> Detail {
-        if self.is_object_store() { Detail::Tags } else { Detail::Full }
-    }
-
-    fn keeps_attributes(&self) -> bool {
-        self.is_object_store()
-    }
-
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        match self.scheme.as_str() {
-            "file" | "pvc" => !tag.0.is_empty(),
-            "s3" | "oss" => is_md5_tag(tag),
-            _ => false,
-        }
+    fn capabilities(&self) -> Capabilities {
+        self.capabilities
     }
 
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {

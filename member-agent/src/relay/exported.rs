@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_model::backends::{Capabilities, ContentTags};
 use fluvial_model::features::SOURCE_FILTERS;
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{Digest, Entry, RelativePath};
@@ -179,8 +180,9 @@ impl Source for ExportedBackend {
         self.skipped.take()
     }
 
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        !tag.0.is_empty() && !self.path.starts_with(ENGINE_EXPORT)
+    fn capabilities(&self) -> Capabilities {
+        let content_tags = if self.path.starts_with(ENGINE_EXPORT) { ContentTags::None } else { ContentTags::All };
+        Capabilities { content_tags, ..Capabilities::TREE }
     }
 
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {

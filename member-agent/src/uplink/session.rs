@@ -343,7 +343,7 @@ impl Session<'_> {
             // A refused assignment is still desired, so the sync must not unassign it.
             mentioned.insert(id.clone());
         }
-        if let Some(why) = features::too_old("this agent", features::SUPPORTED, &needed) {
+        if let Some(why) = features::too_old("this agent", &features::supported(), &needed) {
             return self.acknowledge(id, generation, why).await;
         }
         let work = match Work::from_json(&work) {

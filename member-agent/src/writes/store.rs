@@ -7,10 +7,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::report::Problem;
+use fluvial_model::uri::Uri;
 use fluvial_model::writes::{BUSY, Kind, Listed, NewFile};
-use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::backend::{Attributes, Found, StorageBackend, Tag};
+use fluvial_transfer::{Location, TransferError};
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -28,9 +29,11 @@ const MAX_RENAMED_BYTES: u64 = 1024 * MIB;
 
 #[derive(Clone)]
 pub(super) struct Store {
-    pub backend: Arc<dyn StorageBackend>,
+    backend: Arc<dyn StorageBackend>,
+    /// The same backend, if it can be a writable source.
+    s3: Option<Arc<S3Backend>>,
     /// One permit for each MiB.
-    pub buffers: Arc<Semaphore>,
+    buffers: Arc<Semaphore>,
 }
 
 /// An object that is sent part by part, or at once if it is small.
@@ -58,8 +61,16 @@ fn kind(Found { entry, tag, .. }: Found) -> Kind {
 }
 
 impl Store {
+    pub(super) fn open(uri: &Uri, location: &Location, buffers: Arc<Semaphore>) -> Result<Self, TransferError> {
+        if !uri.takes_mount_writes() {
+            return Ok(Self { backend: location.open()?, s3: None, buffers });
+        }
+        let s3 = Arc::new(S3Backend::new(location, &format!("{}{}", uri.authority(), uri.path()))?);
+        Ok(Self { backend: s3.clone(), s3: Some(s3), buffers })
+    }
+
     fn s3(&self) -> Result<&S3Backend, Problem> {
-        self.backend.downcast_ref().ok_or_else(|| problem("Unsupported", "this store only takes new files"))
+        self.s3.as_deref().ok_or_else(|| problem("Unsupported", "this store only takes new files"))
     }
 
     /// The file or link at a path.

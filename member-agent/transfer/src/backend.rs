@@ -16,14 +16,15 @@ pub mod readonly;
 pub mod s3;
 mod selector;
 pub mod skipped;
-pub(crate) mod store;
 mod types;
 pub(crate) mod web;
+pub(crate) mod webhdfs;
 
 use std::any::Any;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+pub use fluvial_base::backends::{Capabilities, ContentTags};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
@@ -65,8 +66,7 @@ pub trait StorageBackend: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The concrete backend, for `downcast_ref`. Only backends with operations beyond this trait, such as server-side
-    /// copies, expose it.
+    /// The concrete backend, by which another of its type recognizes it as the source of a server-side copy or a link.
     fn as_any(&self) -> Option<&dyn Any> {
         None
     }
@@ -82,11 +82,8 @@ pub trait StorageBackend: Send + Sync + 'static {
         Ok((found, data))
     }
 
-    /// The detail needed when listing a source: [`Detail::Tags`] if [`StorageBackend::read_listed`] returns the remaining
-    /// metadata in the same request as the data.
-    fn source_detail(&self) -> Detail {
-        Detail::Full
-    }
+    /// What callers may rely on; usually those of the backend's row in [`fluvial_base::backends`].
+    fn capabilities(&self) -> Capabilities;
 
     /// Reads the data and metadata of a file listed with `tag` and `size`. Fails with [`TransferError::Changed`] if the
     /// version differs.
@@ -113,14 +110,14 @@ pub trait StorageBackend: Send + Sync + 'static {
         length: u64,
     ) -> Result<Bytes, TransferError>;
 
+    /// Opens a regular file and describes what was opened; `None` if the backend has no files on this machine.
+    async fn open_local(&self, _path: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
+        Ok(None)
+    }
+
     /// A file's content headers, user metadata and tags.
     async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
         Ok(Attributes::default())
-    }
-
-    /// Whether files have [`Attributes`] here.
-    fn keeps_attributes(&self) -> bool {
-        false
     }
 
     /// A sentence on what writes leave out of these attributes or respell, and on what could not be read. Ask after the
@@ -135,11 +132,6 @@ pub trait StorageBackend: Send + Sync + 'static {
         None
     }
 
-    /// Whether two paths of this backend that both have this tag have equal bytes.
-    fn tag_identifies_contents(&self, _tag: &Tag) -> bool {
-        false
-    }
-
     /// The digest of the version `tag`, if it can be had without transferring the contents.
     async fn remote_digest(
         &self,
@@ -149,9 +141,6 @@ pub trait StorageBackend: Send + Sync + 'static {
     ) -> Result<Option<Digest>, TransferError> {
         Ok(None)
     }
-
-    /// The detail needed for verification: only version tokens, if they identify everything written.
-    fn verify_detail(&self) -> Detail;
 
     /// Multipart upload constraints: minimum part size, maximum count and ordering.
     fn part_limits(&self) -> PartLimits;
@@ -181,6 +170,16 @@ pub trait StorageBackend: Send + Sync + 'static {
         _tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
         Ok(None)
+    }
+
+    /// Makes `path` another name of a file of `from`. Returns whether that was possible.
+    async fn hard_link(
+        &self,
+        _path: &RelativePath,
+        _from: &dyn StorageBackend,
+        _file: &Found,
+    ) -> Result<bool, TransferError> {
+        Ok(false)
     }
 
     /// Gives `to` the contents of the version `tag` of `from` without a transfer, with this mode, time and attributes.
@@ -277,13 +276,36 @@ pub trait StorageBackend: Send + Sync + 'static {
 impl dyn StorageBackend {
     /// This backend as a `T`, if [`StorageBackend::as_any`] exposes one.
     #[must_use]
-    pub fn downcast_ref<T: StorageBackend>(&self) -> Option<&T> {
+    fn downcast_ref<T: StorageBackend>(&self) -> Option<&T> {
         self.as_any()?.downcast_ref::<T>()
     }
 
-    /// Whether this backend can be downcast to a `T`.
+    /// The detail that a listing has without a request for each file. With [`Detail::Tags`],
+    /// [`StorageBackend::read_listed`] returns the remaining metadata together with the data.
     #[must_use]
-    pub fn is<T: StorageBackend>(&self) -> bool {
-        self.downcast_ref::<T>().is_some()
+    pub fn source_detail(&self) -> Detail {
+        if self.capabilities().has_directories() { Detail::Full } else { Detail::Tags }
+    }
+
+    /// The detail needed for verification: only version tokens, if they identify everything written.
+    #[must_use]
+    pub fn verify_detail(&self) -> Detail {
+        self.source_detail()
+    }
+
+    /// Whether files have [`Attributes`] here.
+    #[must_use]
+    pub fn keeps_attributes(&self) -> bool {
+        !self.capabilities().has_directories()
+    }
+
+    /// Whether two paths of this backend that both have this tag have equal bytes.
+    #[must_use]
+    pub fn tag_identifies_contents(&self, tag: &Tag) -> bool {
+        match self.capabilities().content_tags {
+            ContentTags::None => false,
+            ContentTags::Md5 => is_md5_tag(tag),
+            ContentTags::All => !tag.0.is_empty(),
+        }
     }
 }

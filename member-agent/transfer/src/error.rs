@@ -17,7 +17,7 @@ pub enum TransferError {
         /// The scheme.
         scheme: String,
         /// The supported schemes.
-        supported: &'static str,
+        supported: String,
     },
     /// A location that cannot be understood.
     #[error("open location {uri}: {why}")]

@@ -178,7 +178,7 @@ impl Listing {
         Self::list(file, mounts, Some(detail))
     }
 
-    /// Lists each mount with its [`StorageBackend::source_detail`], which needs no request for single objects.
+    /// Lists each mount with its `source_detail`, which needs no request for single objects.
     ///
     /// # Errors
     /// As [`Listing::of`].

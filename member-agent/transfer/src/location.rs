@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use fluvial_base::backends;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::source_filter::SourceFilter;
 use secrecy::{ExposeSecret as _, SecretString};
@@ -11,15 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::TransferError;
 
-/// A tree somewhere: `file:///dir`, `s3://bucket/prefix`, `oss://bucket/prefix`, `gs://bucket/prefix`, `azblob://container/prefix`,
-/// `webhdfs://host:port/dir`, `https://host/dir/` or one file, `https://host/file`. The last three are only read.
-///
-/// Option keys are OpenDAL's: for `s3` `endpoint`, `region`, `enable_virtual_host_style` (`true`), and, usually among the
-/// secrets, `access_key_id`, `secret_access_key`, `session_token`; for `oss` `endpoint`, `region`, `addressing_style` and the
-/// secrets `access_key_id`, `access_key_secret`, `security_token`; for `gs` `endpoint` and the secret `credential` or `token`;
-/// for `azblob` `endpoint`, `account_name` and the secret `account_key` or `sas_token` (to all of these, requests without keys
-/// are not signed); for `webhdfs` `endpoint`, `user_name` and the secret `delegation`; for `http` and `https` `username` and
-/// the secrets `password` or `token`.
+/// A tree somewhere, such as `file:///dir` or `s3://bucket/prefix`. [`backends`] has the schemes and their options.
 #[derive(Clone, Default)]
 pub struct Location {
     /// The URI, including its scheme.
@@ -86,17 +79,24 @@ impl Location {
         Self { uri: uri.into(), ..Self::default() }
     }
 
-    /// The URI without user, password, query and fragment, which people put secrets into.
+    /// The URI without credentials, query and fragment, which people put secrets into.
     #[must_use]
     pub fn redacted(&self) -> String {
         let end = self.uri.find(['?', '#']).unwrap_or(self.uri.len());
         let bare = &self.uri[..end];
         let Some((scheme, rest)) = bare.split_once("://") else { return bare.to_owned() };
         let authority = rest.find('/').unwrap_or(rest.len());
-        match rest[..authority].rfind('@') {
+        let is_name =
+            |at: &usize| backends::find(scheme).is_some_and(|backend| backend.is_name_before_at(&rest[..*at]));
+        match rest[..authority].rfind('@').filter(|at| !is_name(at)) {
             Some(at) => format!("{scheme}://{}", &rest[at + 1..]),
             None => bare.to_owned(),
         }
+    }
+
+    /// Refuses an option that the backend neither reads nor ignores.
+    pub(crate) fn check_options(&self) -> Result<(), String> {
+        backends::of_uri(&self.uri).map_or(Ok(()), |backend| backend.check_options(self.option_keys()))
     }
 
     /// An option, secret or not.
@@ -159,11 +159,7 @@ mod tests {
     #[test]
     fn unknown_scheme_error_lists_supported_schemes() {
         let message = Location::new("ftp://host/dir").open().err().map(|error| error.to_string());
-        assert_eq!(
-            message.as_deref(),
-            Some(
-                "open location: scheme \"ftp\" is not supported; supported are file, s3, oss, gs, azblob, webhdfs, http, https"
-            )
-        );
+        let expected = "open location: scheme \"ftp\" is not supported; supported are file, s3, oss, gs, ";
+        assert!(message.as_ref().is_some_and(|message| message.starts_with(expected)), "{message:?}");
     }
 }

@@ -1,7 +1,8 @@
-//! Opens a location: the table from URI schemes to storage backends.
+//! Opens a location: constructs the backend for each row of [`backends`].
 
 use std::sync::Arc;
 
+use fluvial_base::backends::{self, Authority};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -11,13 +12,10 @@ use crate::backend::local::LocalBackend;
 use crate::backend::objects::Objects;
 use crate::backend::readonly::ReadOnly;
 use crate::backend::s3::S3Backend;
-use crate::backend::store::Store;
 use crate::backend::web::Web;
+use crate::backend::webhdfs::WebHdfs;
 use crate::listing::OpenMount;
 use crate::location::{Access, Location, SourceMount};
-
-/// The schemes that [`Location::open`] knows.
-pub const SCHEMES: &str = "file, s3, oss, gs, azblob, webhdfs, http, https";
 
 /// Checks that a location is usable.
 ///
@@ -34,7 +32,7 @@ impl SourceMount {
     /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
         let backend: Arc<dyn StorageBackend> = match self.location.split()? {
-            ("s3", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
+            ("s3" | "cos" | "obs", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
             ("file", rest) if self.location.selection.is_home => {
                 Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
@@ -51,15 +49,19 @@ impl Location {
     /// # Errors
     /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
     pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+        self.check_options().map_err(|why| self.bad(why))?;
         match self.split()? {
             ("file", rest) => Ok(Arc::new(LocalBackend::open(self, rest)?)),
-            ("s3", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
+            ("s3" | "cos" | "obs", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
             ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?.selecting(self)?)),
             ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?.selecting(self)?)),
-            ("azblob", rest) => Ok(Arc::new(Objects::azblob(self, rest)?.selecting(self)?)),
-            ("webhdfs", rest) => Ok(Arc::new(ReadOnly(Store::webhdfs(self, rest)?))),
+            ("azblob" | "abfs" | "abfss", rest) => Ok(Arc::new(Objects::azblob(self, rest)?.selecting(self)?)),
+            ("webhdfs", rest) => Ok(Arc::new(ReadOnly(WebHdfs::new(self, rest)?))),
             ("http" | "https", _) => Ok(Arc::new(ReadOnly(Web::new(self)?))),
-            (scheme, _) => Err(TransferError::UnsupportedScheme { scheme: scheme.to_owned(), supported: SCHEMES }),
+            (scheme, _) => Err(TransferError::UnsupportedScheme {
+                scheme: scheme.to_owned(),
+                supported: backends::schemes(|backend| !matches!(backend.authority, Authority::Claim)),
+            }),
         }
     }
 

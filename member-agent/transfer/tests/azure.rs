@@ -192,7 +192,7 @@ fn invalid_options_are_named_in_errors() {
         (&[], "option `account_name` or `endpoint` is needed"),
         (
             &["account_name", "region"],
-            "option `region` is unknown; valid options are endpoint, account_name, account_key, sas_token",
+            "option `region` is not known; valid options are endpoint, account_name, account_key, sas_token",
         ),
         (&["account_name", "account_key", "sas_token"], "`account_key` and `sas_token` are both set: set only one"),
         (&["endpoint", "account_key"], "`account_key` is given without `account_name`"),

@@ -297,8 +297,8 @@ fn invalid_options_are_named_in_errors() {
         ("oss://bucket/x", &[], "option `region` or `endpoint` is needed"),
         (
             "oss://bucket/x",
-            &["region", "role_arn"],
-            "option `role_arn` is unknown; valid options are endpoint, region, addressing_style, access_key_id, \
+            &["region", "role"],
+            "option `role` is not known; valid options are endpoint, region, addressing_style, access_key_id, \
              access_key_secret, security_token",
         ),
         ("oss://bucket/x", &["endpoint", "addressing_style"], "option `addressing_style` must be `virtual` or `path`"),
@@ -309,7 +309,7 @@ fn invalid_options_are_named_in_errors() {
         (
             "gs://bucket/x",
             &["credential_path"],
-            "option `credential_path` is unknown; valid options are endpoint, credential, token",
+            "option `credential_path` is not known; valid options are endpoint, credential, token",
         ),
         ("gs://bucket/x", &["credential", "token"], "`credential` and `token` are both set: set only one"),
         ("gs://bucket/x", &["credential"], "`credential` must be the JSON key of a service account"),

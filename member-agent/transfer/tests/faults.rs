@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
 use fluvial_base::manifest::{File, RelativePath};
 use fluvial_transfer::backend::{Attributes, Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::copy::{copy_between, discard_from_shared};
@@ -64,9 +65,10 @@ impl StorageBackend for Wrapped {
         (self.before_read)(path, offset);
         self.inner.read(path, tag, offset, length).await
     }
-    fn verify_detail(&self) -> Detail {
-        self.inner.verify_detail()
+    fn capabilities(&self) -> Capabilities {
+        self.inner.capabilities()
     }
+
     fn part_limits(&self) -> PartLimits {
         self.inner.part_limits()
     }

@@ -133,8 +133,8 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
         assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
         let summary = found.skipped.line();
         assert!(["3 left out", "\"a//b\"", "\"out/\"", "\"a\""].iter().all(|part| summary.contains(part)), "{summary}");
-        let backend = location.open().unwrap();
-        let shown = backend.downcast_ref::<S3Backend>().unwrap().children(&RelativePath::root()).await.unwrap();
+        let backend = S3Backend::new(&location, location.uri.trim_start_matches("s3://")).unwrap();
+        let shown = backend.children(&RelativePath::root()).await.unwrap();
         assert!(shown.iter().any(|found| found.path.as_str() == "z"));
     }
 }

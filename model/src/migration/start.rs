@@ -187,7 +187,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         root: route.source.root.clone(),
         relay: route.relay.clone(),
         sources: route.source.endpoints.clone(),
-        shares_target: operation.target().is_none() && !request.uri.is_local() && request.task == Task::Create,
+        shares_target: operation.target().is_none() && request.uri.is_object_store() && request.task == Task::Create,
         target: route::storage_endpoint(request.target, request.uri.clone()),
         streams: operation.spec.parallelism.unwrap_or(DEFAULT_STREAMS),
         verify: request.verify,

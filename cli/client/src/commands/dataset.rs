@@ -94,10 +94,7 @@ pub struct Rescan {
 #[derive(Debug, Args)]
 pub struct Create {
     name: String,
-    /// A source: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder. =/PATH
-    /// sets its path in the dataset. By default a single source is the root, and several appear under their last path
-    /// components.
-    #[arg(long = "mount", value_name = "URI[=PATH]", required = true)]
+    #[arg(long = "mount", value_name = "URI[=PATH]", required = true, help = mounts::help())]
     mounts: Vec<String>,
     #[command(flatten)]
     options: Options,

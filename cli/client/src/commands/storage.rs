@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_api::kinds::{Storage, StorageSpec};
 use fluvial_api::resource::Resource as _;
+use fluvial_base::backends::{self, Backend};
 use kube::Client;
 
 use super::dataset::location_uri;
@@ -28,8 +29,7 @@ pub enum Command {
 #[derive(Debug, Args)]
 pub struct Create {
     name: String,
-    /// The location: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder.
-    #[arg(long)]
+    #[arg(long, help = format!("The location: {} or a local folder", backends::forms(Backend::is_writable)))]
     uri: String,
     /// The cluster that it belongs to; for file://, the only one that can access it.
     #[arg(long)]

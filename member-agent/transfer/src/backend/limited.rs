@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{Mutex, mpsc};
@@ -17,8 +18,6 @@ use tokio::time::Instant;
 
 use super::StorageBackend;
 use super::attributes::Attributes;
-use super::objects::Objects;
-use super::s3::S3Backend;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
@@ -133,8 +132,8 @@ impl StorageBackend for Limited {
         self.backend.fetch(path, size).await
     }
 
-    fn source_detail(&self) -> Detail {
-        self.backend.source_detail()
+    fn capabilities(&self) -> Capabilities {
+        self.backend.capabilities()
     }
 
     async fn read_listed(
@@ -162,20 +161,12 @@ impl StorageBackend for Limited {
         self.backend.attributes(path).await
     }
 
-    fn keeps_attributes(&self) -> bool {
-        self.backend.keeps_attributes()
-    }
-
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
         self.backend.dropped_attributes(attributes)
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
         self.backend.refuses_name(path)
-    }
-
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        self.backend.tag_identifies_contents(tag)
     }
 
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
@@ -201,10 +192,6 @@ impl StorageBackend for Limited {
         self.backend.remove_leftovers().await
     }
 
-    fn verify_detail(&self) -> Detail {
-        self.backend.verify_detail()
-    }
-
     fn part_limits(&self) -> PartLimits {
         self.backend.part_limits()
     }
@@ -224,8 +211,8 @@ impl StorageBackend for Limited {
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
-        // Only object stores copy server-side. Direct access to a local directory would bypass the limit.
-        if self.backend.is::<S3Backend>() || self.backend.is::<Objects>() { self.backend.as_any() } else { None }
+        // Direct access to a local directory would bypass the limit.
+        self.backend.as_any().filter(|_| !self.capabilities().is_local)
     }
 
     async fn copy_server_side(

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::{self, Capabilities};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{File, RelativePath};
 use nix::libc::{ELOOP, ENOTDIR, PATH_MAX};
@@ -122,18 +123,6 @@ impl LocalBackend {
         .await
     }
 
-    /// Makes `path` another name of a file of `from`. Returns whether that was possible.
-    pub(crate) async fn hard_link(
-        &self,
-        path: &RelativePath,
-        from: &Self,
-        file: &Found,
-    ) -> Result<bool, TransferError> {
-        let (origin, file, new) = (from.inner.root.clone(), file.clone(), path.clone());
-        self.run("link", path, move |inner, _| directory::hard_link(&origin, &file.path, &file.tag, &inner.root, &new))
-            .await
-    }
-
     /// Sends every entry except temporary files, which it returns.
     async fn list_visible(&self, visible: mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
         let (inner, (found, mut all)) = (self.inner.clone(), mpsc::channel::<Found>(LISTING_QUEUE));
@@ -216,6 +205,22 @@ impl StorageBackend for LocalBackend {
         Some(self)
     }
 
+    async fn open_local(&self, path: &RelativePath) -> Result<Option<(FsFile, File)>, TransferError> {
+        self.open_file(path).await.map(Some)
+    }
+
+    async fn hard_link(
+        &self,
+        path: &RelativePath,
+        from: &dyn StorageBackend,
+        file: &Found,
+    ) -> Result<bool, TransferError> {
+        let Some(from) = from.downcast_ref::<Self>() else { return Ok(false) };
+        let (origin, file, new) = (from.inner.root.clone(), file.clone(), path.clone());
+        self.run("link", path, move |inner, _| directory::hard_link(&origin, &file.path, &file.tag, &inner.root, &new))
+            .await
+    }
+
     async fn copy_server_side(
         &self,
         path: &RelativePath,
@@ -276,9 +281,8 @@ impl StorageBackend for LocalBackend {
         read.ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
     }
 
-    /// Equal tags are names of one inode.
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        !tag.0.is_empty()
+    fn capabilities(&self) -> Capabilities {
+        backends::FILE.capabilities
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
@@ -307,10 +311,6 @@ impl StorageBackend for LocalBackend {
         adopted
             .await?
             .ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
-    }
-
-    fn verify_detail(&self) -> Detail {
-        Detail::Full
     }
 
     fn part_limits(&self) -> PartLimits {

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::{self, Capabilities};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -40,7 +41,7 @@ use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
     Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, if_present,
-    is_md5_tag, is_probe,
+    is_probe,
 };
 use crate::TransferError;
 use crate::location::Access;
@@ -417,9 +418,8 @@ impl StorageBackend for Objects {
         self.entry_of(path, &metadata).await
     }
 
-    /// Mode, mtime and type are fetched with the contents.
-    fn source_detail(&self) -> Detail {
-        Detail::Tags
+    fn capabilities(&self) -> Capabilities {
+        if self.capabilities.md5_etags { backends::OSS.capabilities } else { Capabilities::OBJECTS }
     }
 
     async fn read(
@@ -474,16 +474,8 @@ impl StorageBackend for Objects {
         Ok(self.describe(path).await?.1)
     }
 
-    fn keeps_attributes(&self) -> bool {
-        true
-    }
-
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
         self.transport.support.dropped(attributes)
-    }
-
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        self.capabilities.md5_etags && is_md5_tag(tag)
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
@@ -491,11 +483,6 @@ impl StorageBackend for Objects {
             Err(TransferError::BadEntry { why, .. }) => Some(why),
             _ => is_probe(path.as_str()).then(|| RESERVED_NAME.to_owned()),
         }
-    }
-
-    /// The listed ETag identifies everything that was written with it.
-    fn verify_detail(&self) -> Detail {
-        Detail::Tags
     }
 
     fn part_limits(&self) -> PartLimits {

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
@@ -37,21 +38,13 @@ pub trait Source: Send + Sync + 'static {
     fn take_skipped(&self) -> Vec<ReportedFile> {
         Vec::new()
     }
-    /// [`StorageBackend::source_detail`].
-    fn source_detail(&self) -> Detail {
-        Detail::Full
+    /// [`StorageBackend::capabilities`].
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::TREE
     }
     /// [`StorageBackend::attributes`].
     async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
         Ok(Attributes::default())
-    }
-    /// [`StorageBackend::keeps_attributes`].
-    fn keeps_attributes(&self) -> bool {
-        false
-    }
-    /// [`StorageBackend::tag_identifies_contents`].
-    fn tag_identifies_contents(&self, _tag: &Tag) -> bool {
-        false
     }
     /// [`StorageBackend::remote_digest`].
     async fn remote_digest(
@@ -138,20 +131,12 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
         self.0.take_skipped()
     }
 
-    fn source_detail(&self) -> Detail {
-        self.0.source_detail()
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
     }
 
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
         self.0.attributes(path).await
-    }
-
-    fn keeps_attributes(&self) -> bool {
-        self.0.keeps_attributes()
-    }
-
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        self.0.tag_identifies_contents(tag)
     }
 
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
@@ -165,10 +150,6 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
         size: u64,
     ) -> Result<(Entry, Attributes, Bytes), TransferError> {
         self.0.read_listed(path, tag, size).await
-    }
-
-    fn verify_detail(&self) -> Detail {
-        Detail::Full
     }
 
     fn part_limits(&self) -> PartLimits {

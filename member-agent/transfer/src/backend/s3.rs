@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::{self, Capabilities};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -38,8 +39,7 @@ use super::local::blocking;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
-    Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_present, is_md5_tag,
-    is_probe,
+    Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_present, is_probe,
 };
 use crate::TransferError;
 use crate::location::{Access, Location};
@@ -410,9 +410,8 @@ impl StorageBackend for S3Backend {
         Ok((Found { entry, path: path.clone(), tag: tag_of(&reply, size) }, body))
     }
 
-    /// Mode, time and kind come with the contents.
-    fn source_detail(&self) -> Detail {
-        Detail::Tags
+    fn capabilities(&self) -> Capabilities {
+        backends::S3.capabilities
     }
 
     async fn read_listed(
@@ -451,16 +450,8 @@ impl StorageBackend for S3Backend {
         self.attributes_of(path, &head).await
     }
 
-    fn keeps_attributes(&self) -> bool {
-        true
-    }
-
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
         self.support.dropped(attributes)
-    }
-
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        is_md5_tag(tag)
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
@@ -480,11 +471,6 @@ impl StorageBackend for S3Backend {
         attributes: &Attributes,
     ) -> Result<Option<Written>, TransferError> {
         self.copy_as(from, tag, to, file, attributes).await
-    }
-
-    /// The listed ETag identifies everything that was written with it.
-    fn verify_detail(&self) -> Detail {
-        Detail::Tags
     }
 
     fn part_limits(&self) -> PartLimits {

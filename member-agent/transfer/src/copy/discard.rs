@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::listings::{listing_file, remove_listings};
-use crate::backend::local::{LocalBackend, blocking};
+use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend, TargetState};
 use crate::journal::Stage;
 use crate::listing::{Listing, OpenMount, Rows};
@@ -47,7 +47,7 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
     }
     let backend = target.open_target()?;
     let state = backend.target_state().await?;
-    if state == TargetState::Absent && matches!(stage, Stage::Done(_)) && backend.is::<LocalBackend>() {
+    if state == TargetState::Absent && matches!(stage, Stage::Done(_)) && backend.capabilities().has_directories() {
         // The copy of an empty tree is an empty directory, which counts as absent.
         target.open()?.remove(&RelativePath::root()).await?;
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
-use crate::backend::local::LocalBackend;
 use crate::backend::{Detail, Found, StorageBackend, Written};
 use crate::listing::{Listing, OpenMount};
 use crate::{Location, TransferError, read_digest};
@@ -87,7 +86,7 @@ impl Area {
     /// Only the agent may enter a directory area, since its files have left the directories that protected them.
     async fn create(&self) -> Result<(), TransferError> {
         let top = RelativePath::root();
-        if self.backend.is::<LocalBackend>() && self.backend.directory_mode(&top).await? != Some(0o700) {
+        if self.backend.capabilities().has_directories() && self.backend.directory_mode(&top).await? != Some(0o700) {
             self.backend.make_directory(&top, false).await?;
             self.backend.set_directory_mode(&top, 0o700).await?;
             self.backend.sync(&[]).await?;
@@ -106,10 +105,7 @@ impl Area {
     ) -> Result<(), TransferError> {
         self.created.get_or_try_init(|| self.create()).await?;
         let name = name_of(digest);
-        let is_linked = match (method, self.backend.downcast_ref::<LocalBackend>(), from.downcast_ref()) {
-            (Method::Link, Some(area), Some(from)) => area.hard_link(&name, from, found).await?,
-            _ => false,
-        };
+        let is_linked = method == Method::Link && self.backend.hard_link(&name, from, found).await?;
         if !is_linked
             && !self.copy(from, found, digest).await?.checked
             && self.verified(&*self.backend, &name, digest).await?.is_none()

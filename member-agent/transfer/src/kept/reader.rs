@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
 use fluvial_base::manifest::{BlockHash, Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, mpsc};
@@ -233,12 +234,8 @@ impl Source for KeptVersion {
         Ok(if let Entry::Directory { mode } = self.entry(path).await? { Some(mode) } else { None })
     }
 
-    fn source_detail(&self) -> Detail {
-        self.copy.source_detail()
-    }
-
-    fn keeps_attributes(&self) -> bool {
-        self.copy.keeps_attributes()
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { layout: self.copy.capabilities().layout, ..Capabilities::TREE }
     }
 
     /// Manifests have none, so these are the attributes of the object that has the contents.

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_api::kinds::Mount;
 use fluvial_api::uri::{Uri, UriError, redacted};
+use fluvial_base::backends::{self, Backend};
 
 /// Which files of the sources belong to the dataset.
 #[derive(Debug, Args)]
@@ -33,6 +34,15 @@ impl Filter {
         }
         mount.follow_links = self.follow_links.unwrap_or(mount.follow_links);
     }
+}
+
+/// The help text of `--mount`.
+pub(super) fn help() -> String {
+    format!(
+        "A source: {} or a local folder. =/PATH sets its path in the dataset. By default a single source is the root, \
+         and several appear under their last path components",
+        backends::forms(|_| true)
+    )
 }
 
 /// The mounts of one dataset.
@@ -61,7 +71,9 @@ fn mount(text: &str) -> Result<Mount> {
     let (location, path) = split(text);
     let mount_point = location_uri(location).with_context(|| format!("--mount {}", redacted(text)))?;
     // The hub would refuse these too, but also quote the path and name that are derived from them.
-    if let Err(error @ (UriError::Query(_) | UriError::Credentials(_))) = Uri::parse(&mount_point) {
+    if let Err(error @ (UriError::Query(_) | UriError::Credentials(_))) = Uri::parse(&mount_point)
+        && !backends::of_uri(&mount_point).is_some_and(Backend::is_shared_with_engines)
+    {
         return Err(error).context("--mount");
     }
     let path = path.map(|path| format!("/{}", path.trim_matches('/'))).unwrap_or_default();

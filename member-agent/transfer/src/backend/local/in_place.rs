@@ -13,6 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use nix::fcntl::OFlag;
@@ -168,6 +169,10 @@ impl StorageBackend for InPlace {
         self.tree.as_any()
     }
 
+    async fn open_local(&self, path: &RelativePath) -> Result<Option<(FsFile, File)>, TransferError> {
+        self.tree.open_local(path).await
+    }
+
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         if path.is_root()
             && let Some(mode) = self.directory_mode(path).await?
@@ -187,12 +192,8 @@ impl StorageBackend for InPlace {
         self.tree.read(path, tag, offset, length).await
     }
 
-    fn tag_identifies_contents(&self, tag: &Tag) -> bool {
-        self.tree.tag_identifies_contents(tag)
-    }
-
-    fn verify_detail(&self) -> Detail {
-        self.tree.verify_detail()
+    fn capabilities(&self) -> Capabilities {
+        self.tree.capabilities()
     }
 
     fn part_limits(&self) -> PartLimits {
@@ -223,8 +224,8 @@ impl StorageBackend for InPlace {
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
-        let Some(from) = from.downcast_ref::<LocalBackend>() else { return Ok(None) };
-        let ((source, _), file, tag) = (from.open_file(below).await?, *file, tag.clone());
+        let Some((source, _)) = from.open_local(below).await? else { return Ok(None) };
+        let (file, tag) = (*file, tag.clone());
         self.run("copy", path, move |root, path| {
             let is_listed = || source.metadata().map(|found| tag_of(&found) == tag && found.len() == file.size);
             if !is_listed()? {
@@ -240,6 +241,15 @@ impl StorageBackend for InPlace {
             })
         })
         .await
+    }
+
+    async fn hard_link(
+        &self,
+        path: &RelativePath,
+        from: &dyn StorageBackend,
+        file: &Found,
+    ) -> Result<bool, TransferError> {
+        self.tree.hard_link(path, from, file).await
     }
 
     async fn rename(

@@ -169,7 +169,7 @@ impl Client {
     pub(super) fn new(location: &Location, bucket: &str, backend: String) -> Result<Self, TransferError> {
         let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let option = |key: &str| location.option(key).map(Cow::Borrowed);
-        options::check(location).map_err(bad)?;
+        location.check_options().map_err(bad)?;
         let given = option("endpoint");
         let region = location.option("region").or_else(|| options::aws_region(location.option("endpoint")?));
         let region = region.unwrap_or("us-east-1").to_owned();

@@ -1,47 +1,13 @@
-//! The options of an `s3://` location: which exist, the headers that they stand for, and endpoints and regions of AWS.
+//! The options of an `s3://` location: the headers that they stand for, and endpoints and regions of AWS.
 
 use crate::location::Location;
 
-/// Options that have an effect, beside those of [`OBJECT_HEADERS`].
-const KNOWN: [&str; 7] = [
-    "endpoint",
-    "region",
-    "enable_virtual_host_style",
-    "enable_request_payer",
-    "access_key_id",
-    "secret_access_key",
-    "session_token",
-];
 /// Options that are sent with every new object, and their headers.
 const OBJECT_HEADERS: [(&str, &str); 3] = [
     ("server_side_encryption", "x-amz-server-side-encryption"),
     ("server_side_encryption_aws_kms_key_id", "x-amz-server-side-encryption-aws-kms-key-id"),
     ("storage_class", "x-amz-storage-class"),
 ];
-/// Accepted without effect: options of Datasets written for other engines, and `sharedOptions` for other mounts.
-const IGNORED: [&str; 12] = [
-    "bucket",
-    "storage",
-    "metaurl",
-    "path_style",
-    "force_path_style",
-    "allow_anonymous",
-    "skip_unsupported",
-    "user_name",
-    "delegation",
-    "username",
-    "password",
-    "token",
-];
-
-/// Refuses an unknown option by name. Dotted names belong to other engines.
-pub(super) fn check(location: &Location) -> Result<(), String> {
-    let known: Vec<_> = KNOWN.into_iter().chain(OBJECT_HEADERS.map(|(option, _)| option)).collect();
-    match location.option_keys().find(|key| !known.contains(key) && !IGNORED.contains(key) && !key.contains('.')) {
-        Some(unknown) => Err(format!("option `{unknown}` is not known; valid options are {}", known.join(", "))),
-        None => Ok(()),
-    }
-}
 
 /// The headers of every request that creates an object.
 pub(super) fn object_headers(location: &Location) -> Result<Vec<(&'static str, String)>, String> {

@@ -29,7 +29,7 @@ const MODE: u32 = 0o644;
 const MAX_REDIRECTS: usize = 3;
 
 /// A directory of a store.
-pub(crate) struct Store {
+pub(crate) struct WebHdfs {
     dal: Dal,
     /// One for each name node, and which of them is asked.
     nodes: Vec<Operator>,
@@ -39,14 +39,14 @@ pub(crate) struct Store {
     selector: Selector,
 }
 
-impl Store {
+impl WebHdfs {
     /// A directory of HDFS, by the REST API of its name node: `webhdfs://HOST:PORT/DIR`. Options are OpenDAL's:
     /// `endpoint` (for TLS: `https://HOST:PORT`; several name nodes separated by commas),
     /// `user_name` and, among the secrets, `delegation`.
     ///
     /// # Errors
     /// When the URI or an option cannot be used.
-    pub(crate) fn webhdfs(location: &Location, rest: &str) -> Result<Self, TransferError> {
+    pub(crate) fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         if authority.is_empty() || authority.contains(['@', '?', '#']) {
@@ -169,7 +169,7 @@ fn to_found(path: RelativePath, metadata: &Metadata) -> Found {
 }
 
 #[async_trait]
-impl Source for Store {
+impl Source for WebHdfs {
     fn name(&self) -> &str {
         &self.dal.name
     }

@@ -1,0 +1,79 @@
+//! The table of storage backends: one row for each URI scheme, with its options and what it can do.
+//!
+//! Admission, the transfer crate, feature negotiation, error messages and help texts all read it. See
+//! `docs/extending/add-a-backend.md`.
+
+mod capabilities;
+pub mod hf;
+mod row;
+mod table;
+
+pub use self::capabilities::{Capabilities, ContentTags, Layout};
+pub use self::row::{Authority, Backend, BackendOption, BucketRule, OtherOptions, Secrecy, Writes};
+pub use self::table::{ABFS, ALL, AZBLOB, COS, FILE, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, S3, SFTP, WEBHDFS};
+
+/// OpenDAL's name for `sse_customer_key`. No backend reads it, but its value is a key all the same.
+const FOREIGN_SECRET: &str = "server_side_encryption_customer_key";
+
+/// The backend of a scheme or of an alias; `None` for another engine's scheme.
+#[must_use]
+pub fn find(scheme: &str) -> Option<&'static Backend> {
+    ALL.iter().find(|backend| backend.scheme == scheme || backend.aliases.contains(&scheme))
+}
+
+/// The backend that a URI names, whether or not the rest of it is valid.
+#[must_use]
+pub fn of_uri(uri: &str) -> Option<&'static Backend> {
+    find(uri.split_once("://")?.0)
+}
+
+/// The schemes of some backends, as a list for a message.
+pub fn schemes(which: impl Fn(&Backend) -> bool) -> String {
+    ALL.iter().filter(|backend| which(backend)).map(|backend| backend.scheme).collect::<Vec<_>>().join(", ")
+}
+
+/// The URI forms of some backends, as a list for a help text.
+pub fn forms(which: impl Fn(&Backend) -> bool) -> String {
+    ALL.iter().filter(|backend| which(backend)).map(|backend| backend.form).collect::<Vec<_>>().join(", ")
+}
+
+/// How secret an option of this name is in any backend, in upper or lower case.
+#[must_use]
+pub fn secrecy(key: &str) -> Secrecy {
+    if key.eq_ignore_ascii_case(FOREIGN_SECRET) {
+        return Secrecy::Everywhere;
+    }
+    let named = ALL.iter().flat_map(Backend::options).filter(|option| option.name.eq_ignore_ascii_case(key));
+    named.map(|option| option.secrecy).max().unwrap_or(Secrecy::None)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn schemes_and_options_are_defined_once() {
+        let mut schemes = BTreeSet::new();
+        for backend in ALL {
+            assert!(backend.aliases.iter().chain([&backend.scheme]).all(|scheme| schemes.insert(scheme)));
+            assert_eq!(of_uri(backend.form).map(|found| found.scheme), Some(backend.scheme));
+            let mut names = BTreeSet::new();
+            for option in backend.options() {
+                assert!(names.insert(option.name), "{}: {}", backend.scheme, option.name);
+                // The command line sorts options into a Secret by their names alone.
+                assert_eq!(secrecy(option.name), option.secrecy, "{}: {}", backend.scheme, option.name);
+            }
+        }
+    }
+
+    #[test]
+    fn unknown_options_are_refused_with_the_valid_ones() {
+        let error = SFTP.check_options(["host_key", "hostkey"]).unwrap_err();
+        assert!(error.starts_with("option `hostkey` is not known; valid options are ") && error.contains("host_key"));
+        assert_eq!(S3.check_options(["region", "metaurl", "fs.s3a.anything"]), Ok(()));
+        assert_eq!(HTTPS.check_options(["anything"]), Ok(()));
+        assert!(GS.check_options(["metaurl"]).is_err());
+    }
+}

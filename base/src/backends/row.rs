@@ -1,0 +1,182 @@
+//! The columns of the table of backends.
+
+use super::capabilities::Capabilities;
+
+/// One kind of storage.
+#[derive(Debug, Clone, Copy)]
+pub struct Backend {
+    pub scheme: &'static str,
+    /// Other spellings of the scheme.
+    pub aliases: &'static [&'static str],
+    /// The shape of its URIs, for help texts and errors.
+    pub form: &'static str,
+    pub authority: Authority,
+    pub writes: Writes,
+    pub capabilities: Capabilities,
+    /// In groups, which rows share.
+    pub(super) option_groups: &'static [&'static [BackendOption]],
+    pub other_options: OtherOptions,
+    /// The feature of an agent that knows the scheme; `None` if all do.
+    pub feature: Option<&'static str>,
+}
+
+/// What follows `://`.
+#[derive(Debug, Clone, Copy)]
+pub enum Authority {
+    /// Nothing but an absolute path.
+    None,
+    /// A PersistentVolumeClaim, which the agent resolves to a directory or a relay.
+    Claim,
+    /// A bucket or container.
+    Bucket(BucketRule),
+    /// `CONTAINER[@HOST]`.
+    BucketAtHost(BucketRule),
+    /// `HOST[:PORT]`.
+    Host,
+    /// `HOST[:PORT]` of a web server, where a trailing slash marks a directory.
+    WebHost,
+    /// `[USER@]HOST[:PORT]`.
+    UserAtHost,
+    /// A repository of the Hugging Face Hub.
+    Repository,
+}
+
+/// A store's naming rule for buckets or containers.
+#[derive(Debug, Clone, Copy)]
+pub struct BucketRule {
+    /// The store's term: bucket or container.
+    pub term: &'static str,
+    /// The characters that are allowed inside a name besides lower-case letters and digits.
+    pub punctuation: &'static str,
+    pub allows_double_hyphen: bool,
+}
+
+/// What can be written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writes {
+    /// It is only a source.
+    Nothing,
+    /// Whole files, so it can be a Storage.
+    Files,
+    /// Also byte ranges, which writable mounts need.
+    Ranges,
+}
+
+/// An option that a backend reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BackendOption {
+    pub name: &'static str,
+    pub secrecy: Secrecy,
+    /// It decides which server gets the requests, or which one is trusted.
+    pub chooses_server: bool,
+}
+
+/// Where an option must come from a Secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Secrecy {
+    None,
+    /// In a location of its backend. In a mount for an external engine, the name only gets a warning.
+    InBackend,
+    /// In a location of any scheme.
+    Everywhere,
+}
+
+/// What happens to the options that a backend does not read.
+#[derive(Debug, Clone, Copy)]
+pub enum OtherOptions {
+    Ignored,
+    Refused,
+    /// These and dotted names are ignored.
+    RefusedExcept(&'static [&'static str]),
+}
+
+impl Backend {
+    /// The options that it reads.
+    pub fn options(&self) -> impl Iterator<Item = &'static BackendOption> + use<> {
+        self.option_groups.iter().copied().flatten()
+    }
+
+    /// The option of this name, if it reads one.
+    #[must_use]
+    pub fn option(&self, name: &str) -> Option<&'static BackendOption> {
+        self.options().find(|option| option.name == name)
+    }
+
+    /// Whether it can be a Storage.
+    #[must_use]
+    pub fn is_writable(&self) -> bool {
+        self.writes != Writes::Nothing
+    }
+
+    /// Whether it takes `credentials=agent`.
+    #[must_use]
+    pub fn takes_agent_credentials(&self) -> bool {
+        self.option("credentials").is_some()
+    }
+
+    /// Whether a mount of this scheme may be written in an external engine's own syntax. That holds for every scheme that
+    /// an earlier release did not know, since that release left it to the engines.
+    #[must_use]
+    pub fn is_shared_with_engines(&self) -> bool {
+        self.feature.is_some()
+    }
+
+    /// Whether the text between `://` and `@` is a name that belongs to the location, and no credential.
+    #[must_use]
+    pub fn is_name_before_at(&self, text: &str) -> bool {
+        match self.authority {
+            Authority::BucketAtHost(_) | Authority::UserAtHost => !text.contains(':'),
+            // That is how access tokens begin.
+            Authority::Repository => !text.contains(':') && !text.starts_with("hf_"),
+            _ => false,
+        }
+    }
+
+    /// Checks the names of a location's options.
+    ///
+    /// # Errors
+    /// Names the first that is refused, and the valid ones.
+    pub fn check_options<'a>(&self, keys: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
+        let is_ignored = |key: &str| match self.other_options {
+            OtherOptions::Ignored => true,
+            OtherOptions::Refused => false,
+            OtherOptions::RefusedExcept(ignored) => ignored.contains(&key) || key.contains('.'),
+        };
+        let Some(unknown) = keys.into_iter().find(|key| self.option(key).is_none() && !is_ignored(key)) else {
+            return Ok(());
+        };
+        let valid: Vec<_> = self.options().map(|option| option.name).collect();
+        Err(format!("option `{unknown}` is not known; valid options are {}", valid.join(", ")))
+    }
+}
+
+impl BackendOption {
+    /// Whether its value must come from a Secret.
+    #[must_use]
+    pub fn is_secret(&self) -> bool {
+        self.secrecy != Secrecy::None
+    }
+}
+
+impl BucketRule {
+    /// Whether the store allows this name.
+    #[must_use]
+    pub fn allows(&self, name: &str) -> bool {
+        let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+        (3..=63).contains(&name.len())
+            && name.starts_with(is_plain)
+            && name.ends_with(is_plain)
+            && name.chars().all(|c| is_plain(c) || self.punctuation.contains(c))
+            && (self.allows_double_hyphen || !name.contains("--"))
+    }
+
+    /// The rule in words.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let mut text = "3 to 63 lower-case letters, digits".to_owned();
+        for (at, mark) in self.punctuation.char_indices() {
+            text += &format!("{} '{mark}'", if at + 1 == self.punctuation.len() { " or" } else { "," });
+        }
+        text
+    }
+}
