@@ -32,3 +32,8 @@ cpuRequest: 100m
 memoryRequest: 256Mi
 # The limits of each pod, such as {cpu: "2", memory: 1Gi}. An agent plans for 640Mi; mount processes are not counted.
 limits: {}
+serviceAccount:
+  # For both service accounts, fluvial-member and fluvial-node, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+# Further labels of their pods, such as azure.workload.identity/use: "true".
+podLabels: {}

@@ -62,3 +62,21 @@ fn engines_and_their_permissions_are_rendered_only_when_enabled() {
         |all: &BTreeMap<String, Value>| all[r#""Role" "fluvial-member""#].to_string().contains("pods");
     assert!(may_create_pods(&enabled) && !may_create_pods(&manifest(&[])));
 }
+
+#[test]
+fn workload_identity_reaches_both_service_accounts_and_their_pods() {
+    let values = r"hub=h,token=t,serviceAccount.annotations.example\.com/role=arn:aws:iam::1:role/r,podLabels.use=true";
+    let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));
+    let flags = ["--service-account-annotation=example.com/role=arn:aws:iam::1:role/r", "--pod-label=use=true"];
+    let ours = objects(&run(Command::new(fluvial_bin())
+        .args(["member", "manifest", "--hub=h", "--token=t", NAMESPACE])
+        .args(flags)));
+    for (name, object) in objects(&by_helm) {
+        assert_eq!(object, ours[&name], "{name}");
+    }
+    for (kind, name) in [("Deployment", "fluvial-member"), ("DaemonSet", "fluvial-node")] {
+        let account = &ours[&format!(r#""ServiceAccount" "{name}""#)];
+        assert_eq!(account["metadata"]["annotations"]["example.com/role"], "arn:aws:iam::1:role/r");
+        assert_eq!(ours[&format!("{kind:?} {name:?}")]["spec"]["template"]["metadata"]["labels"]["use"], "true");
+    }
+}

@@ -1,7 +1,10 @@
 # The cluster's agent.
 apiVersion: v1
 kind: ServiceAccount
-metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
+metadata:
+  name: fluvial-member
+  namespace: {{ .Release.Namespace | quote }}
+  annotations: {{ .Values.serviceAccount.annotations | toJson }}
 ---
 # The join settings and, after joining, the agent's identity. It has no other persistent storage.
 apiVersion: v1
@@ -40,7 +43,14 @@ spec:
     matchLabels: { app.kubernetes.io/name: fluvial-member }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: fluvial-member, app.kubernetes.io/part-of: fluvial }
+      labels:
+        app.kubernetes.io/name: fluvial-member
+        app.kubernetes.io/part-of: fluvial
+        {{- range $key, $value := .Values.podLabels }}
+        {{ $key | quote }}: {{ $value | quote }}
+        {{- end }}
+      # Clouds inject an identity when a pod is created, so a new one must replace the pods.
+      annotations: { fluvial.io/service-account: {{ toJson .Values.serviceAccount.annotations | quote }} }
     spec:
       serviceAccountName: fluvial-member
       priorityClassName: {{ .Values.priorityClass | quote }}

@@ -1,7 +1,10 @@
 # The node agent: each node's cache, and the mounts for its pods.
 apiVersion: v1
 kind: ServiceAccount
-metadata: { name: fluvial-node, namespace: {{ .Release.Namespace | quote }} }
+metadata:
+  name: fluvial-node
+  namespace: {{ .Release.Namespace | quote }}
+  annotations: {{ .Values.serviceAccount.annotations | toJson }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -16,7 +19,14 @@ spec:
     rollingUpdate: { maxUnavailable: 10% }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: fluvial-node, app.kubernetes.io/part-of: fluvial }
+      labels:
+        app.kubernetes.io/name: fluvial-node
+        app.kubernetes.io/part-of: fluvial
+        {{- range $key, $value := .Values.podLabels }}
+        {{ $key | quote }}: {{ $value | quote }}
+        {{- end }}
+      # Clouds inject an identity when a pod is created, so a new one must replace the pods.
+      annotations: { fluvial.io/service-account: {{ toJson .Values.serviceAccount.annotations | quote }} }
     spec:
       serviceAccountName: fluvial-node
       priorityClassName: {{ .Values.priorityClass | quote }}

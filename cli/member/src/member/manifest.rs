@@ -1,6 +1,8 @@
 //! Renders the chart in `deploy/chart`, which makes a Kubernetes cluster a member.
 //!
-//! The templates use only value substitution and one condition, so that Helm and this program produce the same output.
+//! The templates use only value substitution, one condition and one loop, so that Helm and this program produce the same output.
+
+use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -18,6 +20,12 @@ const TEMPLATES: [&str; 4] = [
 /// The start and end of what a template has only if engines are enabled.
 const IF_ENGINES: &str = "\n{{- if .Values.engines }}";
 const END: &str = "\n{{- end }}";
+/// The loop over the pods' further labels.
+const POD_LABELS: &str = "
+        {{- range $key, $value := .Values.podLabels }}
+        {{ $key | quote }}: {{ $value | quote }}
+        {{- end }}";
+
 /// The default image name.
 pub(super) const IMAGE: &str = concat!("fluvial:", env!("CARGO_PKG_VERSION"));
 
@@ -76,6 +84,12 @@ pub struct Options {
     /// Kubernetes only: the memory limit of each of the agent's pods; an agent plans for 640Mi. Default: none.
     #[arg(long, value_name = "QUANTITY")]
     memory_limit: Option<String>,
+    /// Kubernetes only: an annotation of the agents' service accounts, such as eks.amazonaws.com/role-arn=ARN.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = super::parse::label)]
+    service_account_annotation: Vec<(String, String)>,
+    /// Kubernetes only: a label of the agents' pods, such as azure.workload.identity/use=true.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = super::parse::label)]
+    pod_label: Vec<(String, String)>,
 }
 
 impl Options {
@@ -99,8 +113,17 @@ impl Options {
         });
         let mut documents = vec![serde_yaml_ng::to_string(&namespace)?];
         documents.extend(fluvial_operator::crd::files()?.into_iter().map(|file| file.yaml));
+        let mut labels = String::new();
+        for (key, value) in BTreeMap::from_iter(self.pod_label.clone()) {
+            if ["app.kubernetes.io/name", "app.kubernetes.io/part-of"].contains(&key.as_str()) {
+                bail!("--pod-label {key}: Fluvial sets this label itself");
+            }
+            labels += &format!("\n        {}: {}", json!(key), json!(value));
+        }
         for template in TEMPLATES {
-            documents.push(self.fill_in(&self.select(template))?);
+            let parts =
+                self.select(template).split(POD_LABELS).map(|part| self.fill_in(part)).collect::<Result<Vec<_>>>()?;
+            documents.push(parts.join(&labels));
         }
         Ok(documents.join("---\n"))
     }
@@ -137,6 +160,9 @@ impl Options {
             ".Values.folder" => self.folder.clone(),
             ".Values.engines" | "toJson .Values.engines" => self.engines().to_string(),
             r#"print .Values.folder "/engines""# => format!("{}/engines", self.folder),
+            ".Values.serviceAccount.annotations" | "toJson .Values.serviceAccount.annotations" => {
+                json!(BTreeMap::from_iter(self.service_account_annotation.clone())).to_string()
+            }
             ".Values.local" => self.local.clone(),
             ".Values.s3Url" => self.s3_url.clone().unwrap_or_default(),
             ".Values.adopt" => self.adopt.to_string(),
@@ -183,6 +209,8 @@ mod tests {
 
     fn options() -> Options {
         Options {
+            service_account_annotation: Vec::new(),
+            pod_label: Vec::new(),
             hub: "https://hub:7461".to_owned(),
             token: "a \"token\"".to_owned(),
             image: IMAGE.to_owned(),
