@@ -6,7 +6,7 @@
 //! | `admin` | a RoleBinding | `edit`, and the namespace's roles and bindings |
 //! | `edit` | a RoleBinding | reading and writing the namespace's objects, its Secrets and the content of its datasets |
 //! | `view` | a RoleBinding | reading the namespace's objects, Secrets and contents left out |
-//! | `fluvial:fleet-admin` | a ClusterRoleBinding | clusters, storages, links, repositories, and tokens for clusters |
+//! | `fluvial:fleet-admin` | a ClusterRoleBinding | clusters, storages, grants, links, repositories, and tokens for clusters |
 //! | `fluvial:fleet-view` | a ClusterRoleBinding | reading these, and the list of hubs |
 //! | `fluvial:metrics` | a ClusterRoleBinding | scraping `/metrics` |
 //! | `system:discovery`, `system:basic-user`, `system:query` | everybody | discovery, access reviews, catalog queries |

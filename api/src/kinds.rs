@@ -17,6 +17,7 @@ pub mod dataset;
 pub mod datasetmount;
 pub mod embedded;
 pub mod fluid_runtimes;
+pub mod identitygrant;
 pub mod identityprovider;
 pub mod jointoken;
 mod json_spec;
@@ -58,6 +59,7 @@ pub use self::fluid_runtimes::{
     AlluxioRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, ThinRuntime, ThinRuntimeProfile,
     VineyardRuntime,
 };
+pub use self::identitygrant::IdentityGrant;
 pub use self::identityprovider::{
     ClaimProblem, IdentityProvider, IdentityProviderSpec, IdentityProviderStatus, OidcUser,
 };
@@ -108,6 +110,7 @@ pub static KINDS: &[Kind] = &[
     Kind::of::<NodeCacheRuntime>(),
     Kind::of::<Cluster>(),
     Kind::of::<Storage>(),
+    Kind::of::<IdentityGrant>(),
     Kind::of::<Link>(),
     Kind::of::<BackupRepository>(),
     Kind::of::<Placement>(),

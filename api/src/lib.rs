@@ -16,6 +16,8 @@ pub mod display;
 pub mod field;
 pub mod keys;
 pub mod kinds;
+pub mod lending;
+pub mod loans;
 pub mod meta;
 pub mod names;
 pub mod registration;

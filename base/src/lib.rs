@@ -14,6 +14,7 @@ pub mod file_report;
 pub mod manifest;
 pub mod problem;
 pub mod source_filter;
+pub mod storage_check;
 pub mod store;
 pub mod table;
 pub mod text;

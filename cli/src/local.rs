@@ -23,7 +23,9 @@ use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHu
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState, engines};
 use fluvial_model::kinds::{Cluster, ClusterState};
+use fluvial_model::lending::LOCAL_ANNOTATION;
 use fluvial_model::names::NameRule;
+use fluvial_model::resource::Resource as _;
 use kube::Client;
 use secrecy::SecretString;
 use serde_json::{Value, json};
@@ -231,7 +233,8 @@ impl Federation {
         match reached {
             Ok(Ok(UplinkState::Connected { .. })) => {
                 self.members.insert(name.to_owned(), agent);
-                self.until_ready(name).await
+                self.until_ready(name).await?;
+                self.mark_local(name).await
             }
             Ok(Ok(UplinkState::Revoked { message })) => {
                 agent.shutdown().await;
@@ -258,6 +261,19 @@ impl Federation {
     async fn until_ready(&self, name: &str) -> Result<()> {
         let ready = |cluster: Option<Cluster>| Ok(cluster.filter(|c| c.state() == ClusterState::Ready).map(|_| ()));
         objects::until(&self.client, "", name, MEMBER_READY, "registration of the member with the hub", ready).await
+    }
+
+    /// Records that the member has the administrator's own cloud identity, so that they need no grants.
+    async fn mark_local(&self, name: &str) -> Result<()> {
+        let patch = json!({ "metadata": { "annotations": { LOCAL_ANNOTATION: "true" } } });
+        let path = objects::path(&Cluster::INFO, "", Some(name));
+        let write =
+            || client::write(&self.client, http::Method::PATCH, &path, Some(("application/merge-patch+json", &patch)));
+        match write().await {
+            Err(error) if error.is_transient() => write().await?,
+            written => written?,
+        };
+        Ok(())
     }
 
     /// The API, as administrator.

@@ -1,10 +1,15 @@
 //! Resolves endpoints, which reference secrets, to locations, which contain their values.
+//!
+//! Invariant: every endpoint becomes a location in [`location_for`], and none asks for the agent's cloud identity unless the hub
+//! has lent it.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, Path};
 
 use fluvial_model::desired::{Endpoint, ScanWork};
+use fluvial_model::lending::Access;
 use fluvial_model::manifest::{PathError, RelativePath};
 use fluvial_mount::write::spec::WriteTargetSpec;
+use fluvial_transfer::identity_files::real_path;
 use fluvial_transfer::{Location, SourceMount};
 use secrecy::ExposeSecret;
 
@@ -13,6 +18,8 @@ use crate::ledger::Secrets;
 /// Why an endpoint cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    #[error("{0}")]
+    NotLent(String),
     #[error("open {uri}: the value of option \"{option}\" (secret {secret}) is missing from the assignment")]
     NoSecret { uri: String, option: String, secret: String },
     #[error("open {uri}: invalid path in the dataset")]
@@ -23,11 +30,22 @@ pub enum Error {
     },
 }
 
+/// The location of an endpoint that is written.
+///
+/// # Errors
+/// As [`location_for`].
+pub fn location(endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, Error> {
+    location_for(Access::Write, endpoint, secrets)
+}
+
 /// The location of an endpoint.
 ///
 /// # Errors
-/// [`Error::NoSecret`].
-pub fn location(endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, Error> {
+/// [`Error::NotLent`] and [`Error::NoSecret`].
+pub fn location_for(access: Access, endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, Error> {
+    if let Some(why) = endpoint.identity_refusal(access) {
+        return Err(Error::NotLent(why));
+    }
     let uri = endpoint.uri.to_string();
     let mut location = Location { options: endpoint.options.clone(), ..Location::new(uri.clone()) };
     location.selection.filter.clone_from(&endpoint.filter);
@@ -49,7 +67,7 @@ pub fn location(endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, Erro
 /// As [`location`], or if the path is invalid.
 pub fn mount(endpoint: &Endpoint, secrets: &Secrets) -> Result<SourceMount, Error> {
     let path = path(&endpoint.path).map_err(|source| Error::Path { uri: endpoint.uri.to_string(), source })?;
-    Ok(SourceMount { path, location: location(endpoint, secrets)? })
+    Ok(SourceMount { path, location: location_for(Access::Read, endpoint, secrets)? })
 }
 
 /// Every source of a dataset.
@@ -75,7 +93,7 @@ pub fn write_targets(
     secrets: &Secrets,
 ) -> Result<Vec<WriteTargetSpec>, Error> {
     let home = |endpoint: &Endpoint| {
-        let location = location(endpoint, secrets)?;
+        let location = location_for(endpoint.mount_access(read_only_paths), endpoint, secrets)?;
         let opened = location.secrets.iter().map(|(key, value)| (key.clone(), value.expose_secret().to_owned()));
         Ok(WriteTargetSpec {
             path: endpoint.path.clone(),
@@ -101,12 +119,8 @@ pub fn path(text: &str) -> Result<RelativePath, PathError> {
 
 /// Whether `path` resolves to a location under `folder`. Components that do not exist yet are taken literally.
 pub(crate) fn is_below(path: &Path, folder: &Path) -> bool {
-    let real = |path: &Path| -> PathBuf {
-        let there = path.ancestors().find_map(|part| Some((part.canonicalize().ok()?, path.strip_prefix(part).ok()?)));
-        there.map_or_else(|| path.to_owned(), |(real, missing)| real.join(missing))
-    };
     let goes_up = path.components().any(|part| part == Component::ParentDir);
-    !goes_up && real(path).starts_with(real(folder))
+    !goes_up && real_path(path).starts_with(real_path(folder))
 }
 
 /// Whether any source is a host directory.
@@ -133,6 +147,7 @@ mod tests {
             secrets: BTreeMap::from([("access_key_id".to_owned(), reference)]),
             filter: Default::default(),
             is_home: false,
+            identity: None,
             version: None,
         };
         let missing = mount(&endpoint, &Secrets::default()).unwrap_err().to_string();

@@ -562,7 +562,9 @@ impl VolumeReconciler {
             return self.apply(view, MountContent::Version(pin.root, None)).await;
         }
         let Some((work, secrets)) = self.shared.cache_work(dataset) else { return Ok(()) };
-        let content = if *writable && !work.write_targets.is_empty() {
+        let is_lent =
+            work.write_targets.iter().all(|it| it.identity_refusal(it.mount_access(&work.read_only_paths)).is_none());
+        let content = if *writable && is_lent && !work.write_targets.is_empty() {
             if Backing::of(&work, true) == Backing::Forwarded {
                 // An engine has taken over. Running pods keep writing to the sources.
                 return Ok(());

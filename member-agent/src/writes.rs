@@ -100,9 +100,9 @@ impl Writes {
             // A source that is missing may be a volume that is not mounted.
             return Ok(Arc::new(Folder::open(Path::new(endpoint.uri.path()), dataset.is_none()).await?));
         }
+        let location = locate::location_for(request.call.access(), endpoint, &secrets).map_err(failed)?;
         let key = blake3::hash(json!([endpoint, secrets]).to_string().as_bytes());
         let store = self.stores.get_or_insert_with(&key, || {
-            let location = locate::location(endpoint, &secrets).map_err(failed)?;
             Store::open(&endpoint.uri, &location, self.buffers.clone()).map(Arc::new).map_err(failed)
         })?;
         Ok(store)

@@ -57,6 +57,7 @@ impl Bed {
             secrets: BTreeMap::new(),
             filter: Default::default(),
             is_home: false,
+            identity: None,
             version: None,
         }
     }

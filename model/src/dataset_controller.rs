@@ -21,6 +21,7 @@ use crate::kinds::{
     CacheLocation, CacheLocationStatus, Cluster, ClusterState, DatasetPhase, DatasetSpec, DatasetStatus, Home,
     HomeState,
 };
+use crate::lending::{self, Access};
 use crate::meta::ConditionStatus;
 use crate::report::{CachePhase, Problem, Report, ScanReport};
 use crate::uri::Uri;
@@ -31,6 +32,7 @@ mod areas;
 mod caches;
 mod context;
 pub mod hold;
+mod identities;
 mod mountable;
 mod mounts;
 mod old_agents;
@@ -68,6 +70,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     let pins = pins::resolve(inputs, &mut next);
     caches::plan(inputs, &pins, &mut next);
     mounts::plan(inputs, &pins, &mut next);
+    identities::explain(inputs, &mut next);
     hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
     versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.now);
@@ -121,7 +124,8 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         current_root: next.status.root.clone().filter(|_| known && next.status.digested),
     });
     let (mut reported, mut waiting) = (Vec::new(), false);
-    for cluster in engine.map_or_else(|| scanners(inputs), |engine| vec![engine.cluster]) {
+    let scanners = engine.map_or_else(|| scanners(inputs, work.sources()), |engine| Ok(vec![engine.cluster]));
+    for cluster in scanners.map_err(|why| reported.push(why)).unwrap_or_default() {
         next.assignments.insert((cluster.clone(), WorkById(work.clone())));
         let current = match report(inputs, &cluster, &work) {
             Some(Report::Scan(scan)) if scan.generation == generation && scan.request == request => Some(scan),
@@ -236,7 +240,10 @@ fn is_unreadable(status: &DatasetStatus) -> bool {
 /// The clusters that may be able to scan the mounts, most likely first. Only a Storage's own cluster scans files in it,
 /// since the same path on another machine is different data. A registered dataset is scanned by the cluster that
 /// registered it.
-fn scanners(inputs: &Inputs<'_>) -> Vec<String> {
+///
+/// # Errors
+/// If the sources need an identity that none of them lends.
+fn scanners(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, String> {
     let registered_by = registration::cluster_of(inputs.dataset).filter(|_| inputs.dataset.cutover().is_none());
     let registered_by = registered_by.map(|cluster| BTreeSet::from([cluster.to_owned()]));
     let owners =
@@ -248,13 +255,19 @@ fn scanners(inputs: &Inputs<'_>) -> Vec<String> {
     } else {
         order.extend(owners);
     }
+    let refusal = |name: &String| lending::refusal(inputs.clusters, name, sources, Access::Read);
+    let first_refusal = order.first().and_then(refusal);
+    order.retain(|name| refusal(name).is_none());
+    if let Some(why) = first_refusal.filter(|_| order.is_empty()) {
+        return Err(format!("{}: {why}", lending::NOT_LENT));
+    }
     let mut seen = BTreeSet::new();
     order.retain(|name| {
         let state = inputs.clusters.get(name).map(Cluster::state);
         matches!(state, Some(ClusterState::Ready | ClusterState::Suspect)) && seen.insert(name.clone())
     });
     old_agents::try_last(inputs, &mut order);
-    order
+    Ok(order)
 }
 
 /// Assigns the removal of retired homes to an agent that reaches them, then drops them from the status.

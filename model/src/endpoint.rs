@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_api::lending;
+use fluvial_api::loans::{Access, Borrower, Request};
 use serde::{Deserialize, Serialize};
 
 use crate::dialect;
 use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::source::EncryptOption;
-use crate::kinds::{Dataset, Mount, SecretKeySelector};
+use crate::kinds::{Dataset, Mount, SecretKeySelector, Storage};
 use crate::manifest::{RelativePath, Root, short_hash};
+use crate::meta::ObjectMeta;
+use crate::registration::CLUSTER_LABEL;
 use crate::source_filter::SourceFilter;
 use crate::uri::Uri;
 
@@ -33,6 +37,54 @@ pub struct Endpoint {
     /// For a home: the version to show in place of its own files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<Box<KeptVersion>>,
+    /// Set if the options ask for the agent's identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Box<Identity>>,
+}
+
+/// Who asks for an agent's identity, and the answer of [`crate::lending::lend`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Identity {
+    pub(crate) borrower: Borrower,
+    pub(crate) cluster: Option<String>,
+    pub(crate) lent: Option<Access>,
+}
+
+/// On a Storage without a name, which stands for a user's location: its [`Borrower`] as JSON.
+const BORROWER: &str = "borrower";
+
+impl Identity {
+    fn asked(uri: &Uri, options: &BTreeMap<String, String>, by: impl FnOnce() -> Borrower) -> Option<Box<Self>> {
+        lending::asks(uri, options).then(|| Box::new(Self { borrower: by(), ..Self::default() }))
+    }
+
+    /// For a location in a Storage, or in what [`on_behalf_of`] returns.
+    pub(crate) fn of_storage(storage: &Storage, uri: &Uri) -> Option<Box<Self>> {
+        let meta = &storage.metadata;
+        Self::asked(uri, &storage.spec.options, || match meta.annotations.get(BORROWER) {
+            Some(json) if meta.name.is_empty() => serde_json::from_str(json).unwrap_or_default(),
+            _ => Borrower { storage: meta.name.clone(), ..Borrower::default() },
+        })
+    }
+}
+
+/// Records whose location a Storage without a name stands for.
+pub(crate) fn on_behalf_of(borrower: &Borrower, mut storage: Storage) -> Storage {
+    storage.metadata.annotations.insert(BORROWER.to_owned(), serde_json::json!(borrower).to_string());
+    storage
+}
+
+/// The borrower for a location that a user's object names.
+pub(crate) fn borrower(object: &ObjectMeta, dataset: &str) -> Borrower {
+    let origin = object.labels.get(CLUSTER_LABEL).cloned().unwrap_or_default();
+    Borrower { storage: String::new(), namespace: object.namespace.clone(), dataset: dataset.to_owned(), origin }
+}
+
+/// The borrower for a dataset's sources, when `object` uses them.
+pub(crate) fn source_borrower(object: &ObjectMeta, dataset: &Dataset) -> Borrower {
+    let storage = dataset.cutover().map(|cutover| cutover.storage.clone()).unwrap_or_default();
+    Borrower { storage, ..borrower(object, &dataset.metadata.name) }
 }
 
 /// A version that is read from a home and the files that were set aside for it.
@@ -50,7 +102,7 @@ impl Endpoint {
     #[must_use]
     pub fn new(uri: Uri) -> Self {
         let (path, options, secrets, filter) = Default::default();
-        Self { path, uri, options, secrets, filter, is_home: false, version: None }
+        Self { path, uri, options, secrets, filter, is_home: false, version: None, identity: None }
     }
 
     /// Whether one of a dataset's sources is at its root and has others beside it.
@@ -72,6 +124,38 @@ impl Endpoint {
                 std::iter::from_fn(|| rest.next().and_then(|c| if c == '\\' { rest.next() } else { Some(c) }));
             RelativePath::parse(unescaped.collect::<String>().trim_matches('/')).ok()
         })
+    }
+
+    /// Why an agent must not open it: it asks for the agent's identity, which the hub has not lent for this access.
+    #[must_use]
+    pub fn identity_refusal(&self, access: Access) -> Option<String> {
+        let (lent, cluster) = self.identity.as_ref().map_or((None, None), |it| (it.lent, it.cluster.as_deref()));
+        let is_refused = lending::asks(&self.uri, &self.options) && lent < Some(access);
+        let why = || match self.request(access) {
+            Some(request) => request.refusal(cluster),
+            None => format!("the hub has not lent the agent's identity for {}: upgrade the hubs", self.uri),
+        };
+        self.misuse().or_else(|| is_refused.then(why))
+    }
+
+    pub(crate) fn misuse(&self) -> Option<String> {
+        lending::misuse(&self.uri, &self.options, self.secrets.keys())
+    }
+
+    pub(crate) fn request(&self, access: Access) -> Option<Request<'_>> {
+        Some(Request { borrower: &self.identity.as_ref()?.borrower, uri: &self.uri, options: &self.options, access })
+    }
+
+    /// What a writable mount does with this target.
+    #[must_use]
+    pub fn mount_access(&self, read_only_paths: &[String]) -> Access {
+        if read_only_paths.contains(&self.path) { Access::Read } else { Access::Write }
+    }
+
+    /// Whether the two are equal, apart from what the hub has recorded about an identity.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.uri == other.uri && *self == Self { identity: self.identity.clone(), ..other.clone() }
     }
 
     /// The mount of the dataset's external engine.
@@ -145,6 +229,7 @@ pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
         },
         options: dialect::options(uri.scheme(), &mount.options),
         filter: mount.filter(),
+        identity: Identity::asked(&uri, &mount.options, || source_borrower(&dataset.metadata, dataset)),
         is_home: false,
         version: None,
         uri,

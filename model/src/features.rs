@@ -23,8 +23,12 @@ pub const NESTED_SOURCES: &str = "nested-sources";
 /// Caches, mounts and volumes that are pinned to a version.
 pub const VERSIONS: &str = "versions";
 
+/// `credentials=agent`, where the hub has lent it.
+pub const AGENT_IDENTITY: &str = "agent-identity";
+
 /// The features of this build, besides those in the table of backends.
-const SUPPORTED: &[&str] = &[DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, USAGE, VERSIONS];
+const SUPPORTED: &[&str] =
+    &[AGENT_IDENTITY, DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, USAGE, VERSIONS];
 
 /// The reason in a status when work waits for the upgrade of an agent.
 pub const AGENT_TOO_OLD: &str = "AgentTooOld";
@@ -56,6 +60,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         _ => false,
     };
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
+    features.extend(work.endpoints().any(|it| it.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
     features.extend(works_in_passes.then(|| SYNC.to_owned()));
     features.into_iter().collect()
 }
@@ -72,7 +77,8 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
     let filtered = sources.iter().any(|source| !source.filter.is_empty()).then_some(SOURCE_FILTERS);
     let kept = reads_area(sources).then_some(KEPT_VERSIONS);
     let schemes: BTreeSet<_> = sources.iter().filter_map(of_scheme).collect();
-    kept.into_iter().chain(nested).chain(schemes).chain(filtered).map(str::to_owned).collect()
+    let identity = sources.iter().any(|source| source.identity.is_some()).then_some(AGENT_IDENTITY);
+    identity.into_iter().chain(kept).chain(nested).chain(schemes).chain(filtered).map(str::to_owned).collect()
 }
 
 fn of_scheme(endpoint: &Endpoint) -> Option<&'static str> {

@@ -26,6 +26,7 @@ pub mod features;
 pub mod job;
 mod json;
 pub mod kept;
+pub mod lending;
 pub mod liveness;
 pub mod metrics;
 pub mod migration;
@@ -48,4 +49,4 @@ pub use fluvial_api::{
     access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
     schema, selector, uri, usage,
 };
-pub use fluvial_base::{audit, backends, causes, file_report, manifest, source_filter, store, transfer};
+pub use fluvial_base::{audit, backends, causes, file_report, manifest, source_filter, storage_check, store, transfer};

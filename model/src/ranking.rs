@@ -98,7 +98,14 @@ fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mu
         return candidate;
     }
     let name = candidate.cluster.clone();
-    let Some(source) = route::nearest(sources, &name) else {
+    let cluster = inputs.clusters.get(&name);
+    if let Some(why) = cluster.and_then(|cluster| route::lacks_identity(sources, cluster)) {
+        candidate.fits = false;
+        candidate.reasons.push(why);
+        return candidate;
+    }
+    let sources = route::lent_to(sources, cluster);
+    let Some(source) = route::nearest(&sources, &name) else {
         candidate.fits = false;
         candidate.reasons.push("can reach neither the dataset's sources nor a copy in a Storage".to_owned());
         return candidate;

@@ -160,7 +160,8 @@ pub fn is_snapshot_of(snapshot: &SnapshotInfo, dataset: &Dataset) -> bool {
         && meta.creation_timestamp.is_none_or(|created| created <= snapshot.time)
 }
 
-/// Every agent with every source that it can read, best first: the preferred cluster, Ready ones, the client's machine, the
+/// Every agent with every source that it can read, best first: those with the identity that it needs,
+/// the preferred cluster, Ready ones, the client's machine, the
 /// fullest cache, the earliest source, and that source's own cluster. `caches` has the cached bytes by cluster.
 #[must_use]
 pub fn candidates(
@@ -181,11 +182,12 @@ pub fn candidates(
             if features::reads_area(&source.endpoints) && !features::supports(cluster, features::KEPT_VERSIONS) {
                 continue;
             }
+            let is_lent = source.identity_refusal(cluster).is_none();
             if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
                 let (ready, own) = (cluster.state() == ClusterState::Ready, source.cluster.as_ref() == Some(name));
                 let candidate =
                     Candidate { cluster: name.clone(), source: source.clone(), cached: cache.is_some(), local };
-                ranked.push(((preferred, ready, local, cache, Reverse(index), own), candidate));
+                ranked.push(((is_lent, preferred, ready, local, cache, Reverse(index), own), candidate));
             }
         }
     }

@@ -11,12 +11,14 @@
 //! Deliberately absent: prices, relaying through a hub, and checking that an address is reachable. The agents find that
 //! out, and can use the other direction if both listen.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::desired::{Endpoint, KeptVersion, Relay};
 pub use crate::endpoint::mount_endpoints;
-use crate::endpoint::secrets;
+use crate::endpoint::{Identity, secrets};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, Storage};
+use crate::lending::{self, Access};
 use crate::uri::Uri;
 use crate::{dialect, kept, registration, versions};
 
@@ -46,6 +48,32 @@ impl Source {
         };
         self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(open)
     }
+
+    /// Whether `cluster`'s agent reaches it, and has the identity that it may need.
+    pub(crate) fn opened_by(&self, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
+        self.reached_by(cluster) && lending::refusal(clusters, cluster, &self.endpoints, Access::Read).is_none()
+    }
+
+    pub(crate) fn identity_refusal(&self, cluster: &Cluster) -> Option<String> {
+        lending::refusal_in(cluster, &self.endpoints, Access::Read)
+    }
+}
+
+/// Leaves out the sources for which a cluster's identity is not lent, unless it then has none: their refusal says what to do.
+#[must_use]
+pub fn lent_to<'a>(sources: &'a [Source], cluster: Option<&Cluster>) -> Cow<'a, [Source]> {
+    let is_lent = |source: &&Source| cluster.is_none_or(|cluster| source.identity_refusal(cluster).is_none());
+    let Some(cluster) = cluster.filter(|_| !sources.iter().all(|source| is_lent(&source))) else {
+        return sources.into();
+    };
+    let lent: Vec<Source> = sources.iter().filter(is_lent).cloned().collect();
+    if nearest(&lent, &cluster.metadata.name).is_some() { lent.into() } else { sources.into() }
+}
+
+/// The refusal, if all that a cluster reaches needs an identity that is not lent there.
+#[must_use]
+pub fn lacks_identity(sources: &[Source], cluster: &Cluster) -> Option<String> {
+    nearest(&lent_to(sources, Some(cluster)), &cluster.metadata.name)?.identity_refusal(cluster)
 }
 
 /// The endpoint for a URI inside a Storage.
@@ -58,6 +86,7 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
         filter: Default::default(),
         is_home: false,
         version: None,
+        identity: Identity::of_storage(storage, &uri),
         uri,
     }
 }
@@ -201,7 +230,9 @@ pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
         |endpoint: &Endpoint| endpoint.uri.scheme() == "s3" && endpoint.path.is_empty() && endpoint.version.is_none();
     let option = |key: &str| from.options.get(key) == target.options.get(key);
     let secret = |key: &str| from.secrets.get(key) == target.secrets.get(key);
-    let one = source.root.is_some() && s3(from) && s3(target) && option("endpoint") && option("region");
+    let same_identity = from.identity.is_some() == target.identity.is_some() && option("profile") && option("role_arn");
+    let one =
+        same_identity && source.root.is_some() && s3(from) && s3(target) && option("endpoint") && option("region");
     one.then(|| {
         ["access_key_id", "secret_access_key", "session_token"].into_iter().all(|key| option(key) && secret(key))
     })
@@ -254,6 +285,8 @@ pub struct NoRoute {
 pub fn choose(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, Cluster>) -> Result<Route, NoRoute> {
     let target_local = Uri::parse(&target.spec.uri).is_ok_and(|uri| uri.is_local());
     let target_cluster = target.spec.cluster.as_str();
+    let written = Uri::parse(&target.spec.uri).ok().map(|uri| storage_endpoint(target, uri));
+    let write_refusal = |cluster: &str| lending::refusal(clusters, cluster, written.as_slice(), Access::Write);
     let mut refused = Vec::new();
     let mut may_change = false;
     for source in sources {
@@ -271,6 +304,12 @@ pub fn choose(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, 
             }
             if target_local && executor != target_cluster {
                 refused.push(format!("{plan}: it does not reach {}", target.spec.uri));
+                continue;
+            }
+            if let Some(why) = lending::refusal(clusters, executor, &source.endpoints, Access::Read)
+                .or_else(|| write_refusal(executor))
+            {
+                refused.push(format!("{plan}: {why}"));
                 continue;
             }
             match clusters.get(executor) {
@@ -291,12 +330,13 @@ pub fn choose(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, 
             }
         }
     }
-    let target_ready = clusters.get(target_cluster).is_some_and(is_available);
+    let target_ready =
+        clusters.get(target_cluster).is_some_and(is_available) && write_refusal(target_cluster).is_none();
     // An agent with the same mounts as the source's agent can read the source directly.
     let machine = |cluster: &str| clusters.get(cluster).and_then(|c| c.status.as_ref()).map(|s| s.machine.as_str());
     let same_machine = |source: &Source| {
         let theirs = source.cluster.as_deref().and_then(machine).filter(|text| !text.is_empty());
-        source.maybe_shared && theirs.is_some() && theirs == machine(target_cluster)
+        target_local && source.maybe_shared && theirs.is_some() && theirs == machine(target_cluster)
     };
     if !may_change && target_ready && !sources.iter().any(same_machine) {
         for source in sources {
@@ -351,7 +391,11 @@ pub fn via_nearest_agent(
     clusters: &BTreeMap<String, Cluster>,
 ) -> Result<Route, NoRoute> {
     let owners = sources.iter().filter_map(|source| source.cluster.clone());
-    let mut refused = NoRoute { reasons: vec!["there is no cluster".to_owned()], may_change: true };
+    // A missing grant is not worth waiting for.
+    let asks = |source: &Source| source.endpoints.iter().any(|endpoint| endpoint.identity.is_some());
+    let needs_grant = sources.iter().any(asks) || target("").spec.options.contains_key(lending::OPTION);
+    let mut refused =
+        NoRoute { reasons: vec!["there is no cluster".to_owned()], may_change: clusters.is_empty() || !needs_grant };
     for cluster in owners.chain(clusters.keys().cloned()) {
         match direct(sources, &target(&cluster), clusters) {
             Ok(route) => return Ok(route),
@@ -374,7 +418,10 @@ fn relay_plan(source: &Source, target: &str, through: &str) -> String {
 fn relay(source: &Source, target: &str, clusters: &BTreeMap<String, Cluster>) -> Result<Relay, Option<String>> {
     let owner = source.cluster.as_deref().filter(|owner| *owner != target).ok_or(None)?;
     let plan = || relay_plan(source, target, owner);
-    clusters.get(owner).filter(|cluster| is_available(cluster)).ok_or(None)?;
+    clusters
+        .get(owner)
+        .filter(|cluster| is_available(cluster) && source.identity_refusal(cluster).is_none())
+        .ok_or(None)?;
     let address = address(owner, clusters);
     if address.is_empty() && self::address(target, clusters).is_empty() {
         return Err(Some(format!("{}: neither listens: run one of them with --listen and --advertise", plan())));
@@ -422,6 +469,7 @@ mod tests {
             options: BTreeMap::new(),
             secrets: BTreeMap::new(),
             filter: Default::default(),
+            identity: None,
             is_home: false,
             version: None,
         };

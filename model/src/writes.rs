@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::dataset_controller::writes::{self, WriteAccess, WriteTargets};
 use crate::desired::{DatasetKey, Endpoint};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase};
+use crate::lending::{self, Access};
 use crate::manifest::RelativePath;
 use crate::{features, route};
 
@@ -199,12 +200,23 @@ pub fn can_write(cluster: &Cluster) -> bool {
     cluster.state() == ClusterState::Ready && features::supports(cluster, features::DIRECT_WRITES)
 }
 
+impl Call {
+    /// What it does with the source.
+    #[must_use]
+    pub fn access(&self) -> Access {
+        if matches!(self, Self::Stat | Self::List { .. } | Self::Read { .. }) { Access::Read } else { Access::Write }
+    }
+}
+
 /// The cluster that writes if the one that lists the sources cannot. All hubs choose alike, since an upload stays with one
 /// agent.
 #[must_use]
 pub fn stand_in<'a>(dataset: &Dataset, clusters: &'a [Cluster]) -> Option<&'a Cluster> {
     let own = route::own_sources(dataset, &Default::default()).pop()?;
-    clusters.iter().find(|cluster| can_write(cluster) && own.reached_by(&cluster.metadata.name))
+    let able = clusters.iter().filter(|cluster| can_write(cluster) && own.reached_by(&cluster.metadata.name));
+    able.min_by_key(|cluster| {
+        [Access::Write, Access::Read].map(|it| lending::refusal_in(cluster, &own.endpoints, it).is_some())
+    })
 }
 
 #[cfg(test)]

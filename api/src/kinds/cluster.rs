@@ -1,6 +1,7 @@
 //! ① Cluster: a registered member. Created when its agent joins, or earlier by a user.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -9,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::cachelocation::NodeUsage;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
+use crate::lending::LOCAL_ANNOTATION;
+use crate::loans::Loans;
 use crate::meta::Condition;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
@@ -123,6 +126,9 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub address: String,
     pub conditions: Vec<Condition>,
+    /// For routing: where the agent's identity is lent. It is never stored or sent; the hub attaches it before it decides.
+    #[serde(skip)]
+    pub loans: Option<Arc<Loans>>,
 }
 
 impl Resource for Cluster {
@@ -177,6 +183,12 @@ impl Cluster {
     #[must_use]
     pub fn labels(&self) -> &BTreeMap<String, String> {
         &self.metadata.labels
+    }
+
+    /// Whether `fluvial up` runs its agent, with the cloud identity of the administrator.
+    #[must_use]
+    pub fn has_local_identity(&self) -> bool {
+        self.metadata.annotations.get(LOCAL_ANNOTATION).is_some_and(|value| value == "true")
     }
 
     /// The state, `Pending` if never reported.

@@ -7,9 +7,9 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 use futures::future::LocalBoxFuture;
 
 use crate::commands::{
-    apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, edit, flow, get, hook, kubeconfig,
-    load, migrate, mount, namespace, op, placement, process, query, repository, search, status, storage, sync, token,
-    user, watch,
+    apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, edit, flow, get, grant, hook,
+    kubeconfig, load, migrate, mount, namespace, op, placement, process, query, repository, search, status, storage,
+    sync, token, user, watch,
 };
 use crate::nouns;
 
@@ -40,6 +40,9 @@ pub enum Command {
     /// Manage the buckets and directories that hold copies of datasets.
     #[command(subcommand)]
     Storage(storage::Command),
+    /// Lend the cloud identity of agents for named buckets.
+    #[command(subcommand)]
+    Grant(grant::Command),
     /// Choose which datasets are cached in which clusters.
     #[command(subcommand)]
     Placement(placement::Command),
@@ -139,6 +142,7 @@ impl Command {
                 Self::User(command) => user::run(kubeconfig, command).await,
                 Self::Cluster(command) => cluster::run(kubeconfig, command).await,
                 Self::Dataset(command) => dataset::run(kubeconfig, command).await,
+                Self::Grant(command) => grant::run(kubeconfig, command).await,
                 Self::Hook(command) => hook::run(kubeconfig, command).await,
                 Self::Storage(command) => storage::run(kubeconfig, command).await,
                 Self::Placement(command) => placement::run(kubeconfig, command).await,

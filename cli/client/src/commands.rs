@@ -12,6 +12,7 @@ pub(crate) mod describe;
 pub(crate) mod edit;
 pub(crate) mod flow;
 pub(crate) mod get;
+pub(crate) mod grant;
 pub(crate) mod hook;
 pub mod hubs;
 pub(crate) mod kubeconfig;

@@ -5,10 +5,11 @@
 use clap::{ArgMatches, Command};
 
 /// Each noun, and the resource that it stands for.
-const NOUNS: [(&str, &str); 12] = [
+const NOUNS: [(&str, &str); 13] = [
     ("cluster", "clusters"),
     ("dataset", "datasets"),
     ("flow", "dataflows"),
+    ("grant", "identitygrants"),
     ("hook", "sourcehooks"),
     ("link", "links"),
     ("mounts", "datasetmounts"),

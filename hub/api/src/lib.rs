@@ -21,6 +21,7 @@ pub mod discovery;
 mod explicit_defaults;
 mod field_set;
 pub mod grants;
+mod identities;
 pub mod impersonation;
 pub mod namespaces;
 pub mod negotiate;

@@ -40,7 +40,7 @@ use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::state::ApiState;
-use super::{creator, explicit_defaults, grants, protobuf, restore_scope, scale};
+use super::{creator, explicit_defaults, grants, identities, protobuf, restore_scope, scale};
 
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -190,6 +190,7 @@ async fn insert(
         let checked = (state.check_runtimes)(&state.objects, info, &object, None).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         txn.compares.extend(compares);
+        let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
         let namespace = target.namespace_text();
         let counted = if state.namespaces.is_unlimited(namespace) {
             Default::default()
@@ -205,7 +206,7 @@ async fn insert(
         } else {
             txn.ops
                 .push(Op::Put { key: key.clone(), value: stored::encode(&state.objects, target.kind, &key, &object)? });
-            txn.ops.extend(ops);
+            txn.ops.extend(ops.into_iter().chain(grant));
             txn.ops.extend(counted.1);
             match state.objects.store.txn(txn).await? {
                 TxnOutcome::Committed { revision } => Some(revision),
@@ -467,6 +468,8 @@ async fn change(
         grants::check(&parts.extensions, target, &object, Some(&held.object))?;
         let checked = (state.check_runtimes)(&state.objects, info, &object, Some(&held.object)).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+        let written = (&object, Some(&held.object));
+        let grant = Box::pin(identities::admit(state, &parts.extensions, info, written, &mut warnings)).await?;
         let txn = if dry_run || stored::same(&object, &held.object) {
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
@@ -475,7 +478,9 @@ async fn change(
             Some(txn)
         } else {
             let value = stored::encode(&state.objects, target.kind, &key, &object)?;
-            Some(Txn::replace(key.clone(), held.revision, value))
+            let mut txn = Txn::replace(key.clone(), held.revision, value);
+            txn.ops.extend(grant);
+            Some(txn)
         };
         Ok(Computed { object, warnings, revision: held.revision, txn })
     };

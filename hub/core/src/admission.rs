@@ -14,7 +14,7 @@ use fluvial_api::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_api::kinds::datarestore::RESTORE_FINALIZER;
 use fluvial_api::kinds::{
     BackupRepository, Cluster, ClusterRoleBinding, DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore,
-    Dataset, Namespace, Operation as _, RoleBinding, Storage, User, rbac,
+    Dataset, IdentityGrant, Namespace, Operation as _, RoleBinding, Storage, User, rbac,
 };
 use fluvial_api::names::printable;
 use fluvial_api::resource::{KindInfo, Resource};
@@ -104,7 +104,7 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
 }
 
 /// The additional writes for a deletion: deleting a user revokes their certificates, and deleting a dataset ends
-/// its share and its usage, which would otherwise apply to a new dataset of that name until garbage collection.
+/// its share, grant and usage, which would otherwise apply to a new dataset of that name until garbage collection.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -128,6 +128,8 @@ pub async fn deletion_side_effect(
         |binding: RoleBinding| matches!(&binding.metadata.owner_references[..], [owner] if owner.uid == meta("uid"));
     let mut ops = crate::usage::deletions(objects, meta("namespace"), meta("name")).await?;
     ops.extend(binding.is_some_and(is_owned).then_some(Op::Delete { key }));
+    let key = IdentityGrant::INFO.key("", &crate::owned_grants::name(info, meta("uid")));
+    ops.extend(objects.store.get(&key, Consistency::Stale).await?.map(|_| Op::Delete { key }));
     Ok(ops)
 }
 

@@ -119,6 +119,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     }
     delete_expired_tokens(objects, now).await?;
     crate::usage::collect_garbage(objects).await?;
+    crate::owned_grants::collect_garbage(objects).await?;
     Ok(collected)
 }
 

@@ -17,6 +17,7 @@ pub mod liveness;
 pub mod objects;
 pub mod oidc;
 pub mod openlineage;
+pub mod owned_grants;
 pub mod path;
 pub mod quota;
 pub mod registrations;

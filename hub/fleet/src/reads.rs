@@ -4,6 +4,7 @@
 //! Deliberately absent: file contents, and any record of the keys.
 
 mod key;
+mod loans;
 mod lookup;
 mod service;
 
@@ -11,13 +12,13 @@ use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::kinds::{CacheLocation, Cluster, Dataset};
+use fluvial_model::kinds::{CacheLocation, Dataset};
 use fluvial_model::manifest::Root;
 use fluvial_model::reads::{self, Candidate, Client};
 use fluvial_model::report::CachePhase;
-use fluvial_raft::Consistency;
 
 pub use self::key::AccessKey;
+pub use self::loans::{clusters, lend, need_identity};
 use self::lookup::caches_of;
 pub use self::lookup::{has_version, resolve, secrets, sources};
 pub use self::service::ReadCalls;
@@ -36,7 +37,7 @@ pub async fn candidates(
             caches.insert(spec.cluster, status.cached_bytes_of(&root.to_string()).unwrap_or_default());
         }
     }
-    let clusters = objects.list::<Cluster>(Consistency::Stale).await?;
-    let clusters: Vec<_> = clusters.into_iter().map(|stored| stored.object).collect();
-    Ok(reads::candidates(&sources(objects, dataset, root).await?, &clusters, &caches, client))
+    let sources = sources(objects, dataset, root).await?;
+    let clusters = clusters(objects, sources.iter().any(|source| need_identity(&source.endpoints))).await?;
+    Ok(reads::candidates(&sources, &clusters, &caches, client))
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::desired::{Work, assignment_key};
+use fluvial_model::lending;
 use fluvial_model::report::report_key;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
@@ -105,7 +106,11 @@ impl Change {
         let mut kept = HashSet::new();
         for (cluster, work) in desired {
             let key = (cluster.clone(), work.id());
-            self.assign(cluster, work, informer.assignments.get(&key))?;
+            self.assign(
+                cluster,
+                &lending::for_cluster(&informer.loans, cluster, work),
+                informer.assignments.get(&key),
+            )?;
             kept.insert(key);
         }
         for (cluster, id) in informer.work_keys(owner).filter(|key| !kept.contains(*key)).take(UNASSIGN_BATCH) {

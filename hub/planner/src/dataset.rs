@@ -10,6 +10,7 @@ use fluvial_model::job::NO_DATASET;
 use fluvial_model::kinds::{
     CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement,
 };
+use fluvial_model::lending;
 use fluvial_model::placement::Decision;
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
@@ -109,10 +110,10 @@ async fn plan(
     }
     let mut desired: HashSet<(&str, String)> = HashSet::new();
     for (cluster, work) in &next.assignments {
-        let id = work.0.id();
+        let (id, work) = (work.0.id(), lending::for_cluster(&informer.loans, cluster, &work.0));
         let assigned = informer.dataset_work.get(cluster, &id).and_then(|piece| piece.assigned.as_ref());
-        if assigned.is_none_or(|assigned| !informer.dataset_work.is(assigned, &work.0)) {
-            change.put_work(cluster, &work.0, assigned.map(|assigned| assigned.revision))?;
+        if assigned.is_none_or(|assigned| !informer.dataset_work.is(assigned, &work)) {
+            change.put_work(cluster, &work, assigned.map(|assigned| assigned.revision))?;
         }
         desired.insert((cluster, id));
     }

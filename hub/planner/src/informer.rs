@@ -9,6 +9,7 @@
 mod datasets;
 mod enqueue;
 mod entry;
+mod loans;
 mod locations;
 mod names;
 mod operations;
@@ -17,13 +18,15 @@ mod work;
 mod work_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_model::desired::{Work, split_assignment_key};
 use fluvial_model::kinds::{
-    BackupRepository, CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, Link, Operation as _, Placement,
-    Storage,
+    BackupRepository, CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, IdentityGrant, Link, Operation as _,
+    Placement, Storage,
 };
+use fluvial_model::lending::{self, Loans};
 use fluvial_model::placement::Decision;
 use fluvial_model::report::{Report, StoredReport, split_report_key};
 use fluvial_model::resource::Resource;
@@ -94,6 +97,9 @@ pub(super) struct InformerCache {
     pub(super) storages: BTreeMap<String, Storage>,
     pub(super) storage_revisions: BTreeMap<String, Revision>,
     pub(super) clusters: BTreeMap<String, Cluster>,
+    grants: BTreeMap<String, IdentityGrant>,
+    /// Where agents' identities are lent. It is attached to `clusters` too.
+    pub(super) loans: Arc<Loans>,
     pub(super) links: BTreeMap<String, Link>,
     pub(super) cluster_revisions: BTreeMap<String, Revision>,
     /// The dataset controller's work: scans, caches, removals and mounts.
@@ -235,6 +241,7 @@ impl InformerCache {
                 let name = at.value.metadata.name.clone();
                 self.work_queue.repositories.insert(name.clone());
                 self.repositories.insert(name, at);
+                self.refresh_loans();
             }
         } else if key.starts_with(&DatasetMount::INFO.prefix()) {
             if let Some(at) = read::<DatasetMount>(objects, kv) {
@@ -261,8 +268,20 @@ impl InformerCache {
                 }
                 self.work_queue.storage(&name);
                 self.storage_revisions.insert(name.clone(), at.revision);
-                self.storages.insert(name, at.value);
+                let may_lend = at.value.spec.options.contains_key(lending::OPTION);
+                if self
+                    .storages
+                    .insert(name, at.value)
+                    .is_some_and(|old| old.spec.options.contains_key(lending::OPTION))
+                    || may_lend
+                {
+                    self.refresh_loans();
+                }
             }
+        } else if let Some(name) = key.strip_prefix(&IdentityGrant::INFO.prefix()) {
+            self.grants.remove(name);
+            self.grants.extend(read(objects, kv).map(|at| (name.to_owned(), at.value)));
+            self.refresh_loans();
         } else if key.starts_with(&Link::INFO.prefix()) {
             if let Some(at) = read::<Link>(objects, kv) {
                 self.links.insert(at.value.metadata.name.clone(), at.value);
@@ -290,7 +309,7 @@ impl InformerCache {
         }
     }
 
-    fn put_cluster(&mut self, at: Revisioned<Cluster>) {
+    fn put_cluster(&mut self, mut at: Revisioned<Cluster>) {
         let name = at.value.metadata.name.clone();
         let planning_inputs = |c: &Cluster| {
             let agent = c
@@ -304,7 +323,12 @@ impl InformerCache {
         }
         self.work_queue.cluster(&name);
         self.cluster_revisions.insert(name.clone(), at.revision);
+        lending::attach(&self.loans, &mut at.value);
+        let changes_loans = at.value.has_local_identity() != self.loans.local.contains(&name);
         self.clusters.insert(name, at.value);
+        if changes_loans {
+            self.refresh_loans();
+        }
     }
 
     fn remove(&mut self, key: &str) {
@@ -341,6 +365,7 @@ impl InformerCache {
             self.work_queue.dataset(runtime.0);
         } else if let Some(name) = key.strip_prefix(&BackupRepository::INFO.prefix()) {
             self.repositories.remove(name);
+            self.refresh_loans();
             self.work_queue.repositories.insert(name.to_owned());
         } else if let Some(named) = in_namespace(DatasetMount::INFO.prefix()) {
             if let Some(gone) = self.mounts.remove(&named) {
@@ -361,8 +386,12 @@ impl InformerCache {
             self.enqueue_for_cluster(name);
         } else if let Some(name) = key.strip_prefix(&Link::INFO.prefix()) {
             self.links.remove(name);
+        } else if let Some(name) = key.strip_prefix(&IdentityGrant::INFO.prefix()) {
+            self.grants.remove(name);
+            self.refresh_loans();
         } else if let Some(name) = key.strip_prefix(&Storage::INFO.prefix()) {
             self.storages.remove(name);
+            self.refresh_loans();
             self.storage_revisions.remove(name);
             self.enqueue_for_storage();
         }

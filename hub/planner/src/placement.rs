@@ -1,10 +1,14 @@
 //! ③ Reconciles a Placement: decides on clusters and writes the reasons to its status.
 
+use std::collections::BTreeMap;
+
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::kinds::PlacementStatus;
 use fluvial_model::kinds::placement::EXPIRED;
+use fluvial_model::kinds::{Dataset, Placement, PlacementStatus};
 use fluvial_model::placement::{Decision, Failover, place};
 use fluvial_model::resource::Resource as _;
+use fluvial_model::route;
+use fluvial_raft::Consistency;
 
 use super::apply::Change;
 use super::context::PlannerContext;
@@ -14,6 +18,8 @@ use super::informer::{InformerCache, NamespacedName};
 
 /// Maximum reasons in the status: at about 80 bytes each, 20 KB in an object rewritten on every change.
 const REASONS: usize = 256;
+/// The datasets of a Placement that are read to find out which identities it needs.
+const SAMPLE: usize = 32;
 
 pub(super) async fn reconcile(
     context: &PlannerContext,
@@ -27,7 +33,15 @@ pub(super) async fn reconcile(
     let mut placement = at.value;
     let previous = placement.status.clone().unwrap_or_default();
     let failover = placement.failover_after().map(|after| Failover { after, now: context.clock.now() });
-    let mut decision = place(&placement.spec.clusters, informer.clusters.values(), &previous.clusters, failover);
+    let refused = without_identity(context, informer, &placement).await?;
+    let eligible = informer.clusters.values().filter(|cluster| !refused.contains_key(&cluster.metadata.name));
+    let mut decision = place(&placement.spec.clusters, eligible, &previous.clusters, failover);
+    if decision.clusters.is_empty() && !refused.is_empty() {
+        // Its other datasets are still cached, and the locations of these say what is missing.
+        decision = place(&placement.spec.clusters, informer.clusters.values(), &previous.clusters, failover);
+    } else {
+        decision.reasons.extend(refused);
+    }
     let chosen = informer.datasets.chosen(&key.0, &placement.spec.datasets);
     let mut status = PlacementStatus {
         observed_generation: placement.metadata.generation,
@@ -64,4 +78,29 @@ pub(super) async fn reconcile(
         }
     }
     Ok(())
+}
+
+/// If a Placement leaves the choice to the hub: the clusters that lack the identity for one of its datasets, with the reason.
+async fn without_identity(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    placement: &Placement,
+) -> Result<BTreeMap<String, String>, ObjectError> {
+    let mut refused = BTreeMap::new();
+    if placement.spec.clusters.count.is_none()
+        || (informer.loans.grants.is_empty() && informer.loans.lenders.is_empty())
+    {
+        return Ok(refused);
+    }
+    let names = informer.datasets.chosen(&placement.metadata.namespace, &placement.spec.datasets).names();
+    for name in names.into_iter().take(SAMPLE) {
+        let found = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await?;
+        let sources = found.map(|found| route::sources(&found.object, &informer.storages)).unwrap_or_default();
+        for (name, cluster) in &informer.clusters {
+            refused.extend(
+                route::lacks_identity(&sources, cluster).map(|why| (name.clone(), format!("not chosen: {why}"))),
+            );
+        }
+    }
+    Ok(refused)
 }

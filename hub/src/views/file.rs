@@ -26,7 +26,7 @@ use super::agents::{AgentRequestError, ask};
 use super::lookup::{dataset, path};
 use super::state::ViewsState;
 use super::tree;
-use crate::reads::{candidates, resolve, secrets, sources};
+use crate::reads::{candidates, lend, resolve, secrets, sources};
 use crate::status::ApiError;
 
 /// Bytes asked for at a time.
@@ -138,14 +138,20 @@ async fn body(
     if unchanged.is_empty() {
         return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
     }
-    let mut failure = None;
+    let (mut failure, mut has_tried) = (None, false);
     for Candidate { cluster, source, .. } in candidates(&state.objects, dataset, root, client).await? {
         let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
         // Prefer the digest to the mtime, unless the path may name a different file on that machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
+        let endpoints = match lend(&state.objects, &cluster, &source.endpoints).await {
+            // Clusters without the identity come last.
+            Err(ApiError::Forbidden { .. }) if has_tried => break,
+            lent => lent?,
+        };
+        has_tried = true;
         let request = v1::ReadFile {
             secrets: secrets(&state.objects, &source.endpoints).await?,
-            sources: json!(source.endpoints).to_string().into(),
+            sources: json!(endpoints).to_string().into(),
             version: json!(version).to_string().into(),
             path: path.as_str().to_owned(),
             ..v1::ReadFile::default()

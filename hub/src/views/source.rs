@@ -167,8 +167,11 @@ impl Writable {
             retry_after_seconds: 1,
         })?;
         let found = objects.get::<Cluster>("", &cluster, Consistency::Stale).await?;
-        if !found.is_some_and(|found| writes::can_write(&found.object)) {
-            let all: Vec<_> = objects.list(Consistency::Stale).await?.into_iter().map(|it| it.object).collect();
+        // The cluster that lists the sources may have the identity only to read them.
+        let needs_identity = endpoint.identity.is_some();
+        if needs_identity || !found.is_some_and(|found| writes::can_write(&found.object)) {
+            let mut all = crate::reads::clusters(objects, needs_identity).await?;
+            all.sort_by_key(|other| other.metadata.name != cluster);
             cluster = writes::stand_in(&self.dataset, &all).map_or(cluster, |other| other.metadata.name.clone());
         }
         let key = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
@@ -365,7 +368,7 @@ pub(super) async fn rename(
     let writable = Writable::open(&state, &names).await?;
     let remote = writable.replaceable(&query.path).await?;
     let (source, to) = writable.sources.replaceable(&path(Some(&query.to))?).map_err(|why| writable.read_only(&why))?;
-    if *source != remote.endpoint {
+    if !source.is_same(&remote.endpoint) {
         let message = format!("{:?} and {:?} are in different sources; copy and delete it", query.path, query.to);
         return Err(refused(StatusCode::CONFLICT, "CrossDevice", message));
     }

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::agents::{AgentRequestError, ask};
 use super::state::ViewsState;
-use crate::reads::secrets;
+use crate::reads::{lend, secrets};
 use crate::status::ApiError;
 
 /// How long a writer may pause within a request.
@@ -93,11 +93,15 @@ impl Remote {
             return Err(refused(StatusCode::CONFLICT, features::AGENT_TOO_OLD, why));
         }
         let secrets = secrets(&state.objects, std::slice::from_ref(endpoint)).await?;
-        let (state, cluster, endpoint) = (state.clone(), cluster.to_owned(), endpoint.clone());
+        let endpoint = lend(&state.objects, cluster, std::slice::from_ref(endpoint)).await?.remove(0);
+        let (state, cluster) = (state.clone(), cluster.to_owned());
         Ok(Box::new(Self { state, cluster, dataset, endpoint, path, secrets }))
     }
 
     pub(super) async fn ask(&self, call: Call, data: Bytes) -> Result<Bytes, ApiError> {
+        if let Some(message) = self.endpoint.identity_refusal(call.access()) {
+            return Err(ApiError::Forbidden { subject: None, message });
+        }
         let is_final = matches!(call, Call::Write { commit: true, .. } | Call::Remove | Call::Rename { .. });
         let (dataset, endpoint, path) = (self.dataset.clone(), self.endpoint.clone(), self.path.as_str().to_owned());
         let request = json!(Request { dataset, endpoint, path, call }).to_string().into();

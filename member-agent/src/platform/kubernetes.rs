@@ -418,7 +418,7 @@ impl Kubernetes {
             dataset.spec = DatasetRegistration { spec: dataset.spec.clone(), ..DatasetRegistration::default() }
                 .spec(&self.cluster);
         }
-        let is_read = datasets.iter().any(|dataset| mount_endpoints(dataset).contains(endpoint));
+        let is_read = datasets.iter().any(|dataset| mount_endpoints(dataset).iter().any(|it| it.is_same(endpoint)));
         let (kind, is_there) = match is_for {
             User::Reader => (Dataset::INFO.kind, is_read || self.is_moved(namespace, endpoint, &[]).await?),
             User::Writer => (DataMigrate::INFO.kind, self.is_moved(namespace, endpoint, &datasets).await?),
@@ -445,7 +445,8 @@ impl Kubernetes {
             migrate.restrict_to(&self.cluster);
             let into = migrate.spec.to.dataset.as_ref();
             let mut into = filled.iter().filter(|dataset| into.is_some_and(|into| into.name == dataset.metadata.name));
-            external::ends(&migrate).any(|end| end == *place) || into.any(|it| mount_endpoints(it).iter().any(has_it))
+            external::ends(&migrate).any(|end| end.is_same(place))
+                || into.any(|it| mount_endpoints(it).iter().any(has_it))
         };
         Ok(self.all(namespace).await?.into_iter().any(names_it))
     }

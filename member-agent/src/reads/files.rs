@@ -163,14 +163,23 @@ impl Files {
     }
 
     /// Answers the hub's question whether a Storage is writable.
-    pub(crate) async fn check_storage(&self, CheckStorage { endpoint, secrets }: CheckStorage) -> Result<(), Problem> {
+    pub(crate) async fn check_storage(
+        &self,
+        CheckStorage { endpoint, secrets, full }: CheckStorage,
+    ) -> Result<Bytes, Problem> {
         let endpoint: Endpoint = parse("storage", &endpoint).map_err(ReadError::into_problem)?;
-        let check = Box::pin(self.works.check_writable(&endpoint, Secrets(secrets.into_iter().collect())));
+        let secrets = Secrets(secrets.into_iter().collect());
+        if full {
+            let report = Box::pin(self.works.check_calls(&endpoint, secrets)).await;
+            let report = report.map_err(|error| ReadError::from(error).into_problem())?;
+            return Ok(serde_json::json!(report).to_string().into());
+        }
+        let check = Box::pin(self.works.check_writable(&endpoint, secrets));
         let checked = match tokio::time::timeout(CHECK_TIMEOUT, check).await {
             Ok(checked) => checked.map_err(ReadError::from),
             Err(_) => Err(ReadError::unavailable(format!("{} did not answer within {CHECK_TIMEOUT:?}", endpoint.uri))),
         };
-        checked.map_err(ReadError::into_problem)
+        checked.map(|()| Bytes::new()).map_err(ReadError::into_problem)
     }
 }
 

@@ -1,15 +1,40 @@
 //! ⑤ Optionally restricts the host directories that datasets may use to those under one root.
 //!
 //! Anyone who can create a Dataset in a Kubernetes cluster can name a directory, and node agents see the whole host.
-//! Paths that resolve outside the allowed root, including through symlinks, are therefore rejected.
+//! Paths that resolve outside the allowed root, including through symlinks, are therefore rejected. With or without
+//! such a root, the files of the agent's cloud identity are off limits.
 
 use std::path::Path;
 
 use fluvial_model::desired::Work;
 use fluvial_model::report::Problem;
 use fluvial_model::uri::Uri;
+use fluvial_transfer::identity_files;
 
 use crate::locate::is_below;
+
+/// Why a directory must not be used: it is among the identity's files, or contains some and is not just read. A reader
+/// finds those files unreadable.
+fn exposes_identity(work: &Work) -> Option<String> {
+    let read = work.sources().len();
+    let not_read = match work {
+        Work::Cache(cache) => read..read + cache.write_targets.len(),
+        // Checks and exports, which belong to no dataset, write only below names of their own.
+        _ if work.dataset().name.is_empty() => 0..0,
+        _ => read..usize::MAX,
+    };
+    work.endpoints().enumerate().filter(|(_, endpoint)| endpoint.uri.is_folder()).find_map(|(index, endpoint)| {
+        let real = identity_files::real_path(&Path::new("/").join(endpoint.uri.path()));
+        let mut files = identity_files::all().into_iter();
+        let file =
+            files.find(|file| real.starts_with(file) || (not_read.contains(&index) && file.starts_with(&real)))?;
+        Some(format!(
+            "{} overlaps {}, where the agent looks for its cloud identity: use another directory",
+            endpoint.uri,
+            file.display()
+        ))
+    })
+}
 
 /// Returns why the work's host directories cannot be used here, or `None`. `caches` is whether this agent runs on a
 /// caching node.
@@ -22,6 +47,9 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     if let Some(uri) = folders.find(is_hidden) {
         let allowed = allowed.unwrap_or(Path::new("/")).display();
         let message = format!("{uri} is not below {allowed}, the only host directory that this cluster allows");
+        return Some(problem("AccessDenied", message));
+    }
+    if let Some(message) = exposes_identity(work) {
         return Some(problem("AccessDenied", message));
     }
     if caches || matches!(work, Work::Cache(_) | Work::Engine(_)) {

@@ -149,7 +149,11 @@ impl From<blocks::Error> for WorkError {
 
 impl From<locate::Error> for WorkError {
     fn from(error: locate::Error) -> Self {
-        Self::new("Invalid", &error, false)
+        match error {
+            // Work begins only where the identity is lent, so it was withdrawn. What was copied is kept for its return.
+            locate::Error::NotLent(_) => Self::new(fluvial_model::lending::NOT_LENT, &error, true),
+            _ => Self::new("Invalid", &error, false),
+        }
     }
 }
 

@@ -46,9 +46,7 @@ pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs, files: Option<A
                 Err(_) => Err(problem("Unreachable", format!("read file: no answer within {READ_TIMEOUT:?}"))),
             }
         }
-        (Some(Question::CheckStorage(question)), Some(files)) => {
-            files.check_storage(question).await.map(|()| Bytes::new())
-        }
+        (Some(Question::CheckStorage(question)), Some(files)) => files.check_storage(question).await,
         (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
         (Some(Question::WhichProcess(WhichProcess {})), _) => Ok(process),

@@ -9,10 +9,12 @@
 
 pub mod backend;
 pub mod blocks;
+pub mod check;
 pub mod copy;
 pub mod database;
 mod digest;
 pub mod error;
+pub mod identity_files;
 pub mod journal;
 pub mod kept;
 pub mod listing;

@@ -156,7 +156,10 @@ fn outstanding(status: &DatasetStatus, old: &Home, new: &Home) -> Vec<String> {
 /// The cluster whose agent reaches both homes.
 fn executor(inputs: &Inputs<'_>, old: &Home, new: &Home) -> Option<String> {
     let ends = [route::home_source(old, inputs.storages)?, route::home_source(new, inputs.storages)?];
-    [&new.cluster, &old.cluster].into_iter().find(|name| ends.iter().all(|end| end.reached_by(name))).cloned()
+    [&new.cluster, &old.cluster]
+        .into_iter()
+        .find(|name| ends.iter().all(|end| end.opened_by(name, inputs.clusters)))
+        .cloned()
 }
 
 /// `None` if the task's cluster or origin is gone.

@@ -57,6 +57,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &mut Plan) {
     let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
     let sources = route::sources(&dataset, inputs.storages);
     for (cluster, desired) in desired_caches(inputs, pins, next) {
+        let sources = route::lent_to(&sources, inputs.clusters.get(&cluster));
         let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
         let current = current_version(next, &sources, &cluster).filter(|_| is_wanted);
         let is_unreachable = desired.follows && current.is_none();

@@ -13,7 +13,7 @@ use crate::kinds::{
     Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountPhase, Operation as _, OperationPhase, Storage,
 };
 use crate::report::Report;
-use crate::{features, route};
+use crate::{features, lending, route};
 
 /// Writers that the status names.
 const NAMED: usize = 5;
@@ -152,5 +152,7 @@ fn unreadable(
     }
     let too_old = features::cluster_too_old(clusters.get(cluster)?, &features::needed_to_read(&endpoints));
     let mounts: Vec<_> = endpoints.iter().map(|endpoint| EngineMount::native(endpoint, true)).collect();
-    too_old.or_else(|| engine?.check(&mounts).err())
+    too_old
+        .or_else(|| lending::refusal(clusters, cluster, &endpoints, lending::Access::Read))
+        .or_else(|| engine?.check(&mounts).err())
 }

@@ -26,6 +26,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
         };
         let waits = |message: String| (DatasetMountPhase::Pending, message);
         let fails = |message: String| (DatasetMountPhase::Failed, message);
+        let sources = route::lent_to(&sources, inputs.clusters.get(cluster));
         let source = route::nearest(&sources, cluster);
         let earlier = conflicting_mount(inputs, mount);
         let engine = runtimes::assigned(next, cluster);

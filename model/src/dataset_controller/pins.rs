@@ -126,6 +126,7 @@ impl Resolver<'_> {
         let tags = if version.tags.is_empty() { String::new() } else { format!(" ({})", version.tags.join(", ")) };
         let name = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);
         let holders = version.root.parse().map(|root| reads::sources(&dataset, storages, root)).unwrap_or_default();
+        let holders = route::lent_to(&holders, clusters.get(cluster));
         // A copy keeps the version when the sources change.
         let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some());
         if holder.is_none() && !is_existing && !self.is_fully_cached(version, cluster) {

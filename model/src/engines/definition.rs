@@ -88,6 +88,9 @@ impl Definition {
             _ if mounts.iter().any(|mount| !mount.endpoint.filter.is_empty()) => {
                 Err(format!("{} does not apply a source's include, exclude or followLinks", self.name))
             }
+            _ if mounts.iter().any(|mount| fluvial_api::lending::is_agent(&mount.endpoint.options)) => {
+                Err(format!("{} is not given the agent's identity (credentials=agent)", self.name))
+            }
             _ if Endpoint::are_nested(mounts.iter().map(|mount| &mount.endpoint)) => {
                 Err(format!("{} does not mount a source at / with others beside it", self.name))
             }

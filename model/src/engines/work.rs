@@ -79,6 +79,7 @@ impl EngineMount {
                 filter: mount.filter(),
                 is_home: false,
                 version: None,
+                identity: None,
                 options: mount.options,
                 secrets,
             };

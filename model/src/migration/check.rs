@@ -126,8 +126,9 @@ fn reader(inputs: &Inputs<'_>, home: &Home) -> Result<Route, String> {
         return Err(format!("it is incomplete; {} to its Storage again", if home.mirror { "sync" } else { "migrate" }));
     }
     let source = route::home_source(home, inputs.storages).ok_or("its Storage is gone")?;
-    let can_read =
-        |name: &&String| inputs.clusters.get(*name).is_some_and(route::is_available) && source.reached_by(name);
+    let can_read = |name: &&String| {
+        inputs.clusters.get(*name).is_some_and(route::is_available) && source.opened_by(name, inputs.clusters)
+    };
     let executor = std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(can_read);
     let executor = executor.ok_or_else(|| format!("cluster {} is not connected", home.cluster))?.clone();
     Ok(Route {

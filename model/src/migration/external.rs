@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::dataset_controller::rescan;
 use crate::desired::Endpoint;
+use crate::endpoint::{borrower, on_behalf_of, source_borrower};
 use crate::kinds::datamigrate::ExternalStorage;
 use crate::kinds::{
     Cluster, DataMigrate, Dataset, DatasetStatus, EncryptOption, Operation as _, OperationPhase, Storage, StorageSpec,
@@ -28,7 +29,8 @@ fn endpoint(operation: &DataMigrate, outside: &ExternalStorage) -> Option<Endpoi
 fn storage(operation: &DataMigrate, outside: &ExternalStorage) -> Storage {
     let ExternalStorage { uri, options, .. } = outside.normalized();
     let encrypt_options = with_secrets_of(&operation.metadata.namespace, &outside.encrypt_options);
-    Storage::new("", "", StorageSpec { uri, options, encrypt_options, ..StorageSpec::default() })
+    let storage = Storage::new("", "", StorageSpec { uri, options, encrypt_options, ..StorageSpec::default() });
+    on_behalf_of(&borrower(&operation.metadata, operation.dataset().unwrap_or_default().1), storage)
 }
 
 /// Forces all secret references into `namespace`, so that another namespace's Secrets cannot be used.
@@ -91,7 +93,7 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
         options: mount.options,
         ..StorageSpec::default()
     };
-    Ok(Some(Storage::new("", "", spec)))
+    Ok(Some(on_behalf_of(&source_borrower(&operation.metadata, dataset), Storage::new("", "", spec))))
 }
 
 /// The remainder of `path` under `above`.

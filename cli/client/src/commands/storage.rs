@@ -1,5 +1,7 @@
 //! `fluvial storage`: locations for homes, the replicas of record of datasets.
 
+mod check;
+
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
@@ -12,7 +14,6 @@ use kube::Client;
 use super::dataset::location_uri;
 use super::options::{self, Options, OptionsSecret, SplitOptions};
 use crate::args::bytes;
-use crate::kinds::in_path;
 use crate::{client, objects, output};
 
 /// Storages are cluster-scoped, so their Secrets are kept in this namespace.
@@ -22,8 +23,8 @@ const SECRETS_IN: &str = "default";
 pub enum Command {
     /// Create a Storage, and check that its cluster can write to it.
     Create(Box<Create>),
-    /// Check a Storage: its cluster writes and deletes a small test file.
-    Check { name: String },
+    /// Try every call that Fluvial needs, and name missing permissions and what the store can do.
+    Check(check::Check),
 }
 
 #[derive(Debug, Args)]
@@ -52,12 +53,7 @@ pub struct Create {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let arguments = match command {
         Command::Create(arguments) => *arguments,
-        Command::Check { name } => {
-            return match check(&client::connect(kubeconfig).await?, &name).await? {
-                None => output::print(&format!("storage \"{name}\" can be written")),
-                Some(problem) => bail!("storage \"{name}\" cannot be written: {problem}"),
-            };
-        }
+        Command::Check(arguments) => return check::run(&client::connect(kubeconfig).await?, arguments).await,
     };
     let spec = StorageSpec {
         uri: location_uri(&arguments.uri).context("--uri")?,
@@ -93,10 +89,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 /// # Errors
 /// If the check could not be made, for example because the agent is not connected.
 async fn check(client: &Client, name: &str) -> Result<Option<String>> {
-    let path = format!("{}/check", objects::path(&Storage::INFO, "", Some(in_path("storage", name)?)));
-    let answer = client::write(client, http::Method::POST, &path, None).await?;
-    let message = output::cell(&answer["message"]);
-    match answer["writable"].as_bool() {
+    let check::Answer { writable, message, .. } = check::ask(client, name, &[]).await?;
+    let message = output::plain(&message);
+    match writable {
         Some(writable) => Ok((!writable).then_some(message)),
         None => bail!("{message}"),
     }

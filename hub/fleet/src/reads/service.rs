@@ -26,6 +26,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use super::AccessKey;
+use super::loans::{clusters, lend, need_identity};
 use super::lookup::{resolve, secrets, sources};
 use crate::sessions::{self, SessionContext};
 
@@ -108,16 +109,23 @@ impl ReadService for ReadCalls {
         if sources.is_empty() {
             return Err(no_version(reads::VERSION_GONE, reads::no_copy_left(&dataset, &root.to_string())));
         }
+        let asks = sources.iter().any(|source| need_identity(&source.endpoints));
+        let known = if asks { clusters(&self.objects, true).await.map_err(unavailable)? } else { Vec::new() };
+        let sources = route::lent_to(&sources, known.iter().find(|it| it.metadata.name == cluster));
         let source = route::nearest(&sources, &cluster).ok_or_else(|| {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
             Status::failed_precondition(about(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
+        })?;
+        let endpoints = lend(&self.objects, &cluster, &source.endpoints).await.map_err(|error| match error {
+            ApiError::Forbidden { message, .. } => Status::permission_denied(message),
+            other => unavailable(other),
         })?;
         Ok(Response::new(ReadGrant {
             secrets: secrets(&self.objects, &source.endpoints).await.map_err(unavailable)?,
             version: json!(DatasetVersion::new(&dataset, root, source).read_by(&dataset, caller.user_info()))
                 .to_string()
                 .into(),
-            sources: json!(source.endpoints).to_string().into(),
+            sources: json!(endpoints).to_string().into(),
             may_list: self.may_get(&caller, "tree", &namespace, name).is_ok(),
             ..grant
         }))

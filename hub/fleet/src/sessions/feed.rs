@@ -328,6 +328,7 @@ mod tests {
             secrets: [("secret_access_key".to_owned(), reference)].into(),
             filter: Default::default(),
             is_home: false,
+            identity: None,
             version: None,
         };
         let work = Work::Cache(CacheWork {

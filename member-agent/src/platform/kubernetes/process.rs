@@ -20,6 +20,14 @@ use super::{Kubernetes, api_problem, problem, refused};
 /// Maximum log bytes to read. Longer logs must be read from the cluster directly.
 const MAX_LOG: u64 = 64 << 20;
 
+/// Whether a job names one of the chart's service accounts.
+fn runs_as_agent(work: &ProcessWork) -> bool {
+    let processor = json!(work.processor);
+    let pod = &processor["job"]["podSpec"];
+    let accounts = [&processor["serviceAccountName"], &pod["serviceAccountName"], &pod["serviceAccount"]];
+    accounts.into_iter().any(|account| account == "fluvial-member" || account == "fluvial-node")
+}
+
 impl Kubernetes {
     fn processes(&self, namespace: &str) -> Api<DynamicObject> {
         let kind = fluvial_operator::resource(&DataProcess::INFO);
@@ -32,6 +40,10 @@ impl Kubernetes {
     /// The problem that blocks the job.
     pub async fn reconcile_process(&self, work: &ProcessWork, has_started: bool) -> Result<ProcessReport, Problem> {
         let (namespace, name) = (&work.dataset.namespace, &work.name);
+        if namespace == self.client.default_namespace() && runs_as_agent(work) {
+            let message = "a job must not use the service account of an agent, which has its cloud identity".to_owned();
+            return Err(problem("AccessDenied", message, false));
+        }
         let all = self.processes(namespace);
         let existing = all.get_opt(name).await.map_err(|error| api_problem(&error))?;
         if existing.as_ref().is_some_and(|existing| !belongs_to_work(existing, work)) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use fluvial_engine::{CacheRequest, EngineError, Loaded};
 use fluvial_model::desired::{CacheWork, PinnedVersion};
+use fluvial_model::lending::{Access, NOT_LENT};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::report::{CachePhase, CacheReport, Problem};
 use fluvial_transfer::backend::readonly::ReadOnly;
@@ -52,7 +53,10 @@ impl WorkContext {
         };
         let (first, rest) =
             work.versions.split_first().filter(|_| work.only_pinned).unwrap_or((&current, &work.versions));
-        let main = self.cache_request(work, first, self.backends(work, first, secrets)?)?;
+        // After a withdrawal the engine must drop the sources that it has open, so the error comes last.
+        let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
+        let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, first, secrets)? };
+        let main = self.cache_request(work, first, sources)?;
         let (mut others, mut problems) = (Vec::new(), HashMap::new());
         for version in rest {
             let sources = match self.backends(work, version, secrets) {
@@ -79,7 +83,10 @@ impl WorkContext {
             !other.on_demand && other.root != main.root && !problems.contains_key(&other.root.to_string())
         });
         self.version_problems().insert(work.dataset.uid.clone(), problems);
-        Ok((main, others))
+        match refusal {
+            Some(message) => Err(WorkError::Problem(Problem { reason: NOT_LENT.to_owned(), message, retrying: false })),
+            None => Ok((main, others)),
+        }
     }
 
     fn backends(

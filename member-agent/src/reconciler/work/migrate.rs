@@ -248,7 +248,8 @@ impl WorkContext {
                 WorkError::Problem(Problem { retrying: !is_gone, ..problem })
             })?;
         }
-        let target = locate::location(&work.target, &secrets)?;
+        let target =
+            locate::location(&work.target, &secrets).map_err(|error| WorkError::new("Invalid", &error, false))?;
         let (job, journal) = (&job_id(work), &self.journal);
         let cleaned = match work.task() {
             _ if discards && work.shares_target => discard_from_shared(job, &target, journal).await,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fluvial_engine::Engine;
 use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, RemoveWork, Work};
 use fluvial_model::reads::DatasetVersion;
+use fluvial_model::storage_check::CheckReport;
 use fluvial_transfer::Access;
 use fluvial_transfer::listing::OpenMount;
 
@@ -69,6 +70,12 @@ impl WorkContext {
     pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
         self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
         Ok(fluvial_transfer::probe(&locate::location(target, &secrets)?, Access::Write).await?)
+    }
+
+    /// Tries every call at a location.
+    pub(crate) async fn check_calls(&self, target: &Endpoint, mut secrets: Secrets) -> Result<CheckReport, WorkError> {
+        self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
+        Ok(fluvial_transfer::check::check(&locate::location(target, &secrets)?).await?)
     }
 
     /// The native cache that is assigned this version, if any.

@@ -34,6 +34,7 @@ use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use super::{LISTING_QUEUE, StorageBackend};
 use crate::TransferError;
+use crate::identity_files;
 use crate::location::{Access, Location};
 
 /// A directory, as a source or as the target of a copy.
@@ -67,6 +68,12 @@ impl LocalBackend {
             follows_links_within: location.selection.filter.follow_links.then(boundary),
             reports_unreadable: true,
             reads_acls: false,
+            closed: if location.selection.filter.follow_links {
+                identity_files::all()
+            } else {
+                identity_files::below(&backend.inner.root)
+            }
+            .into(),
         };
         Ok(backend)
     }

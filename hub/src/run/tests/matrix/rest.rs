@@ -173,6 +173,7 @@ const EXPECTED_WRITERS: &[(&str, Writer)] = &[
     ("nodecacheruntimes.fluvial.io", Writer::Users),
     ("clusters.fluvial.io", Writer::Users),
     ("storages.fluvial.io", Writer::Users),
+    ("identitygrants.fluvial.io", Writer::Users),
     ("links.fluvial.io", Writer::Users),
     ("backuprepositories.fluvial.io", Writer::Users),
     ("placements.fluvial.io", Writer::Users),

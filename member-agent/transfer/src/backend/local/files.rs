@@ -46,6 +46,8 @@ pub(super) struct View {
     pub(super) reports_unreadable: bool,
     /// Modes show the owning group's rights instead of an ACL's mask.
     pub(super) reads_acls: bool,
+    /// The [`crate::identity_files`] that a path could lead to.
+    pub(super) closed: std::sync::Arc<[PathBuf]>,
 }
 
 impl Inner {
@@ -68,6 +70,12 @@ impl Inner {
 
     /// Calls `access` with a directory and the path below it that `full` stands for. `access` must follow no link.
     pub(super) fn resolved<T>(&self, full: &Path, access: impl FnOnce(&Path, &Path) -> io::Result<T>) -> io::Result<T> {
+        let access = |directory: &Path, path: &Path| {
+            if self.view.closed.iter().any(|closed| path.starts_with(closed)) {
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it holds the agent's cloud identity"));
+            }
+            access(directory, path)
+        };
         let Some(boundary) = &self.view.follows_links_within else { return access(&self.root, full) };
         let (boundary, real) = (boundary.canonicalize()?, full.canonicalize()?);
         if !real.starts_with(&boundary) {

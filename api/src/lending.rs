@@ -1,0 +1,82 @@
+//! ① The options with which a location asks for the cloud identity of the agent that opens it.
+//!
+//! Only the plain option `credentials` asks. Beside it, nothing that affects where a request goes or who signs it may come
+//! from a Secret, which other people can edit. The lists below name the harmless options, so a new one is restricted until
+//! it is added. [`crate::loans`] decides who gets the identity.
+
+use std::collections::BTreeMap;
+
+use crate::dialect;
+use crate::names::printable;
+use crate::uri::Uri;
+
+/// The option that asks for the agent's identity.
+pub const OPTION: &str = "credentials";
+/// Its value.
+const AGENT: &str = "agent";
+/// In a grant's list of names: all of them.
+pub const ALL: &str = "*";
+/// `true` on the Clusters that `fluvial up` runs. They all have the identity of the administrator who started it.
+pub const LOCAL_ANNOTATION: &str = "fluvial.io/local-identity";
+
+/// The plain options in which a user may differ from a grant.
+const FREE: &[&str] = &[OPTION, "storage_class", "skip_unsupported"];
+/// The options that may come from a Secret.
+const FREE_SECRETS: &[&str] = &["password", dialect::UNTRIMMED_PASSWORD, "sse_customer_key"];
+
+/// Whether the location's store can be opened with an agent's identity.
+#[must_use]
+pub fn takes_identity(uri: &Uri) -> bool {
+    uri.backend().is_some_and(|backend| backend.takes_agent_credentials())
+}
+
+/// Whether a location asks for the agent's identity. Any value counts, so that no spelling gets around a check.
+#[must_use]
+pub fn asks(uri: &Uri, options: &BTreeMap<String, String>) -> bool {
+    options.contains_key(OPTION) && takes_identity(uri)
+}
+
+/// Whether the options have exactly `credentials=agent`.
+#[must_use]
+pub fn is_agent(options: &BTreeMap<String, String>) -> bool {
+    options.get(OPTION).is_some_and(|value| value == AGENT)
+}
+
+/// The options, by their native names, that a grant must have too.
+#[must_use]
+pub fn restricted(options: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
+    let kept = options.iter().filter(|(key, _)| !FREE.contains(&key.as_str()) && !dialect::is_ignored(key));
+    kept.map(|(key, value)| (key.as_str(), if key == "endpoint" { value.trim_end_matches('/') } else { value }))
+        .collect()
+}
+
+/// Why no grant can allow these options. `secrets` are the native names of those that come from Secrets.
+pub fn misuse<'a>(
+    uri: &Uri,
+    options: &BTreeMap<String, String>,
+    secrets: impl IntoIterator<Item = &'a String>,
+) -> Option<String> {
+    let mut secrets = secrets.into_iter();
+    if !asks(uri, options) {
+        return (takes_identity(uri) && secrets.any(|name| name == OPTION))
+            .then(|| format!("option `{OPTION}` cannot come from a Secret: give {OPTION}={AGENT} as a plain option"));
+    }
+    if !is_agent(options) {
+        // The value is not quoted: it may be a key.
+        return Some(format!("option `{OPTION}` must be `{AGENT}`"));
+    }
+    if has_disguised_parent(uri) {
+        return Some(format!("a server could read \"..\" in {uri}, so it cannot be opened with {OPTION}={AGENT}"));
+    }
+    let secret = printable(secrets.find(|name| !FREE_SECRETS.contains(&name.as_str()) && !dialect::is_ignored(name))?);
+    Some(format!(
+        "option `{secret}` cannot come from a Secret beside {OPTION}={AGENT}: leave out keys, and give other options as \
+         plain ones"
+    ))
+}
+
+/// Whether a gateway that decodes or trims keys could find `..` in the path.
+fn has_disguised_parent(uri: &Uri) -> bool {
+    let path = uri.path().to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
+    path.split('/').any(|part| part.trim() == "..")
+}

@@ -1,0 +1,194 @@
+//! ① Who may use which agent's cloud identity: a pure, default-deny function of what administrators have written.
+//!
+//! A Storage or BackupRepository with `credentials=agent` lends it for the locations that the hub derives from it. A location
+//! that a user wrote needs an IdentityGrant, even inside a Storage.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::dialect;
+use crate::lending::{self, ALL};
+use crate::uri::Uri;
+
+/// Whose identity is lent, to whom and for what.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct IdentityGrantSpec {
+    /// The clusters whose agents lend their identity; `*` for all.
+    pub clusters: Vec<String>,
+    /// The namespaces that may use `locations`; `*` for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub locations: Vec<GrantedLocation>,
+    /// Storages with `credentials=agent` that these clusters may open too, for every namespace.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub storages: Vec<String>,
+    /// Set by the hub if it made the grant for one object of an administrator. The grant ends with that object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<GrantOwner>,
+}
+
+/// A bucket or prefix, with everything below it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GrantedLocation {
+    pub uri: String,
+    /// The options that users must give, such as `endpoint` or `role_arn`. They may add none that affects where a request
+    /// goes or who signs it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
+    /// Also allow writing and deleting.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub write: bool,
+    /// The only dataset that may use it; any if empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub dataset: String,
+}
+
+/// An object in a namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct GrantOwner {
+    pub kind: String,
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+}
+
+/// What is done with a location. Writing includes reading.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Access {
+    Read,
+    Write,
+}
+
+/// On whose word a location is opened. What does not apply is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Borrower {
+    /// The Storage or BackupRepository from which the hub took the location and all its options.
+    pub storage: String,
+    pub namespace: String,
+    pub dataset: String,
+    /// The Kubernetes member in which the object was created. A grant must name it too: its namespaces have other users.
+    pub origin: String,
+}
+
+/// A wish to open a location with an agent's identity.
+#[derive(Debug, Clone, Copy)]
+pub struct Request<'a> {
+    pub borrower: &'a Borrower,
+    pub uri: &'a Uri,
+    /// By their native names.
+    pub options: &'a BTreeMap<String, String>,
+    pub access: Access,
+}
+
+/// A Storage or BackupRepository with `credentials=agent`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lender {
+    pub name: String,
+    pub uri: Uri,
+    /// Empty for a repository that any agent may open.
+    pub cluster: String,
+}
+
+/// Everything that administrators have lent.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Loans {
+    pub grants: Vec<IdentityGrantSpec>,
+    pub lenders: Vec<Lender>,
+    /// The clusters with [`lending::LOCAL_ANNOTATION`].
+    pub local: BTreeSet<String>,
+}
+
+fn includes(names: &[String], name: &str) -> bool {
+    !name.is_empty() && names.iter().any(|listed| listed == name || listed == ALL)
+}
+
+impl Loans {
+    /// Whether the agent of `cluster` may carry out the request.
+    #[must_use]
+    pub fn allow(&self, cluster: &str, request: Request<'_>) -> bool {
+        let grants = || self.grants.iter().filter(|grant| includes(&grant.clusters, cluster));
+        let lends = |lender: &Lender| {
+            lender.cluster.is_empty()
+                || lender.cluster == cluster
+                || (self.local.contains(&lender.cluster) && self.local.contains(cluster))
+                || grants().any(|grant| includes(&grant.storages, &lender.name))
+        };
+        let is_own = |lender: &&Lender| lender.name == request.borrower.storage && lender.uri.contains(request.uri);
+        self.lenders.iter().filter(is_own).any(lends) || grants().any(|grant| request.is_covered_by(grant))
+    }
+}
+
+impl Request<'_> {
+    /// Whether the grant allows this on its clusters.
+    #[must_use]
+    pub fn is_covered_by(self, grant: &IdentityGrantSpec) -> bool {
+        self.locations_in(grant).any(|location| (location.write || self.access == Access::Read) && self.fits(location))
+    }
+
+    /// If a grant has this location with other options, a sentence that names them.
+    #[must_use]
+    pub fn other_options(self, grant: &IdentityGrantSpec) -> Option<String> {
+        let location = self.locations_in(grant).find(|location| !self.fits(location))?;
+        let options = option_flags(&dialect::options(self.uri.scheme(), &location.options));
+        Some(format!("{} is granted with exactly --option credentials=agent{options}", location.uri))
+    }
+
+    fn locations_in(self, grant: &IdentityGrantSpec) -> impl Iterator<Item = &GrantedLocation> {
+        let Borrower { namespace, dataset, origin, .. } = self.borrower;
+        let applies =
+            includes(&grant.namespaces, namespace) && (origin.is_empty() || includes(&grant.clusters, origin));
+        grant.locations.iter().filter(move |location| {
+            applies
+                && (location.dataset.is_empty() || location.dataset == *dataset)
+                && Uri::parse(&location.uri).is_ok_and(|granted| granted.contains(self.uri))
+        })
+    }
+
+    fn fits(self, location: &GrantedLocation) -> bool {
+        lending::restricted(&dialect::options(self.uri.scheme(), &location.options))
+            == lending::restricted(self.options)
+    }
+
+    /// Says that this is not allowed on `cluster`, or on any, and how an administrator would allow it.
+    #[must_use]
+    pub fn refusal(self, cluster: Option<&str>) -> String {
+        let (Borrower { storage, namespace, origin, .. }, uri) = (self.borrower, self.uri);
+        let whose =
+            cluster.map_or("the agents' identity".to_owned(), |name| format!("the identity of cluster \"{name}\""));
+        let cluster = cluster.unwrap_or("CLUSTER");
+        let command = format!("an administrator can run: fluvial grant create NAME --cluster {cluster}");
+        if !storage.is_empty() {
+            return format!("{whose} is not lent for storage \"{storage}\"; {command} --storage {storage}");
+        }
+        let (verb, write) = if self.access == Access::Write { ("write", " --write") } else { ("read", "") };
+        let origin =
+            if origin.is_empty() || origin == cluster { String::new() } else { format!(",{}", quoted(origin)) };
+        format!(
+            "{whose} is not lent to namespace \"{namespace}\" to {verb} {uri} with these options; {command}{origin} \
+             --namespace {namespace} --uri {}{write}{}",
+            quoted(&uri.to_string()),
+            option_flags(self.options)
+        )
+    }
+}
+
+fn option_flags(options: &BTreeMap<String, String>) -> String {
+    let flag = |(key, value)| format!(" --option {}", quoted(&format!("{key}={value}")));
+    lending::restricted(options).into_iter().map(flag).collect()
+}
+
+/// A user's text as one word of a command that an administrator may paste into a shell.
+fn quoted(text: &str) -> String {
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=@".contains(c)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace(char::is_control, " ").replace('\'', r"'\''"))
+}

@@ -1,0 +1,237 @@
+//! ① Refuses an object that asks for the agents' cloud identity without a grant, and makes that grant for the administrator of
+//! `fluvial up`.
+//!
+//! Only what a write adds is checked, so an object whose grant was withdrawn can still be edited and cancelled. Passing here
+//! lends nothing: the hub decides again for every assignment and read.
+
+use std::collections::BTreeMap;
+
+use fluvial_api::access::ActionTarget;
+use fluvial_api::kinds::identitygrant::{GrantOwner, GrantedLocation, IdentityGrantSpec};
+use fluvial_api::kinds::{
+    BackupRepository, Cluster, DataFlow, DataMigrate, DataMigrateSpec, Dataset, EncryptOption, IdentityGrant, Mount,
+    Storage,
+};
+use fluvial_api::loans::{Access, Borrower, Request};
+use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_api::uri::Uri;
+use fluvial_api::{dialect, lending};
+use fluvial_base::store::Op;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::admission::is;
+use fluvial_hub_core::clock::fresh_uid;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_core::{owned_grants, stored};
+use fluvial_raft::Consistency;
+use http::Extensions;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::checks::allowed;
+use super::state::ApiState;
+
+/// How a reference in a flow's step begins.
+const REFERENCE: &str = "${";
+
+/// A location that an object names, with its options by their native names.
+#[derive(PartialEq)]
+struct Wanted {
+    borrower: Borrower,
+    uri: Uri,
+    options: BTreeMap<String, String>,
+    secrets: BTreeMap<String, ()>,
+    access: Access,
+    /// The uid of the dataset, if it is one of its sources.
+    source_of: Option<String>,
+}
+
+impl Wanted {
+    fn new(uri: Uri, options: &BTreeMap<String, String>, secrets: &[EncryptOption], access: Access) -> Self {
+        let secrets = dialect::translate(uri.scheme(), secrets.iter().map(|option| (option.name.clone(), ())));
+        let options = dialect::options(uri.scheme(), options);
+        Self { borrower: Borrower::default(), uri, options, secrets, access, source_of: None }
+    }
+
+    fn source(dataset: &Dataset, (mount, uri): (Mount, Uri), access: Access) -> Self {
+        let meta = &dataset.metadata;
+        let wanted = Self::new(uri, &mount.options, &mount.encrypt_options, access);
+        Self { source_of: Some(meta.uid.clone()), ..wanted.by(&meta.namespace, &meta.name) }
+    }
+
+    fn by(mut self, namespace: &str, dataset: &str) -> Self {
+        self.borrower.namespace = namespace.to_owned();
+        self.borrower.dataset = if dataset.contains(REFERENCE) { String::new() } else { dataset.to_owned() };
+        self
+    }
+
+    fn request(&self) -> Request<'_> {
+        Request { borrower: &self.borrower, uri: &self.uri, options: &self.options, access: self.access }
+    }
+
+    fn granted(&self) -> GrantedLocation {
+        GrantedLocation {
+            uri: self.uri.to_string(),
+            options: lending::restricted(&self.options)
+                .into_iter()
+                .map(|(key, value)| (key.into(), value.into()))
+                .collect(),
+            write: self.access == Access::Write,
+            dataset: self.borrower.dataset.clone(),
+        }
+    }
+}
+
+/// Checks an object that replaces `old`, if any. Returns the write of its own grant, if it gets one.
+///
+/// # Errors
+/// 422 for options that no grant can allow; 403 with the command that makes the missing grant.
+pub(super) async fn admit(
+    state: &ApiState,
+    extensions: &Extensions,
+    info: &KindInfo,
+    (object, old): (&Value, Option<&Value>),
+    warnings: &mut Vec<String>,
+) -> Result<Option<Op>, ApiError> {
+    if old.is_some_and(|old| old["spec"] == object["spec"]) {
+        return Ok(None);
+    }
+    let subject = || Subject::new(info, stored::meta(object, "name"));
+    let mut all = wanted(state, info, object).await?;
+    let before = match old.filter(|_| !all.is_empty()) {
+        Some(old) => wanted(state, info, old).await.unwrap_or_default(),
+        None => Vec::new(),
+    };
+    for new in all.iter().filter(|it| !before.contains(it)) {
+        let Some(why) = lending::misuse(&new.uri, &new.options, new.secrets.keys()) else { continue };
+        // To an external engine, `credentials` may mean something else.
+        if !is::<Dataset>(info) || lending::is_agent(&new.options) {
+            return Err(ApiError::invalid(subject(), "spec", why));
+        }
+        warnings.push(why);
+    }
+    all.retain(|it| {
+        lending::is_agent(&it.options) && lending::takes_identity(&it.uri) && !it.borrower.namespace.is_empty()
+    });
+    if all.iter().all(|it| before.contains(it)) {
+        return Ok(None);
+    }
+
+    let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
+    let (grants, uid) = (stored.iter().map(|it| &it.object.spec), stored::meta(object, "uid"));
+    let is_covered = |it: &Wanted| {
+        let counts = |owner: &GrantOwner| owner.uid == uid || Some(&owner.uid) == it.source_of.as_ref();
+        grants.clone().any(|grant| grant.owner.as_ref().is_none_or(counts) && it.request().is_covered_by(grant))
+    };
+    let is_missing = |it: &&Wanted| !before.contains(it) && !is_covered(it);
+    let Some(missing) = all.iter().find(is_missing) else { return Ok(None) };
+    let clusters = local_clusters(state, extensions).await?;
+    if clusters.is_empty() {
+        let hint = grants.clone().find_map(|grant| missing.request().other_options(grant));
+        let hint = hint.map(|hint| format!("{hint}; ")).unwrap_or_default();
+        let message = format!("{}forbidden: {hint}{}", subject().described(), missing.request().refusal(None));
+        return Err(ApiError::Forbidden { subject: Some(subject()), message });
+    }
+    let own = grants.clone().find(|grant| grant.owner.as_ref().is_some_and(|owner| owner.uid == uid));
+    let granted = all.iter().filter(|it| is_missing(it) || own.is_some_and(|own| it.request().is_covered_by(own)));
+    let mut grant = own_grant(info, object, clusters, granted.map(Wanted::granted).collect());
+    grant.metadata.creation_timestamp = Some(state.clock.now());
+    Ok(Some(Op::Put { key: grant.key(), value: state.objects.encode(&grant)? }))
+}
+
+/// The members of `fluvial up`, if the caller could lend their identity by hand.
+async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec<String>, ApiError> {
+    let KindInfo { group, plural: resource, .. } = IdentityGrant::INFO;
+    let grants = ActionTarget::Resource { group, resource, subresource: "", namespace: "", name: "" };
+    if allowed(extensions, Verb::Create, grants, None).is_err() {
+        return Ok(Vec::new());
+    }
+    let clusters = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|it| it.object);
+    Ok(clusters.filter(Cluster::has_local_identity).map(|cluster| cluster.metadata.name).collect())
+}
+
+fn own_grant(info: &KindInfo, object: &Value, clusters: Vec<String>, locations: Vec<GrantedLocation>) -> IdentityGrant {
+    let [namespace, name, uid] = ["namespace", "name", "uid"].map(|field| stored::meta(object, field).to_owned());
+    let (grant_name, namespaces) = (owned_grants::name(info, &uid), vec![namespace.clone()]);
+    let owner = Some(GrantOwner { kind: info.kind.to_owned(), namespace, name, uid });
+    let spec = IdentityGrantSpec { clusters, namespaces, locations, storages: Vec::new(), owner };
+    let mut grant = IdentityGrant::new("", &grant_name, spec);
+    (grant.metadata.uid, grant.metadata.generation) = (fresh_uid(), 1);
+    grant
+}
+
+/// Whether the option occurs anywhere in a value. It spares most writes from being decoded again.
+fn mentions_option(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => fields.contains_key(lending::OPTION) || fields.values().any(mentions_option),
+        Value::Array(items) => items.iter().any(mentions_option),
+        other => other == lending::OPTION,
+    }
+}
+
+/// The locations of a valid object that may ask for an identity.
+async fn wanted(state: &ApiState, info: &KindInfo, object: &Value) -> Result<Vec<Wanted>, ApiError> {
+    let (spec, mut found) = (&object["spec"], Vec::new());
+    if is::<Dataset>(info)
+        && mentions_option(spec)
+        && let Ok(dataset) = Dataset::from_value(object)
+    {
+        let is_writable = dataset.spec.access_modes.iter().any(|mode| mode.starts_with("ReadWrite"));
+        for source in dataset.spec.readable_mounts() {
+            let access = if is_writable && !source.0.read_only { Access::Write } else { Access::Read };
+            found.push(Wanted::source(&dataset, source, access));
+        }
+    } else if is::<Storage>(info) || is::<BackupRepository>(info) {
+        let options = BTreeMap::deserialize(&spec["options"]).unwrap_or_default();
+        let secrets = Vec::deserialize(&spec["encryptOptions"]).unwrap_or_default();
+        found
+            .extend(Uri::deserialize(&spec["uri"]).ok().map(|uri| Wanted::new(uri, &options, &secrets, Access::Write)));
+    } else if is::<DataMigrate>(info) || is::<DataFlow>(info) {
+        let steps =
+            spec["steps"].as_array().into_iter().flatten().filter(|step| step["kind"] == DataMigrate::INFO.kind);
+        let specs: Vec<&Value> =
+            steps.map(|step| &step["spec"]).chain(is::<DataMigrate>(info).then_some(spec)).collect();
+        for spec in specs {
+            // A step's other fields may hold references where the type has no strings.
+            let ends = serde_json::json!({ "from": spec["from"], "to": spec["to"] });
+            let Ok(spec) = DataMigrateSpec::deserialize(&ends) else { continue };
+            let migrate = Box::new(DataMigrate::new(stored::meta(object, "namespace"), "", spec));
+            let invalid = |why| ApiError::invalid(Subject::new(info, stored::meta(object, "name")), "spec", why);
+            found.extend(external_ends(&migrate).map_err(invalid)?);
+            found.extend(import_target(state, &migrate).await?);
+        }
+    }
+    Ok(found)
+}
+
+fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
+    let (dataset, mut found) = (migrate.dataset().unwrap_or_default().1, Vec::new());
+    for (end, access) in [(&migrate.spec.from, Access::Read), (&migrate.spec.to, Access::Write)] {
+        let Some(end) = end.external_storage.as_ref().map(|end| end.normalized()) else { continue };
+        // A reference may stand for anything below the last directory that is written out.
+        let fixed = end.uri.split_once(REFERENCE).map(|(start, _)| start.rsplit_once('/').unwrap_or_default().0);
+        let is_open = lending::restricted(&end.options).values().any(|value| value.contains(REFERENCE));
+        match Uri::parse(fixed.unwrap_or(&end.uri)) {
+            Ok(uri) if !is_open => {
+                let wanted = Wanted::new(uri, &end.options, &end.encrypt_options, access);
+                found.push(wanted.by(&migrate.metadata.namespace, dataset));
+            }
+            _ if end.options.contains_key(lending::OPTION) => {
+                return Err("with credentials=agent, the bucket and the options must be written out, without ${…}");
+            }
+            _ => {}
+        }
+    }
+    Ok(found)
+}
+
+/// The source of the dataset that an import writes into. After a cutover, the Storage lends the identity.
+async fn import_target(state: &ApiState, migrate: &DataMigrate) -> Result<Option<Wanted>, ApiError> {
+    let Some(into) = &migrate.spec.to.dataset else { return Ok(None) };
+    let found =
+        state.objects.get::<Dataset>(&migrate.metadata.namespace, &into.name, Consistency::Linearizable).await?;
+    let Some(dataset) = found.map(|it| it.object).filter(|it| it.cutover().is_none()) else { return Ok(None) };
+    let path = std::path::Path::new(into.path.trim_matches('/'));
+    let above = dataset.spec.readable_mounts().into_iter().filter(|(mount, _)| path.starts_with(mount.tree_path()));
+    let source = above.max_by_key(|(mount, _)| mount.tree_path().len());
+    Ok(source.map(|source| Wanted::source(&dataset, source, Access::Write)))
+}

@@ -1,0 +1,33 @@
+//! ① Ends the IdentityGrants that the hub made for single objects.
+//!
+//! They have no `ownerReferences`: whoever may delete the owner could orphan them.
+
+use fluvial_api::kinds::{IdentityGrant, KINDS};
+use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_base::store::Txn;
+use fluvial_raft::Consistency;
+
+use crate::objects::Objects;
+use crate::status::ApiError;
+use crate::stored;
+
+/// The name of an object's own grant.
+#[must_use]
+pub fn name(info: &KindInfo, uid: &str) -> String {
+    format!("{}-{uid}", info.singular)
+}
+
+/// Deletes the grants whose owners are gone.
+pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
+    for grant in objects.list::<IdentityGrant>(Consistency::Stale).await? {
+        let Some(owner) = &grant.object.spec.owner else { continue };
+        let Some(kind) = KINDS.iter().find(|kind| kind.info.kind == owner.kind) else { continue };
+        let key = kind.info.key(&owner.namespace, &owner.name);
+        // The grant was not written before its owner, so the replica that has the one has the other.
+        let found = stored::get(objects, kind, &key, Consistency::Stale).await?;
+        if found.is_none_or(|found| stored::meta(&found.object, "uid") != owner.uid) {
+            objects.store.txn(Txn::delete(grant.object.key(), grant.revision)).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Lends agents' identities to requests that are not assignments.
+
+use std::sync::Arc;
+
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::status::ApiError;
+use fluvial_model::desired::Endpoint;
+use fluvial_model::kinds::Cluster;
+use fluvial_model::lending::{self, Access, Loans};
+use fluvial_model::resource::Resource;
+use fluvial_raft::Consistency;
+
+async fn all<R: Resource>(objects: &Objects, consistency: Consistency) -> Result<Vec<R>, ApiError> {
+    Ok(objects.list(consistency).await?.into_iter().map(|stored| stored.object).collect())
+}
+
+async fn loans(objects: &Objects, clusters: &[Cluster]) -> Result<Loans, ApiError> {
+    // After the first read, this replica has every withdrawal that was acknowledged.
+    let grants = all(objects, Consistency::Linearizable).await?;
+    let storages = all(objects, Consistency::Stale).await?;
+    Ok(lending::loans(grants.iter(), storages.iter(), [].into_iter(), clusters.iter()))
+}
+
+/// Whether one of the endpoints asks for an agent's identity.
+pub fn need_identity(endpoints: &[Endpoint]) -> bool {
+    endpoints.iter().any(|endpoint| endpoint.identity.is_some())
+}
+
+/// All clusters. If `with_loans`, routing can tell which of them lend their identity.
+pub async fn clusters(objects: &Objects, with_loans: bool) -> Result<Vec<Cluster>, ApiError> {
+    let mut clusters = all(objects, Consistency::Stale).await?;
+    if with_loans {
+        let loans = Arc::new(loans(objects, &clusters).await?);
+        clusters.iter_mut().for_each(|cluster| lending::attach(&loans, cluster));
+    }
+    Ok(clusters)
+}
+
+/// The endpoints as they are sent to the agent of `cluster`.
+///
+/// # Errors
+/// 403 if one needs that agent's identity and may not even be read with it.
+pub async fn lend(objects: &Objects, cluster: &str, endpoints: &[Endpoint]) -> Result<Vec<Endpoint>, ApiError> {
+    let mut endpoints = endpoints.to_vec();
+    if need_identity(&endpoints) {
+        let loans = loans(objects, &all(objects, Consistency::Stale).await?).await?;
+        endpoints.iter_mut().for_each(|endpoint| lending::lend(&loans, cluster, endpoint));
+    }
+    match endpoints.iter().find_map(|endpoint| endpoint.identity_refusal(Access::Read)) {
+        Some(message) => Err(ApiError::Forbidden { subject: None, message }),
+        None => Ok(endpoints),
+    }
+}

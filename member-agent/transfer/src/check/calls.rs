@@ -1,0 +1,65 @@
+//! The calls that a check tries, and the permission that each needs in each cloud.
+
+/// One line of the report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Call {
+    List,
+    Write,
+    Read,
+    Replace,
+    Delete,
+    UploadParts,
+    ResumeUpload,
+    AbortUpload,
+    Checksums,
+    CopyInStore,
+    Metadata,
+    WriteTags,
+    ReadTags,
+}
+
+/// How Azure's data actions on blobs begin.
+const BLOBS: &str = "Microsoft.Storage/storageAccounts/blobServices/containers/blobs";
+
+/// In the order of the report: the call, its name, and its permission in S3, GCS, Azure and OSS.
+#[rustfmt::skip]
+pub(super) const CALLS: &[(Call, &str, [&str; 4])] = &[
+    (Call::List, "list", ["ListBucket", "objects.list", "read", "ListObjects"]),
+    (Call::Write, "write", ["PutObject", "objects.create", "write", "PutObject"]),
+    (Call::Read, "read", ["GetObject", "objects.get", "read", "GetObject"]),
+    (Call::Replace, "replace", ["PutObject", "objects.delete", "write", "PutObject"]),
+    (Call::Delete, "delete", ["DeleteObject", "objects.delete", "delete", "DeleteObject"]),
+    (Call::UploadParts, "upload-parts", ["PutObject", "multipartUploads.create", "write", "PutObject"]),
+    (Call::ResumeUpload, "resume-upload", ["ListMultipartUploadParts", "multipartUploads.listParts", "read", "ListParts"]),
+    (Call::AbortUpload, "abort-upload", ["AbortMultipartUpload", "multipartUploads.abort", "delete", "AbortMultipartUpload"]),
+    (Call::Checksums, "checksums", ["PutObject", "objects.create", "write", "PutObject"]),
+    (Call::CopyInStore, "copy-in-store", ["PutObject", "objects.create", "write", "PutObject"]),
+    (Call::Metadata, "metadata", ["GetObject", "objects.get", "read", "GetObject"]),
+    (Call::WriteTags, "write-tags", ["PutObjectTagging", "objects.create", "tags/write", "PutObjectTagging"]),
+    (Call::ReadTags, "read-tags", ["GetObjectTagging", "objects.get", "tags/read", "GetObjectTagging"]),
+];
+
+impl Call {
+    /// What happens without it; `None` if copies need it.
+    pub(super) const fn fallback(self) -> Option<&'static str> {
+        match self {
+            Self::Checksums => Some("copies are verified by reading them back"),
+            Self::CopyInStore => Some("renamed files pass through the agent"),
+            Self::Metadata => Some("content types and user metadata are not kept"),
+            Self::WriteTags | Self::ReadTags => Some("tags are not copied"),
+            _ => None,
+        }
+    }
+}
+
+/// The full name of a permission of [`CALLS`]; `None` if the store has no such names.
+pub(super) fn permission(scheme: &str, [s3, gcs, azure, oss]: [&str; 4]) -> Option<String> {
+    Some(match (scheme, s3) {
+        ("s3", _) => format!("s3:{s3}"),
+        ("gs", _) => format!("storage.{gcs}"),
+        ("azblob" | "abfs" | "abfss", _) => format!("{BLOBS}/{azure}"),
+        ("oss", _) => format!("oss:{oss}"),
+        ("cos" | "obs", _) => format!("the equivalent of s3:{s3}"),
+        _ => return None,
+    })
+}

@@ -1,0 +1,109 @@
+//! ③④ Lends agents' cloud identities to the endpoints that ask for them.
+//!
+//! [`lend`] is the only function that marks an endpoint as lent, and an agent opens no other with its identity
+//! ([`Endpoint::identity_refusal`]). The mark is part of the assignment, so a withdrawal is a new generation. The other
+//! functions only steer work to where it will be allowed.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use fluvial_api::lending::{LOCAL_ANNOTATION, OPTION, asks};
+use fluvial_api::loans::Lender;
+pub use fluvial_api::loans::{Access, Borrower, Loans};
+
+use crate::desired::{Endpoint, RestoreWork, Work};
+use crate::kinds::{BackupRepository, Cluster, IdentityGrant, Storage};
+use crate::uri::Uri;
+
+/// The reason in a status or an error.
+pub const NOT_LENT: &str = "IdentityNotLent";
+
+/// Collects what these objects lend.
+pub fn loans<'a>(
+    grants: impl Iterator<Item = &'a IdentityGrant>,
+    storages: impl Iterator<Item = &'a Storage>,
+    repositories: impl Iterator<Item = &'a BackupRepository>,
+    clusters: impl Iterator<Item = &'a Cluster>,
+) -> Loans {
+    let storages = storages.map(|it| (&it.metadata.name, &it.spec.uri, &it.spec.options, &it.spec.cluster));
+    let repositories = repositories.map(|it| (&it.metadata.name, &it.spec.uri, &it.spec.options, &it.spec.cluster));
+    let lenders = storages.chain(repositories).filter_map(|(name, uri, options, cluster)| {
+        let uri = Uri::parse(uri).ok().filter(|uri| asks(uri, options))?;
+        Some(Lender { name: name.clone(), uri, cluster: cluster.clone() })
+    });
+    Loans {
+        grants: grants.filter(|it| it.metadata.deletion_timestamp.is_none()).map(|it| it.spec.clone()).collect(),
+        lenders: lenders.collect(),
+        local: clusters.filter(|it| it.has_local_identity()).map(|it| it.metadata.name.clone()).collect(),
+    }
+}
+
+/// Records in an endpoint what the agent of `cluster` may do there with its identity.
+pub fn lend(loans: &Loans, cluster: &str, endpoint: &mut Endpoint) {
+    let is_allowed = |access: &Access| endpoint.request(*access).is_some_and(|request| loans.allow(cluster, request));
+    let lent = [Access::Write, Access::Read].into_iter().find(is_allowed);
+    if let Some(identity) = &mut endpoint.identity {
+        (identity.lent, identity.cluster) = (lent, Some(cluster.to_owned()));
+    }
+}
+
+/// The work as it is assigned to `cluster`.
+#[must_use]
+pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, Work> {
+    let mut work = Cow::Borrowed(work);
+    if work.endpoints().any(|endpoint| endpoint.identity.is_some()) {
+        endpoints_mut(work.to_mut()).into_iter().for_each(|endpoint| lend(loans, cluster, endpoint));
+    }
+    work
+}
+
+fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
+    match work {
+        Work::Scan(w) => w.sources.iter_mut().collect(),
+        Work::Serve(w) => w.sources.iter_mut().collect(),
+        Work::Cache(w) => {
+            let pinned = w.versions.iter_mut().flat_map(|version| &mut version.sources);
+            w.sources.iter_mut().chain(&mut w.write_targets).chain(pinned).collect()
+        }
+        Work::Mount(w) => w.write_targets.iter_mut().collect(),
+        Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => {
+            w.sources.iter_mut().chain([&mut w.target]).collect()
+        }
+        Work::Backup(w) => w.sources.iter_mut().chain([&mut w.repository]).collect(),
+        Work::Keep(w) => w.imports.iter_mut().chain([&mut w.area]).collect(),
+        Work::Remove(w) => vec![&mut w.target],
+        Work::Repository(w) => vec![&mut w.endpoint],
+        Work::Paused(w) => endpoints_mut(&mut w.paused),
+        // Other programs never get the identity.
+        Work::Engine(_) | Work::Process(_) | Work::Load(_) | Work::Leave(_) => Vec::new(),
+    }
+}
+
+/// Lets routing know what is lent.
+pub fn attach(loans: &Arc<Loans>, cluster: &mut Cluster) {
+    if let Some(status) = &mut cluster.status {
+        status.loans = Some(loans.clone());
+    }
+}
+
+/// Why the agent of a cluster would not be allowed to open these endpoints. `None` also if no loans were [`attach`]ed.
+#[must_use]
+pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> Option<String> {
+    let (name, loans) = (&cluster.metadata.name, cluster.status.as_ref()?.loans.as_ref()?);
+    endpoints.iter().find_map(|endpoint| {
+        let refused = endpoint.request(access).filter(|request| !loans.allow(name, *request));
+        endpoint.misuse().or_else(|| Some(refused?.refusal(Some(name))))
+    })
+}
+
+/// [`refusal_in`] by the cluster's name.
+#[must_use]
+pub fn refusal(
+    clusters: &BTreeMap<String, Cluster>,
+    cluster: &str,
+    endpoints: &[Endpoint],
+    access: Access,
+) -> Option<String> {
+    refusal_in(clusters.get(cluster)?, endpoints, access)
+}
