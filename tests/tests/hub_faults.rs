@@ -32,6 +32,42 @@ fn leaders_that_are_killed_lose_nothing() {
 }
 
 #[test]
+fn a_new_leader_plans_without_listing_the_store_again() {
+    let mut federation = Federation::start_in_namespaces(3);
+    for hub in 1..=3 {
+        federation.kill_hub(hub);
+        federation.hub_environment.insert(hub, vec![("RUST_LOG".into(), "fluvial_hub_planner=info".into())]);
+    }
+    (1..=3).for_each(|hub| federation.run_hub(hub));
+    let lists =
+        |federation: &Federation, hub| federation.log(&format!("hub-{hub}")).matches("informer cache synced").count();
+    wait_for(DEADLINE, "every hub to fill its cache", || {
+        (1..=3).find(|hub| lists(&federation, *hub) == 0).map_or(Ok(()), Err)
+    });
+    let leader = federation.leader();
+    federation.api.fluvial(&["dataset", "create", "early", "--mount", "file:///early"]).unwrap();
+    federation.kill_hub(leader);
+    wait_for_new_leader(&federation, other_than(leader), leader);
+    let file = federation.folder().join("placement.yaml");
+    let placement =
+        "kind: Placement\napiVersion: fluvial.io/v1alpha1\nmetadata: {name: late}\nspec: {datasets: {names: [early]}}";
+    std::fs::write(&file, placement).unwrap();
+    federation.on(other_than(leader), &["create", "--validate=false", "-f", file.to_str().unwrap()]).unwrap();
+    wait_for(DEADLINE, "the placement to select the dataset", || {
+        match federation.read_on(other_than(leader), "/apis/fluvial.io/v1alpha1/namespaces/default/placements/late") {
+            Ok(placement) if placement.contains("\"datasets\":1") => Ok(()),
+            other => Err(other),
+        }
+    });
+    for hub in federation.running() {
+        let log = federation.log(&format!("hub-{hub}"));
+        // Only a hub that stops planning gives up its cache.
+        let ends = log.matches("lost leadership").count() + log.matches("was interrupted").count();
+        assert!(lists(&federation, hub) <= 1 + ends, "{log}");
+    }
+}
+
+#[test]
 fn all_hubs_killed_at_once_lose_nothing() {
     let mut federation = Federation::start_in_namespaces(3);
     under_fault(&mut federation, None, |federation, clients| {

@@ -24,7 +24,7 @@ pub(super) async fn apply(
     status: &mut PlacementStatus,
 ) -> Result<Option<Timestamp>, ObjectError> {
     let (now, clusters) = (context.clock.now(), &informer.clusters);
-    let leading_since = informer.synced_at.and_then(|at| now.checked_sub(at.elapsed()).ok()).unwrap_or(now);
+    let leading_since = informer.leading_since.and_then(|at| now.checked_sub(at.elapsed()).ok()).unwrap_or(now);
     let mut inputs = Inputs { placement, clusters, last_active: None, mount: None, leading_since, now };
     // Any change of a cluster reconciles all Placements, so usage is read only when a timer has run out.
     let timers = [

@@ -85,8 +85,8 @@ fn owner_of(work: &Work) -> Option<String> {
 #[derive(Debug, Default)]
 pub(super) struct InformerCache {
     pub(super) revision: Revision,
-    /// When the initial list was complete.
-    pub(super) synced_at: Option<std::time::Instant>,
+    /// When this hub began to plan.
+    pub(super) leading_since: Option<std::time::Instant>,
     pub(super) datasets: Datasets,
     pub(super) operations: Operations,
     pub(super) repositories: BTreeMap<String, Revisioned<BackupRepository>>,
@@ -143,7 +143,6 @@ impl InformerCache {
                 informer.apply(objects, &event);
             }
         }
-        informer.synced_at = Some(std::time::Instant::now());
         Ok((informer, watch))
     }
 

@@ -1,6 +1,6 @@
 //! ③⑧ The planner: turns desired state and agent reports into assignments and status.
 //!
-//! Every hub runs this task, but only the leader's is active. It keeps an informer cache ([`informer`]) and reconciles
+//! Every hub keeps an informer cache ([`informer`]), a follower only to be ready ([`standby`]). The leader reconciles
 //! what changed: it gathers inputs from the cache and the catalog, decides with `fluvial-model`, and commits one
 //! transaction conditional on the revisions read. After a conflict, the conflicting write's watch event triggers a new
 //! plan. [`check_runtimes`] is the exception: every hub calls it while it admits a write.
@@ -23,6 +23,7 @@ mod parts;
 mod placement;
 mod repository;
 mod runtime_check;
+mod standby;
 mod storage;
 
 use std::convert::Infallible;
@@ -32,15 +33,16 @@ use std::time::{Duration, Instant};
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::{garbage, quota};
 use fluvial_model::causes::chain;
-use fluvial_raft::{StoreError, Watch};
+use fluvial_raft::Watch;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 pub use self::context::PlannerContext;
 use self::failures::Failures;
 use self::informer::{InformerCache, QueueItem};
 pub use self::runtime_check::check_runtimes;
+use self::standby::watching;
 
 /// Interval for liveness checks, deadlines and retries.
 const TICK: Duration = Duration::from_secs(1);
@@ -62,36 +64,32 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Plans whenever this hub leads, until cancelled.
 pub fn run(context: PlannerContext, cancel: CancellationToken) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut leadership = context.objects.store.leadership();
-        loop {
-            if leadership.borrow_and_update().is_self {
-                let term = leadership.borrow().term;
-                info!(term, "planning begins");
-                let outcome = tokio::select! {
-                    () = cancel.cancelled() => return,
-                    outcome = lead(&context) => outcome,
-                    never = housekeeping(&context) => match never {},
-                    never = openlineage::deliver(&context) => match never {},
-                    () = leadership_lost(leadership.clone(), term) => {
-                        info!(term, "planner stopping: this hub lost leadership");
-                        continue;
-                    }
-                };
-                if let Err(error) = outcome {
-                    warn!(error = %chain(&error), "planning was interrupted");
-                }
-                tokio::select! {
-                    () = cancel.cancelled() => return,
-                    () = tokio::time::sleep(PAUSE) => {}
-                }
+        while let Some(outcome) = cancel.run_until_cancelled(one_term(&context)).await {
+            let Err(error) = outcome else { continue };
+            if context.objects.store.leadership().borrow().is_self {
+                warn!(error = %chain(&error), "planning was interrupted");
             } else {
-                tokio::select! {
-                    () = cancel.cancelled() => return,
-                    changed = leadership.changed() => if changed.is_err() { return },
-                }
+                debug!(error = %chain(&error), "the informer cache must be filled again");
             }
+            cancel.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
         }
     })
+}
+
+/// Stands by, and then plans until this hub no longer leads.
+async fn one_term(context: &PlannerContext) -> Result<(), ObjectError> {
+    let (term, informer, watch) = standby::until_elected(context).await?;
+    info!(term, "planning begins");
+    tokio::select! {
+        biased;
+        () = leadership_lost(context.objects.store.leadership(), term) => {
+            info!(term, "planner stopping: this hub lost leadership");
+            Ok(())
+        }
+        never = housekeeping(context) => match never {},
+        never = openlineage::deliver(context) => match never {},
+        outcome = lead(context, informer, watch) => outcome,
+    }
 }
 
 /// Returns when this hub no longer leads in `term`.
@@ -100,17 +98,14 @@ async fn leadership_lost(mut leadership: tokio::sync::watch::Receiver<fluvial_ra
     let _ = leadership.wait_for(|l| !l.is_self || l.term != term).await;
 }
 
-/// Fills the informer cache and reconciles until the store fails.
-async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
-    let (mut informer, mut watch) =
-        InformerCache::follow(&context.objects, operations::decoders(operations::KINDS)).await?;
+/// Reconciles until the store fails.
+async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: Watch) -> Result<(), ObjectError> {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     informer.enqueue_all();
     let leading = Instant::now();
     let mut failures = Failures::default();
     let mut backlog = informer.work_queue.backlog_len();
-    info!(datasets = backlog, "informer cache synced with the store");
     loop {
         let started = Instant::now();
         reconcile(context, &mut informer, &mut failures).await?;
@@ -148,10 +143,6 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
             () = std::future::ready(()), if informer.work_queue.waits() => {}
         }
     }
-}
-
-fn watching(source: StoreError) -> ObjectError {
-    ObjectError::Store { key: "/".to_owned(), source }
 }
 
 /// Applies pending events and, once caught up, those that arrive until `debounce_end`.

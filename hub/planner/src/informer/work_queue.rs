@@ -99,8 +99,8 @@ impl WorkQueue {
         turns.waiting.extend(names);
     }
     /// Enqueues datasets at low priority.
-    pub(super) fn all_datasets(&mut self, names: BTreeSet<DatasetName>) {
-        self.later.waiting.extend(names);
+    pub(super) fn all_datasets(&mut self, mut names: BTreeSet<DatasetName>) {
+        self.later.waiting.append(&mut names);
     }
     pub(crate) fn placement(&mut self, name: NamespacedName) {
         self.placements.insert(name);

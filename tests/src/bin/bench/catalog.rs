@@ -76,7 +76,8 @@ async fn run_datasets(datasets: usize, report: &mut Report) -> Result<()> {
     let mut catalog = Catalog { hubs, client: None, datasets, report };
     catalog.begin(started).await?;
     catalog.compare().await?;
-    catalog.read_all().await
+    catalog.read_all().await?;
+    catalog.fail_over().await
 }
 
 fn fill(data_dir: PathBuf, datasets: usize) -> Result<()> {
@@ -154,6 +155,35 @@ impl Catalog<'_> {
             held * 1024.0 / self.datasets as f64
         );
         self.add("rss", Unit::Mib, &[held], (&[held], "itself"), None, &each)
+    }
+
+    /// Adds two hubs, kills the leader, and measures how soon its successor plans.
+    async fn fail_over(&mut self) -> Result<()> {
+        eprintln!("adding two hubs");
+        for hub in 1..3 {
+            self.hubs.join().await?;
+            let started = Instant::now();
+            while !self.hubs.log(hub).contains("informer cache synced") {
+                ensure!(started.elapsed() < LIMIT, "hub {hub} has not filled its informer cache within {LIMIT:?}");
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+        }
+        let (leader, killed) = (self.hubs.leader().await, Instant::now());
+        self.hubs.kill(leader);
+        while self.hubs.leader().await == leader {
+            ensure!(killed.elapsed() < LIMIT, "no new leader within {LIMIT:?}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        self.planned("after-failover").await?;
+        let note = "from killing the leader of three hubs until a new dataset is planned";
+        self.add(
+            "plan-after-failover",
+            Unit::Seconds,
+            &[killed.elapsed().as_secs_f64()],
+            (&[5.0], DESIGN),
+            Some(1.0),
+            note,
+        )
     }
 
     /// Whether the planner has set the dataset's phase to `Bound`.

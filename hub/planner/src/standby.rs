@@ -1,0 +1,50 @@
+//! ③ Keeps a follower's informer cache current, so that it can plan as soon as it is elected.
+
+use std::time::{Duration, Instant};
+
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_raft::{ListRequest, StoreError, Watch};
+use tracing::info;
+
+use super::context::PlannerContext;
+use super::informer::{InformerCache, WorkQueue};
+use super::operations;
+
+/// Events are applied in batches, because a wake-up for each would slow down the follower's writes.
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
+/// How long changed objects stay queued. The last leader may not have planned them, so its successor takes them first.
+const QUEUE_LIFETIME: Duration = Duration::from_secs(60);
+
+/// Returns once this hub leads, with its term, and a cache that has every write of earlier leaders.
+pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, InformerCache, Watch), ObjectError> {
+    let objects = &context.objects;
+    let (mut informer, mut watch) = InformerCache::follow(objects, operations::decoders(operations::KINDS)).await?;
+    info!("informer cache synced with the store");
+    let (mut leadership, mut queued_since) = (objects.store.leadership(), Instant::now());
+    let term = loop {
+        let events = tokio::select! {
+            biased;
+            Ok(term) = async { leadership.wait_for(|it| it.is_self).await.map(|it| it.term) } => break term,
+            events = watch.next() => events.map_err(watching)?,
+        };
+        if queued_since.elapsed() > QUEUE_LIFETIME {
+            (informer.work_queue, queued_since) = (WorkQueue::default(), Instant::now());
+        }
+        events.iter().for_each(|event| informer.apply(objects, event));
+        tokio::time::sleep(BATCH_INTERVAL).await;
+    };
+    let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
+    let latest = objects.store.list(linearizable).await.map_err(watching)?.revision;
+    while watch.revision() < latest {
+        // A revision may have no events, and still advance the watch.
+        if let Ok(events) = tokio::time::timeout(Duration::from_secs(1), watch.next()).await {
+            events.map_err(watching)?.iter().for_each(|event| informer.apply(objects, event));
+        }
+    }
+    informer.leading_since = Some(Instant::now());
+    Ok((term, informer, watch))
+}
+
+pub(super) fn watching(source: StoreError) -> ObjectError {
+    ObjectError::Store { key: "/".to_owned(), source }
+}
