@@ -7,6 +7,7 @@ pub mod advice;
 mod attributes;
 mod calls;
 mod dal;
+mod exchange;
 mod http;
 mod in_place;
 pub mod limited;

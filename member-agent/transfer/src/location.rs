@@ -11,6 +11,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 
 use crate::TransferError;
+use crate::environment::Environment;
 
 /// A tree somewhere, such as `file:///dir` or `s3://bucket/prefix`. [`backends`] has the schemes and their options.
 #[derive(Clone, Default)]
@@ -23,6 +24,8 @@ pub struct Location {
     pub secrets: BTreeMap<String, SecretString>,
     /// What listings show.
     pub selection: Box<Selection>,
+    /// Where `credentials=agent` looks for an identity.
+    pub environment: Environment,
 }
 
 /// The part of a source that belongs to its dataset; by default all of it.

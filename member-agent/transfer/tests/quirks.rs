@@ -69,7 +69,7 @@ async fn a_narrow_policy_or_another_region_is_no_obstacle() {
     assert_eq!(upload(&minio, "strict", move |asked| deny_if(asked.target.contains("probe"))).await, (2, 3));
     let region = |asked: &ProxiedRequest| {
         let moved = "301 Moved Permanently\r\nx-amz-bucket-region: eu-west-1";
-        if asked.target.contains("eu-west-1") { Act::Pass } else { Act::Answer(moved.into()) }
+        if asked.head.contains("/eu-west-1/s3/") { Act::Pass } else { Act::Answer(moved.into()) }
     };
     assert_eq!(upload(&minio, "region", region).await, (2, 0));
 }

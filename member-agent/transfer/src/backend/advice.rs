@@ -8,10 +8,11 @@ pub(super) const CLOCK: &str = "the clocks of this machine and the store differ;
 pub(super) const KMS: &str =
     "check that the KMS key is enabled and that the credentials may use it (kms:Decrypt, kms:GenerateDataKey)";
 pub(super) const REGION: &str = "the bucket is in another region; correct the options `endpoint` and `region`";
+pub(super) const VIRTUAL_HOST: &str = "the store wants the bucket in the host name; give `endpoint` a host name, with `force_path_style=false` or `enable_virtual_host_style=true`";
 pub(super) const POLICY: &str = "check the account and the bucket's policy";
 
 /// The remedy that another agent sent as `text`, or the most general one.
 #[must_use]
 pub fn from_text(text: &str) -> &'static str {
-    [ARCHIVED, CLOCK, KMS, REGION].into_iter().find(|known| *known == text).unwrap_or(POLICY)
+    [ARCHIVED, CLOCK, KMS, REGION, VIRTUAL_HOST].into_iter().find(|known| *known == text).unwrap_or(POLICY)
 }

@@ -1,16 +1,18 @@
 //! Shared code for HTTP backends: the client, timeouts and retries.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::Method;
 use reqwest::redirect::Policy;
-use rustls::RootCertStore;
 use tokio::sync::Notify;
 
 use crate::TransferError;
+use crate::connect::Trust;
+pub(super) use crate::connect::innermost;
+use crate::location::Location;
 
 /// Attempts per request. With the backoff below, a copy survives an outage of about 6 s.
 pub(super) const TRIES: u32 = 6;
@@ -27,48 +29,20 @@ pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 /// How long completing an object may take: servers join parts for minutes.
 pub(super) const COMPLETE_LIMIT: Duration = Duration::from_secs(300);
 
-/// How long connecting may take.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-
 /// A client with connections of its own.
 ///
 /// # Errors
 /// Why it cannot be built.
 pub(super) fn client(redirect: Policy) -> Result<reqwest::Client, String> {
-    // The first provider that is installed stays; every crate of the workspace installs this one.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut tls = rustls::ClientConfig::builder().with_root_certificates(system_roots()).with_no_client_auth();
-    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-    reqwest::Client::builder()
-        .tls_backend_preconfigured(tls)
-        .connect_timeout(CONNECT_LIMIT)
-        .pool_idle_timeout(Duration::from_secs(20))
-        .redirect(redirect)
-        // Objects are read as stored, whichever features other crates enable.
-        .no_gzip()
-        .no_brotli()
-        .no_deflate()
-        .no_zstd()
-        .build()
-        .map_err(|error| format!("the HTTP client cannot be built: {error}"))
+    Trust::default().client(|builder| builder.redirect(redirect))
 }
 
-/// The system's CA certificates. Parsing them costs more than a request. There may be none, which is enough for plain HTTP.
-fn system_roots() -> Arc<RootCertStore> {
-    /// How soon new clients trust a newly installed CA.
-    const RELOAD_AFTER: Duration = Duration::from_secs(20);
-    static CACHED: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
-    let mut cached = CACHED.lock().unwrap_or_else(PoisonError::into_inner);
-    cached.take_if(|(loaded, _)| loaded.elapsed() > RELOAD_AFTER);
-    let (_, roots) = cached.get_or_insert_with(|| {
-        let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
-        if let Some(error) = found.errors.first().filter(|_| found.certs.is_empty()) {
-            tracing::warn!(%error, "cannot load the system's CA certificates: HTTPS requests will fail");
-        }
-        roots.add_parsable_certificates(found.certs);
-        (Instant::now(), Arc::new(roots))
-    });
-    roots.clone()
+/// A client that also trusts the location's `ca_file` and `ca_cert`.
+///
+/// # Errors
+/// If those options cannot be used.
+pub(super) fn client_of(location: &Location, redirect: Policy) -> Result<reqwest::Client, TransferError> {
+    Trust::of(location)?.client(|builder| builder.redirect(redirect)).map_err(|why| location.bad(why))
 }
 
 /// The time for a body whose progress cannot be observed, at 16 KiB/s: one of 16 streams on a link of 2 Mbit/s.
@@ -144,15 +118,6 @@ where
         pause = (pause * 2).min(MAX_PAUSE);
         tried += 1;
     }
-}
-
-/// An error's root cause, which is the informative part and omits the URL with its signature or token.
-pub(super) fn innermost(error: &dyn std::error::Error) -> String {
-    let mut at = error;
-    while let Some(source) = at.source() {
-        at = source;
-    }
-    at.to_string()
 }
 
 #[cfg(test)]

@@ -19,8 +19,10 @@ pub mod live;
 mod options;
 mod probe;
 mod response;
+mod send;
 
 use std::any::Any;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
@@ -76,7 +78,7 @@ const LIMITS: Limits = Limits {
 
 /// A prefix of a bucket.
 pub struct S3Backend {
-    client: Client,
+    client: Arc<Client>,
     name: String,
     /// Empty, or with a `/` at its end.
     prefix: String,
@@ -94,7 +96,7 @@ pub struct S3Backend {
 }
 
 impl S3Backend {
-    /// Opens a location whose URI is `s3://` followed by `rest`.
+    /// Opens a location whose URI is `s3://`, `cos://` or `obs://` followed by `rest`.
     ///
     /// # Errors
     /// If the URI or an option is invalid.
@@ -114,7 +116,7 @@ impl S3Backend {
             RelativePath::parse(prefix).map_err(|error| bad(error.to_string()))?;
         }
         let name = location.redacted();
-        let client = Client::new(location, bucket, name.clone())?;
+        let client = Client::new(location, bucket)?;
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         Ok(Self {
             client,
@@ -203,8 +205,8 @@ impl S3Backend {
         if key.is_empty() {
             return Ok(());
         }
-        // A bucket with Object Lock takes nothing without a checksum; this is the MD5 of no bytes.
-        let headers = [(MODE, format!("{mode:o}")), ("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg==".to_owned())];
+        // A bucket with Object Lock takes nothing without a checksum.
+        let headers = [(MODE, format!("{mode:o}")), ("content-md5", checksum::md5(b""))];
         self.client.put(&key, path.as_str(), &headers, Bytes::new()).await.map(drop)
     }
 
@@ -348,7 +350,8 @@ impl StorageBackend for S3Backend {
             Access::Read => Ok(()),
             Access::Write => {
                 let key = self.probe_key();
-                self.client.put(&key, "", &[], Bytes::from_static(b"1")).await?;
+                // As for a directory, Object Lock needs a checksum.
+                self.client.put(&key, "", &[("content-md5", checksum::md5(b"1"))], Bytes::from_static(b"1")).await?;
                 self.client.delete(&key, "").await
             }
         }
@@ -626,7 +629,7 @@ impl StorageBackend for S3Backend {
     }
 
     async fn target_state(&self) -> Result<TargetState, TransferError> {
-        self.client.wait_for_pending_calls().await?;
+        self.client.sender.connection.wait_for_pending_calls().await?;
         let page = self.client.list(&self.prefix, None, Some(1)).await?;
         Ok(if page.contents.is_empty() { TargetState::Absent } else { TargetState::Partial })
     }

@@ -19,7 +19,7 @@ use reqwest::{Method, Response, StatusCode};
 use tokio::sync::{OnceCell, mpsc};
 use url::Url;
 
-use super::http::{REQUEST_LIMIT, client, innermost, retried, timed_out};
+use super::http::{REQUEST_LIMIT, client_of, innermost, retried, timed_out};
 use super::readonly::Source;
 use super::selector::Selector;
 use super::types::{Detail, Found, Tag, if_present};
@@ -106,7 +106,7 @@ impl Web {
             }
             (None, None) => None,
         };
-        let http = client(Policy::limited(MAX_REDIRECTS)).map_err(bad)?;
+        let http = client_of(location, Policy::limited(MAX_REDIRECTS))?;
         Ok(Self {
             http,
             url,

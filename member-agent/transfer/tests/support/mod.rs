@@ -9,6 +9,7 @@ pub mod oss;
 pub mod proxy;
 pub mod recorded;
 pub mod sas;
+pub mod tokens;
 pub mod web;
 
 use std::collections::BTreeMap;
@@ -66,13 +67,29 @@ fn reserve_port() -> (u16, tokio::net::TcpSocket) {
     (socket.local_addr().unwrap().port(), socket)
 }
 
+/// Makes `public.crt` for 127.0.0.1 and its RSA key `private.key` in `directory`, and returns both.
+pub fn self_signed(directory: &Path) -> (String, String) {
+    let arguments = "req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 \
+        -out public.crt -keyout private.key";
+    assert!(
+        Command::new("openssl").current_dir(directory).args(arguments.split(' ')).output().unwrap().status.success()
+    );
+    ["public.crt", "private.key"].map(|name| fs::read_to_string(directory.join(name)).unwrap()).into()
+}
+
 impl Minio {
     pub fn start() -> Self {
+        Self::start_with(None)
+    }
+
+    /// With a directory of [`self_signed`], it serves TLS.
+    pub fn start_with(certificates: Option<&Path>) -> Self {
         let data = tempfile::tempdir().unwrap();
         fs::create_dir(data.path().join(BUCKET)).unwrap();
         let (port, _reservation) = reserve_port();
         let child = Command::new(bed("minio"))
             .args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")])
+            .args(certificates.map(|directory| format!("--certs-dir={}", directory.display())))
             .arg(data.path())
             .env("MINIO_ROOT_USER", "tester")
             .env("MINIO_ROOT_PASSWORD", "tester-secret")
@@ -84,7 +101,7 @@ impl Minio {
             .unwrap();
         let server = Self { child, port, data };
         let deadline = Instant::now() + Duration::from_secs(30);
-        while !server.ready() {
+        while !certificates.map_or_else(|| server.ready(), |directory| server.ready_with_tls(directory)) {
             assert!(Instant::now() < deadline, "MinIO did not become ready");
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -101,6 +118,13 @@ impl Minio {
         stream.write_all(request.as_bytes()).is_ok()
             && stream.read_to_string(&mut answer).is_ok()
             && answer.starts_with("HTTP/1.1 403")
+    }
+
+    fn ready_with_tls(&self, certificates: &Path) -> bool {
+        let mut curl = Command::new("curl");
+        curl.args(["--head", "--max-time", "5", "--noproxy", "*", "--cacert"]).arg(certificates.join("public.crt"));
+        let answer = curl.arg(format!("https://127.0.0.1:{}/{BUCKET}", self.port)).output().unwrap();
+        String::from_utf8_lossy(&answer.stdout).split(' ').nth(1) == Some("403")
     }
 
     pub fn location(&self, prefix: &str) -> Location {

@@ -9,6 +9,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use crc_fast::{CrcAlgorithm, checksum_combine, crc64_nvme};
+use md5::{Digest as _, Md5};
 
 /// The checksum header in requests and responses.
 pub(super) const HEADER: &str = "x-amz-checksum-crc64nvme";
@@ -41,6 +42,11 @@ impl fmt::Display for Sum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&STANDARD.encode(self.0.to_be_bytes()))
     }
+}
+
+/// An MD5 in base64, the one checksum that every store knows.
+pub(super) fn md5(data: &[u8]) -> String {
+    STANDARD.encode(Md5::digest(data))
 }
 
 /// Whether an error code means a checksum mismatch.

@@ -3,7 +3,8 @@
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{CONCURRENT_HEADS, DEFAULT_MODE, LINK_LIMIT, S3Backend, metadata, tag};
+use super::copy::replaced_metadata;
+use super::{CONCURRENT_HEADS, DEFAULT_MODE, LINK_LIMIT, S3Backend, tag};
 use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::types::{Found, Tag};
@@ -97,8 +98,9 @@ impl S3Backend {
         size: u64,
         file: Option<&File>,
     ) -> Result<Found, TransferError> {
-        let replaced = file.map(metadata);
-        self.client.copy_within(&self.key(from), &self.key(to), to.as_str(), size, replaced).await?;
+        let mut headers = self.client.copy_source(&self.key(from), None);
+        headers.extend(file.into_iter().flat_map(replaced_metadata));
+        self.client.copy(&self.key(to), to.as_str(), size, &headers).await?;
         self.stat(to).await
     }
 }

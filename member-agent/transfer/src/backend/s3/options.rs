@@ -1,5 +1,11 @@
-//! The options of an `s3://` location: the headers that they stand for, and endpoints and regions of AWS.
+//! The options of an `s3://` location that shape its requests: the style of the address, encryption and storage class.
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use url::Url;
+
+use super::checksum::{Header, md5};
+use crate::connect::is_loopback;
 use crate::location::Location;
 
 /// Options that are sent with every new object, and their headers.
@@ -10,7 +16,7 @@ const OBJECT_HEADERS: [(&str, &str); 3] = [
 ];
 
 /// The headers of every request that creates an object.
-pub(super) fn object_headers(location: &Location) -> Result<Vec<(&'static str, String)>, String> {
+pub(super) fn object_headers(location: &Location) -> Result<Vec<Header>, String> {
     let mut headers = Vec::new();
     for (option, header) in OBJECT_HEADERS {
         let Some(value) = location.option(option) else { continue };
@@ -22,30 +28,44 @@ pub(super) fn object_headers(location: &Location) -> Result<Vec<(&'static str, S
     Ok(headers)
 }
 
-/// The endpoint of a region of AWS.
-pub(super) fn aws_endpoint(region: &str) -> String {
-    format!("https://s3.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
+/// Whether the bucket goes into the host name, if an option says.
+pub(super) fn virtual_host(location: &Location) -> Option<bool> {
+    let spellings = [("enable_virtual_host_style", "true"), ("force_path_style", "false")];
+    spellings.into_iter().find_map(|(option, yes)| Some(location.option(option)? == yes))
 }
 
-/// The region that an endpoint of AWS names.
-pub(super) fn aws_region(endpoint: &str) -> Option<&str> {
-    let host = endpoint.trim_end_matches('/').trim_end_matches(".cn").strip_suffix(".amazonaws.com")?;
-    let mut labels = host.rsplit(['.', '/']).map(|label| label.trim_start_matches("s3-"));
-    labels.find(|label| label.matches('-').count() >= 2 && label.ends_with(|last: char| last.is_ascii_digit()))
+/// The headers of server-side encryption with the customer's key (SSE-C); none without `sse_customer_key`.
+#[derive(Default)]
+pub(super) struct CustomerKey {
+    /// For the object that a request addresses.
+    pub(super) own: Vec<Header>,
+    /// For the source of a copy.
+    pub(super) source: Vec<Header>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn regions_and_endpoints_of_aws_map_to_each_other() {
-        assert_eq!(aws_endpoint("cn-north-1"), "https://s3.cn-north-1.amazonaws.com.cn");
-        for region in ["cn-north-1", "eu-west-1", "us-gov-west-1"] {
-            assert_eq!(aws_region(&aws_endpoint(region)), Some(region));
+impl CustomerKey {
+    pub(super) fn of(location: &Location, endpoint: &str) -> Result<Self, &'static str> {
+        let Some(text) = location.option("sse_customer_key").map(str::trim) else { return Ok(Self::default()) };
+        let key = BASE64_STANDARD.decode(text).ok().filter(|key| key.len() == 32);
+        let key = key.ok_or("`sse_customer_key` must be 32 bytes in base64, as from `openssl rand -base64 32`")?;
+        if location.option_keys().any(|option| option.starts_with("server_side_encryption")) {
+            return Err("`sse_customer_key` and `server_side_encryption` are both set: set only one");
         }
-        assert_eq!(aws_region("s3-eu-west-1.amazonaws.com/"), Some("eu-west-1"));
-        assert_eq!(aws_region("https://s3.amazonaws.com"), None);
-        assert_eq!(aws_region("https://s3.eu-west-1.example.org"), None);
+        if !Url::parse(endpoint).is_ok_and(|url| url.scheme() == "https" || is_loopback(&url)) {
+            return Err("`sse_customer_key` needs an https:// endpoint, because requests carry the key");
+        }
+        let named = |names: [_; 3]| names.into_iter().zip(["AES256".to_owned(), text.to_owned(), md5(&key)]).collect();
+        Ok(Self {
+            own: named([
+                "x-amz-server-side-encryption-customer-algorithm",
+                "x-amz-server-side-encryption-customer-key",
+                "x-amz-server-side-encryption-customer-key-md5",
+            ]),
+            source: named([
+                "x-amz-copy-source-server-side-encryption-customer-algorithm",
+                "x-amz-copy-source-server-side-encryption-customer-key",
+                "x-amz-copy-source-server-side-encryption-customer-key-md5",
+            ]),
+        })
     }
 }

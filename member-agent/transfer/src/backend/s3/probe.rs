@@ -16,7 +16,7 @@ impl S3Backend {
     /// Whether the store rejects an upload whose checksum is wrong.
     pub(super) async fn probe_checksums(&self) -> Result<bool, TransferError> {
         let passed = || PASSED.lock().unwrap_or_else(PoisonError::into_inner);
-        let location = format!("{}{}", self.client.bucket_url(), self.prefix);
+        let location = format!("{}{}", self.client.sender.bucket().base_url(), self.prefix);
         passed().retain(|_, time| time.elapsed() < VALIDITY);
         if passed().contains_key(&location) {
             return Ok(true);

@@ -1,6 +1,6 @@
 //! Reading the XML of S3 responses, which compatible stores write in their own ways.
 
-use crate::backend::advice::{ARCHIVED, ARCHIVED_CODE, CLOCK, KMS, REGION};
+use crate::backend::advice::{ARCHIVED, ARCHIVED_CODE, CLOCK, KMS, REGION, VIRTUAL_HOST};
 
 /// The text of the first element of this name.
 pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
@@ -25,6 +25,11 @@ pub(super) fn expected_region<'a>(header: Option<&'a str>, xml: &'a str) -> Opti
     (plain && (1..64).contains(&region.len())).then_some(region)
 }
 
+/// The codes with which COS, OBS and OSS refuse a bucket in the path.
+pub(super) fn wants_virtual_host(code: &str) -> bool {
+    matches!(code, "PathStyleDomainForbidden" | "VirtualHostDomainRequired" | "SecondLevelDomainForbidden")
+}
+
 /// What to do about a refusal that is not a matter of the bucket's policy. The store's message is not repeated: it can
 /// quote the signed request.
 pub(super) fn advice(code: &str, xml: &str) -> Option<&'static str> {
@@ -38,6 +43,8 @@ pub(super) fn advice(code: &str, xml: &str) -> Option<&'static str> {
         Some(KMS)
     } else if matches!(code, "PermanentRedirect" | "IllegalLocationConstraintException") {
         Some(REGION)
+    } else if wants_virtual_host(code) {
+        Some(VIRTUAL_HOST)
     } else {
         None
     }

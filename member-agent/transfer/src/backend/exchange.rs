@@ -1,0 +1,139 @@
+//! Sends one request to an object store and reads its whole response, within limits of time and size.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, Method, StatusCode};
+
+use super::calls::Calls;
+use super::http::{Watchdog, changes, innermost, timed_out};
+use crate::TransferError;
+
+/// Maximum buffer preallocation, since the announced length is untrusted.
+const MAX_RESERVED: u64 = 64 << 20;
+/// The longest error response.
+const MAX_ERROR: u64 = 16 << 20;
+
+/// A response of any status.
+pub(super) struct Reply {
+    pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Bytes,
+}
+
+impl Reply {
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).and_then(|value| value.to_str().ok())
+    }
+
+    pub(super) fn text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.body)
+    }
+
+    pub(super) fn etag(&self) -> String {
+        self.header("etag").unwrap_or_default().to_owned()
+    }
+
+    /// The last-modified time, which has one-second resolution.
+    pub(super) fn modified_ns(&self) -> Option<i64> {
+        let time = jiff::fmt::rfc2822::parse(self.header("last-modified")?).ok()?;
+        time.timestamp().as_second().checked_mul(1_000_000_000)
+    }
+}
+
+/// A transport-level failure.
+enum TransportError {
+    /// Without the URL, which may hold a token.
+    Http(reqwest::Error),
+    TooLong,
+    Stalled,
+}
+
+impl From<reqwest::Error> for TransportError {
+    fn from(error: reqwest::Error) -> Self {
+        Self::Http(error.without_url())
+    }
+}
+
+/// The way to one backend's store.
+pub(super) struct Connection {
+    http: reqwest::Client,
+    backend: String,
+    calls: Calls,
+}
+
+impl Connection {
+    pub(super) fn new(http: reqwest::Client, backend: String) -> Self {
+        Self { http, calls: Calls::of(&backend), backend }
+    }
+
+    /// Sends a signed request, which may go for `limit` without progress and succeed with `most` bytes. One that changes
+    /// the store runs to its end even if the caller is dropped.
+    pub(super) async fn transmit(
+        &self,
+        op: &'static str,
+        path: &str,
+        mut request: http::Request<Bytes>,
+        limit: Duration,
+        most: u64,
+    ) -> Result<Reply, TransferError> {
+        let (lasts, watchdog) = (changes(request.method(), request.uri().query()), Watchdog::default());
+        if [Method::PUT, Method::POST].contains(request.method()) {
+            let length = request.body().len();
+            request.headers_mut().insert(CONTENT_LENGTH, length.into());
+        }
+        let (http, request) = (self.http.clone(), request.map(|body| watchdog.body(body)));
+        let exchange = Box::pin(async move {
+            tokio::select! {
+                answer = exchange(&http, request, most, &watchdog) => answer,
+                () = watchdog.stalled(limit) => Err(TransportError::Stalled),
+            }
+        });
+        let done = if lasts { self.calls.finish(exchange).await } else { Some(exchange.await) };
+        done.ok_or(TransferError::Cancelled { op })?.map_err(|broken| match broken {
+            TransportError::TooLong => self.malformed(op, path, "too many bytes"),
+            TransportError::Stalled => timed_out(op, &self.backend, limit),
+            TransportError::Http(error) => {
+                TransferError::Unreachable { op, backend: self.backend.clone(), why: innermost(&error) }
+            }
+        })
+    }
+
+    /// The error for a successful response that has `what`.
+    pub(super) fn malformed(&self, op: &'static str, path: &str, what: &str) -> TransferError {
+        let (backend, path) = (self.backend.clone(), path.to_owned());
+        TransferError::Server { op, backend, path, status: 200, code: format!("with {what}") }
+    }
+
+    /// Waits for abandoned in-flight requests.
+    ///
+    /// # Errors
+    /// On timeout.
+    pub(super) async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
+        self.calls.ended(&self.backend).await
+    }
+}
+
+async fn exchange(
+    http: &reqwest::Client,
+    request: http::Request<reqwest::Body>,
+    max: u64,
+    watchdog: &Watchdog,
+) -> Result<Reply, TransportError> {
+    let mut response = http.execute(request.try_into()?).await?;
+    let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
+    // Stream into one buffer; collecting frames first would double the memory.
+    let max = if status.is_success() { max } else { MAX_ERROR };
+    let expected = response.content_length().unwrap_or(0).min(MAX_RESERVED).min(max);
+    let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
+    while let Some(frame) = response.chunk().await? {
+        if body.len() as u64 + frame.len() as u64 > max {
+            return Err(TransportError::TooLong);
+        }
+        body.extend_from_slice(&frame);
+        watchdog.progress();
+    }
+    Ok(Reply { status, headers, body: body.freeze() })
+}

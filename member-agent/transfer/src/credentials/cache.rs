@@ -1,0 +1,328 @@
+//! The process's credentials: one for each identity, shared by all backends and renewed before it ends.
+//!
+//! A request late in a credential's life starts the renewal and goes on with the old one. Requests wait only when there
+//! is none to use, and then all for the same exchange. Lifetimes follow the wall clock, which runs while a laptop sleeps.
+
+use std::convert::Infallible;
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use quick_cache::sync::Cache;
+use tokio::sync::OwnedMutexGuard;
+
+use super::credential::{Credential, Failure, Kind, Secret};
+use super::host::Host;
+
+/// Identities that are remembered. An open backend keeps its own in any case.
+const IDENTITIES: usize = 1024;
+/// Renewal starts at half of a credential's life, but no earlier than this before its end.
+const RENEW_AHEAD: Duration = Duration::from_mins(5);
+/// A request needs time to arrive: the last tenth of a life, and at most this, is used only if renewal fails.
+const LAST_RESORT: Duration = Duration::from_secs(30);
+/// How often a credential without an end is read again.
+const REREAD: Duration = Duration::from_mins(5);
+/// The life of a credential that seems over on arrival. The clock may be wrong, so the store decides.
+const DOUBTFUL_LIFE: Duration = Duration::from_secs(10);
+/// The pause after a failed exchange. It doubles up to [`MAX_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// A store that refuses every credential causes no more than one exchange in this time.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+
+type Fetch = dyn Fn(Host) -> BoxFuture<'static, Result<Credential, Failure>> + Send + Sync;
+
+/// One way to obtain credentials. Two are equal if their names and inputs are.
+#[derive(Clone)]
+pub(super) struct Provider {
+    fingerprint: blake3::Hash,
+    fetch: Arc<Fetch>,
+}
+
+impl Provider {
+    /// `fetch` is no closure, so that it depends on nothing but the host and `input`. Its errors start with `name`.
+    pub(super) fn new<I, F>(name: impl Into<String>, input: I, fetch: fn(Host, I) -> F) -> Self
+    where
+        I: Hash + Clone + Send + Sync + 'static,
+        F: Future<Output = Result<Credential, Failure>> + Send + 'static,
+    {
+        let name: Arc<str> = name.into().into();
+        let fingerprint = fingerprint(&(&name, &input));
+        let fetch = move |host| {
+            let name = name.clone();
+            fetch(host, input.clone()).map(move |result| result.map_err(|failure| failure.of(name))).boxed()
+        };
+        Self { fingerprint, fetch: Arc::new(fetch) }
+    }
+
+    /// For a metadata service that nothing has configured, and that may not exist on this machine: until it has given a
+    /// credential, `otherwise` is asked if it is silent or has no identity.
+    pub(super) fn unless_absent(self, otherwise: Self) -> Self {
+        let (fingerprint, exists) = (fingerprint(&(&self, &otherwise)), Arc::new(AtomicBool::new(false)));
+        let fetch = move |host: Host| {
+            let (first, otherwise, exists) = (self.fetch(&host), otherwise.clone(), exists.clone());
+            async move {
+                match first.await {
+                    Err(absent) if absent.kind != Kind::Transient && !exists.load(Ordering::Relaxed) => {
+                        let both = |last: Failure| Failure { why: format!("{}; {}", last.why, absent.why), ..last };
+                        otherwise.fetch(&host).await.map_err(both)
+                    }
+                    result => result.inspect(|_| exists.store(true, Ordering::Relaxed)),
+                }
+            }
+            .boxed()
+        };
+        Self { fingerprint, fetch: Arc::new(fetch) }
+    }
+
+    /// The end of a chain, which says how to give the agent an identity.
+    pub(super) fn none(advice: &'static str) -> Self {
+        Self::new("the agent has no identity", advice, |_, advice| async move { Err(Failure::refused(advice)) })
+    }
+
+    /// Makes an exchange, whatever is cached.
+    pub(super) fn fetch(&self, host: &Host) -> BoxFuture<'static, Result<Credential, Failure>> {
+        (self.fetch)(host.clone())
+    }
+}
+
+impl Hash for Provider {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.fingerprint.hash(state);
+    }
+}
+
+/// A hash that nobody can make collide, since a collision would give one user another's token.
+fn fingerprint(value: &impl Hash) -> blake3::Hash {
+    struct Digest(blake3::Hasher);
+    impl Hasher for Digest {
+        fn write(&mut self, bytes: &[u8]) {
+            self.0.update(bytes);
+        }
+
+        fn finish(&self) -> u64 {
+            self.0.finalize().as_bytes().first_chunk().map_or(0, |first| u64::from_le_bytes(*first))
+        }
+    }
+    let mut digest = Digest(blake3::Hasher::new());
+    value.hash(&mut digest);
+    digest.0.finalize()
+}
+
+/// Where a location's credentials come from.
+#[derive(Clone, Hash)]
+pub(super) enum Source {
+    Fixed(Secret),
+    Renewed(Provider),
+}
+
+impl Source {
+    /// The credential that an exchange for another one starts from.
+    pub(super) async fn fetch(self, host: &Host) -> Result<Credential, Failure> {
+        match self {
+            Self::Fixed(secret) => Ok(Credential::new(secret, None)),
+            Self::Renewed(provider) => provider.fetch(host).await,
+        }
+    }
+}
+
+/// A credential in use.
+struct Lease {
+    secret: Arc<Secret>,
+    obtained: SystemTime,
+    /// `None` if it has no end.
+    life: Option<Duration>,
+}
+
+/// What a request does next.
+enum Step {
+    Use(Arc<Secret>),
+    UseAndRenew(Arc<Secret>),
+    Wait,
+    Fail(Failure),
+}
+
+#[derive(Default)]
+struct State {
+    lease: Option<Lease>,
+    /// The last exchange if it failed: why, when, and the pause after it.
+    failed: Option<(Failure, SystemTime, Duration)>,
+    /// When a store's refusal last ended a lease.
+    refused: Option<Instant>,
+}
+
+impl State {
+    fn step(&self, now: SystemTime) -> Step {
+        // After the clock was set back, nothing is known of an age.
+        let since = |time: SystemTime| now.duration_since(time).unwrap_or(Duration::MAX);
+        let pausing = self.failed.as_ref().filter(|(_, at, pause)| since(*at) < *pause);
+        if let Some(Lease { secret, obtained, life }) = &self.lease {
+            let age = since(*obtained);
+            let margin =
+                |life: Duration| if self.failed.is_some() { Duration::ZERO } else { LAST_RESORT.min(life / 10) };
+            if life.is_none_or(|life| age < life - margin(life)) {
+                let is_due = age >= life.map_or(REREAD, |life| life - RENEW_AHEAD.min(life / 2));
+                return if is_due && pausing.is_none() {
+                    Step::UseAndRenew(secret.clone())
+                } else {
+                    Step::Use(secret.clone())
+                };
+            }
+        }
+        pausing.map_or(Step::Wait, |(failure, ..)| Step::Fail(failure.clone()))
+    }
+
+    fn record(&mut self, result: Result<Credential, Failure>, now: SystemTime) -> Result<Arc<Secret>, Failure> {
+        match result {
+            Ok(Credential { secret, expires }) => {
+                let (secret, life) =
+                    (Arc::new(secret), expires.map(|end| end.duration_since(now).unwrap_or(DOUBTFUL_LIFE)));
+                (self.lease, self.failed) = (Some(Lease { secret: secret.clone(), obtained: now, life }), None);
+                Ok(secret)
+            }
+            Err(failure) => {
+                // Keys that were taken from the agent must not serve for ever.
+                self.lease.take_if(|lease| lease.life.is_none() && failure.kind == Kind::Refused);
+                let pause = self.failed.as_ref().map_or(FIRST_PAUSE, |(.., pause)| MAX_PAUSE.min(*pause * 2));
+                self.failed = Some((failure.clone(), now, pause));
+                if let Step::Use(old) = self.step(now) { Ok(old) } else { Err(failure) }
+            }
+        }
+    }
+}
+
+/// The current credential of one identity.
+pub(super) struct Slot {
+    pub(super) fingerprint: blake3::Hash,
+    provider: Provider,
+    host: Host,
+    state: Mutex<State>,
+    /// Held during an exchange.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Slot {
+    pub(super) fn shared(provider: Provider, host: Host) -> Arc<Self> {
+        static SLOTS: LazyLock<Cache<blake3::Hash, Arc<Slot>>> = LazyLock::new(|| Cache::new(IDENTITIES));
+        let fingerprint = fingerprint(&(&provider, &host));
+        let new = || Arc::new(Self { fingerprint, provider, host, state: Mutex::default(), turn: Arc::default() });
+        let Ok(slot) = SLOTS.get_or_insert_with(&fingerprint, || Ok::<_, Infallible>(new()));
+        slot
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn step(&self) -> Step {
+        self.state().step(SystemTime::now())
+    }
+
+    pub(super) async fn current(self: &Arc<Self>) -> Result<Arc<Secret>, Failure> {
+        match self.step() {
+            Step::Use(secret) => Ok(secret),
+            Step::Fail(failure) => Err(failure),
+            Step::UseAndRenew(secret) => {
+                if let Ok(turn) = self.turn.clone().try_lock_owned() {
+                    tokio::spawn(self.clone().renew(turn));
+                }
+                Ok(secret)
+            }
+            Step::Wait => {
+                // A task of its own, so that the exchange serves the others if this request is abandoned.
+                let renewal = tokio::spawn(self.clone().renew(self.turn.clone().lock_owned().await));
+                renewal.await.unwrap_or_else(|_| Err(Failure::transient("the exchange of credentials was cut short")))
+            }
+        }
+    }
+
+    /// Makes an exchange, unless the previous turn has made it needless.
+    async fn renew(self: Arc<Self>, _turn: OwnedMutexGuard<()>) -> Result<Arc<Secret>, Failure> {
+        match self.step() {
+            Step::Use(secret) => return Ok(secret),
+            Step::Fail(failure) => return Err(failure),
+            Step::UseAndRenew(_) | Step::Wait => {}
+        }
+        let result = self.provider.fetch(&self.host).await;
+        let mut state = self.state();
+        if let (Err(failure), None) = (&result, &state.failed) {
+            tracing::warn!(error = failure.why, "cannot obtain credentials");
+        }
+        state.record(result, SystemTime::now())
+    }
+
+    /// Forgets a secret that a store has refused. Returns whether the next request gets another.
+    pub(super) fn refused(&self, secret: &Arc<Secret>) -> bool {
+        let mut state = self.state();
+        if state.lease.as_ref().is_some_and(|lease| Arc::ptr_eq(&lease.secret, secret)) {
+            if state.refused.is_some_and(|at| at.elapsed() < REFUSAL_PAUSE) {
+                return false;
+            }
+            (state.lease, state.refused) = (None, Some(Instant::now()));
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+
+    /// Makes 100 requests a second for ten minutes, with a token service that is down in the seconds of `outage`.
+    /// Returns the numbers of exchanges, of requests that waited, and of requests that failed.
+    fn simulate(life: u64, outage: Range<u64>) -> (u32, u32, u32) {
+        let (mut state, mut end) = (State::default(), SystemTime::UNIX_EPOCH);
+        let (mut exchanges, mut waits, mut failures) = (0, 0, 0);
+        for tick in 0..60_000 {
+            let now = SystemTime::UNIX_EPOCH + Duration::from_millis(tick * 10);
+            let step = state.step(now);
+            match step {
+                Step::Use(_) | Step::UseAndRenew(_) => assert!(now < end, "an expired token was used"),
+                Step::Wait => waits += 1,
+                Step::Fail(_) => failures += 1,
+            }
+            if matches!(step, Step::Wait | Step::UseAndRenew(_)) {
+                exchanges += 1;
+                let result = if outage.contains(&(tick / 100)) {
+                    Err(Failure::transient("down"))
+                } else {
+                    end = now + Duration::from_secs(life);
+                    Ok(Credential { secret: Secret::Bearer(String::new()), expires: Some(end) })
+                };
+                failures += u32::from(state.record(result, now).is_err());
+            }
+        }
+        (exchanges, waits, failures)
+    }
+
+    #[test]
+    fn a_token_of_a_minute_is_renewed_twice_a_minute_and_only_the_first_request_waits() {
+        assert_eq!(simulate(60, 0..0), (20, 1, 0));
+        assert_eq!(simulate(3600, 0..0), (1, 1, 0));
+    }
+
+    #[test]
+    fn the_old_token_serves_through_an_outage_until_it_ends() {
+        assert!(matches!(simulate(60, 25..56), (..40, 1, 0)));
+        assert!(matches!(simulate(60, 25..70), (..40, _, 1000..1300)));
+    }
+
+    #[tokio::test]
+    async fn a_metadata_service_that_has_answered_is_never_replaced() {
+        static UP: AtomicBool = AtomicBool::new(false);
+        let service = Provider::new("service", (), |_, ()| async {
+            let token = UP.load(Ordering::Relaxed).then(|| Credential::new(Secret::Bearer(String::new()), None));
+            token.ok_or(Failure { kind: Kind::Unanswered, why: "silent".to_owned() })
+        });
+        let chain = service.unless_absent(Provider::none("log in"));
+        for (up, kind) in [(false, Some(Kind::Refused)), (true, None), (false, Some(Kind::Unanswered))] {
+            UP.store(up, Ordering::Relaxed);
+            assert_eq!(chain.fetch(&Host::default()).await.err().map(|failure| failure.kind), kind);
+        }
+    }
+}
