@@ -97,7 +97,7 @@ pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<
     let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage))?;
     let uri = Uri::parse(&home.uri).ok()?;
     Some(Source {
-        endpoints: vec![Endpoint { is_home: uri.is_folder(), ..storage_endpoint(storage, uri) }],
+        endpoints: vec![Endpoint { is_home: !uri.is_object_store(), ..storage_endpoint(storage, uri) }],
         cluster: Some(home.cluster.clone()),
         root: Some(home.root.clone()),
         maybe_shared: false,

@@ -1,5 +1,7 @@
 //! Datasets whose sources are neither paths nor S3: migrated, mounted and compared.
 
+mod remote;
+
 use std::fs;
 use std::path::Path;
 

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 /// Runs a command that must exit with `code` and print `expected`.
 #[track_caller]
-fn run(api: &Api, line: &str, code: i32, expected: &str) -> String {
+pub fn run(api: &Api, line: &str, code: i32, expected: &str) -> String {
     let output = api.command().args(line.split(' ')).output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.code() == Some(code) && text.contains(expected), "`{line}`: {}\n{text}", output.status);

@@ -52,6 +52,7 @@ impl Sources {
         range: Range<u64>,
     ) -> Result<Bytes, ReadError> {
         let (backend, below) = self.locate(path)?;
+        let file = &File { mtime_ns: backend.capabilities().stored_time(file.mtime_ns), ..*file };
         let matches = |entry: &Entry| matches!(entry, Entry::File(found) if version.matches(file, found));
         let length = range.end - range.start;
         if length == file.size && length <= PART_BYTES {

@@ -8,10 +8,12 @@ use futures::future::BoxFuture;
 
 use crate::TransferError;
 use crate::backend::StorageBackend;
+use crate::backend::hf::HuggingFace;
 use crate::backend::local::LocalBackend;
 use crate::backend::objects::Objects;
 use crate::backend::readonly::ReadOnly;
 use crate::backend::s3::S3Backend;
+use crate::backend::sftp::Sftp;
 use crate::backend::web::Web;
 use crate::backend::webhdfs::WebHdfs;
 use crate::listing::OpenMount;
@@ -37,6 +39,7 @@ impl SourceMount {
                 Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
             ("file", rest) => Arc::new(LocalBackend::open(&self.location, rest)?.with_acls(true)),
+            ("sftp", rest) => Arc::new(Sftp::source(&self.location, rest)?),
             _ => self.location.open()?,
         };
         Ok(OpenMount { path: self.path.clone(), backend })
@@ -56,6 +59,8 @@ impl Location {
             ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?.selecting(self)?)),
             ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?.selecting(self)?)),
             ("azblob" | "abfs" | "abfss", rest) => Ok(Arc::new(Objects::azblob(self, rest)?.selecting(self)?)),
+            ("sftp", rest) => Ok(Arc::new(Sftp::open(self, rest)?)),
+            ("hf", rest) => Ok(Arc::new(ReadOnly(HuggingFace::new(self, rest)?))),
             ("webhdfs", rest) => Ok(Arc::new(ReadOnly(WebHdfs::new(self, rest)?))),
             ("http" | "https", _) => Ok(Arc::new(ReadOnly(Web::new(self)?))),
             (scheme, _) => Err(TransferError::UnsupportedScheme {
@@ -72,6 +77,7 @@ impl Location {
     pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
             ("file", rest) => Ok(Arc::new(LocalBackend::target(self.directory(rest)?)?)),
+            ("sftp", rest) => Ok(Arc::new(Sftp::target(self, rest)?)),
             _ => self.open(),
         }
     }

@@ -229,6 +229,38 @@ mod tests {
     }
 
     #[test]
+    fn a_thin_runtime_gets_mounts_with_the_scheme_of_a_backend_as_they_are_written() {
+        let status = ClusterStatus { state: ClusterState::Ready, engines: vec!["thin".into()], ..Default::default() };
+        let clusters =
+            [("a".to_owned(), Cluster { status: Some(status), ..Cluster::new("", "a", Default::default()) })];
+        let runtime = Runtime { engine: Some("thin".into()), ..Runtime::new("ThinRuntime", "d", &json!({})) };
+        for point in ["sftp://ann@host/a/", "sftp://host:a", "cos://bucket/", "obs://B", "abfs://box@host/", "hf://a/b"]
+        {
+            let spec = json!({ "mounts": [{ "mountPoint": point, "options": { "own": "1" } }] });
+            let next = super::super::plan(&Inputs {
+                dataset: &Dataset::new("n", "d", from_value(spec).unwrap()),
+                storages: &BTreeMap::new(),
+                clusters: &clusters.clone().into(),
+                placements: &[],
+                jobs: &[],
+                reports: &BTreeMap::new(),
+                migrations: &[],
+                mounts: &[],
+                runtimes: &[&runtime],
+                now: jiff::Timestamp::UNIX_EPOCH,
+                syncs: &[],
+                active: &[],
+            });
+            let mount = &assigned(&next, "a").unwrap().0.mounts[0];
+            assert_eq!((mount.mount_point.as_str(), mount.endpoint.options["own"].as_str()), (point, "1"));
+            for (_, WorkById(work)) in &next.assignments {
+                assert!(work.endpoints().all(|endpoint| endpoint.uri.is_engine()), "{point}");
+                assert!(crate::features::needed(work).is_empty(), "{point}");
+            }
+        }
+    }
+
+    #[test]
     fn engine_keeps_its_primary_cluster_and_follows_mounts() {
         let spec = json!({ "mounts": [{ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://r" } }] });
         let dataset = &mut Dataset::new("n", "d", from_value(spec).unwrap());

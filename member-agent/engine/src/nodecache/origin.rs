@@ -112,11 +112,13 @@ impl Origin {
     async fn matching_tag(&self, place: &Place) -> Result<Tag, EngineError> {
         let found = self.stat(place).await?;
         let tag = Tag(found.tag);
+        // An object that a mirror took over from another tool has the time of its upload, and a whole second may have been
+        // advanced to tell two versions apart.
+        let may_have_other_time = place.backend.keeps_attributes() || place.backend.capabilities().has_whole_seconds;
         let differs = match self.check(found.bytes, found.mtime_ns) {
             Ok(()) if !place.is_suspect => return Ok(tag),
             Ok(()) => self.differs("it was replaced or written to"),
-            // An object that a mirror took over from another tool has the time of its upload.
-            Err(differs) if found.bytes == self.file.bytes && place.backend.keeps_attributes() => differs,
+            Err(differs) if found.bytes == self.file.bytes && may_have_other_time => differs,
             Err(differs) => return Err(differs),
         };
         let digest = read_digest(place.backend.as_ref(), &place.path, &tag, found.bytes).await;
@@ -128,7 +130,7 @@ impl Origin {
         if bytes != self.file.bytes {
             return Err(self.differs("its size changed"));
         }
-        if mtime_ns != self.file.mtime_ns {
+        if mtime_ns != self.place().backend.capabilities().stored_time(self.file.mtime_ns) {
             return Err(self.differs("its modification time changed"));
         }
         Ok(())

@@ -10,9 +10,19 @@ pub(super) const KMS: &str =
 pub(super) const REGION: &str = "the bucket is in another region; correct the options `endpoint` and `region`";
 pub(super) const VIRTUAL_HOST: &str = "the store wants the bucket in the host name; give `endpoint` a host name, with `force_path_style=false` or `enable_virtual_host_style=true`";
 pub(super) const POLICY: &str = "check the account and the bucket's policy";
+pub(super) const FILE_IN_THE_WAY: &str = "a file or a symbolic link is where a directory is needed; move it away";
+pub(super) const DIRECTORY_IN_THE_WAY: &str = "a directory that holds other files has this name; move it away";
+pub(super) const GATED: &str =
+    "the repository is gated; accept its terms on its web page, and set the secret option `token` of that account";
+pub(super) const NO_REPOSITORY: &str = "the repository was not found; a private one needs the secret option `token`, \
+    and a dataset is written hf://datasets/OWNER/NAME";
+pub(super) const TOKEN_SCOPE: &str = "check that the secret option `token` may read this repository";
 
 /// The remedy that another agent sent as `text`, or the most general one.
 #[must_use]
 pub fn from_text(text: &str) -> &'static str {
-    [ARCHIVED, CLOCK, KMS, REGION, VIRTUAL_HOST].into_iter().find(|known| *known == text).unwrap_or(POLICY)
+    [ARCHIVED, CLOCK, GATED, NO_REPOSITORY, TOKEN_SCOPE, KMS, REGION, VIRTUAL_HOST]
+        .into_iter()
+        .find(|known| *known == text)
+        .unwrap_or(POLICY)
 }

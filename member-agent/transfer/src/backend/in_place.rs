@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::StorageBackend;
 use super::local::in_place::InPlace;
+use super::sftp::Sftp;
 use crate::TransferError;
 use crate::location::Location;
 
@@ -15,6 +16,7 @@ impl Location {
     pub fn open_in_place(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
             ("file", rest) => Ok(Arc::new(InPlace::new(self.directory(rest)?))),
+            ("sftp", rest) => Ok(Arc::new(Sftp::in_place(self, rest)?)),
             _ => self.open_target(),
         }
     }

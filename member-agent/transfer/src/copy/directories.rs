@@ -22,12 +22,14 @@ const CONCURRENT_REQUESTS: usize = 32;
 
 /// Whether the target's directories restrict access. A marker object does not.
 fn has_real_directories(shared: &Shared) -> bool {
-    shared.target.verify_detail() == Detail::Full
+    shared.target.capabilities().has_directories()
 }
 
-/// The mode that a real directory is left with. The owner of a mirror can always list it, or no later pass could.
+/// The mode that a real directory is left with. The owner of a mirror can always list it, or no later pass could. On a
+/// server it can also write, since the mode cannot be lifted there for a single call.
 pub(super) fn final_mode(shared: &Shared, mode: u32) -> u32 {
-    if matches!(shared.job.mode, Mode::Mirror { .. }) { mode | 0o500 } else { mode }
+    let kept = if shared.target.capabilities().is_local { 0o500 } else { OWNER };
+    if matches!(shared.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
 }
 
 /// Gives the top directory, which no manifest describes, the mode of the source's. One that exists is never opened wider.
@@ -52,7 +54,7 @@ pub(super) async fn create(shared: &Arc<Shared>, rows: Vec<Listed>) -> Result<()
     let lookups: Vec<_> = rows.into_iter().map(|row| with_mode(shared, row)).collect();
     let rows: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
     shared.steps.writes.put(&rows)?;
-    let together = if has_real_directories(shared) { 1 } else { CONCURRENT_REQUESTS };
+    let together = if shared.target.capabilities().is_local { 1 } else { CONCURRENT_REQUESTS };
     let writes: Vec<_> = rows.into_iter().map(|row| create_one(shared, row)).collect();
     let made: Vec<_> = stream::iter(writes).buffered(together).try_collect().await?;
     let made: Vec<_> = made.into_iter().flatten().collect();

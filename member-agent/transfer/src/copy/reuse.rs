@@ -185,6 +185,8 @@ impl Shared {
             return Ok(None);
         }
         let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
+            // From a server, comparing a file that has most likely changed would download it twice.
+            Ok(None) if !backend.capabilities().is_local && candidates.intact().is_some() => Ok(None),
             Ok(None) if !is_small => self.digest_at(backend, &path, &row.tag, row.size()).await,
             digest => digest,
         };

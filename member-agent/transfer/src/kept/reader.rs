@@ -136,7 +136,8 @@ impl KeptVersion {
             return Ok((self.area.clone(), found));
         }
         let found = in_copy?.filter(fits).ok_or_else(|| self.lost(path))?;
-        let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == file.mtime_ns);
+        let stored_time = self.copy.capabilities().stored_time(file.mtime_ns);
+        let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == stored_time);
         if has_time || self.digest_in_copy(&found).await? == digest {
             return Ok((self.copy.clone(), found));
         }

@@ -4,11 +4,13 @@
 pub mod azurite;
 pub mod gcs;
 pub mod hdfs;
+pub mod hf;
 pub mod kept;
 pub mod oss;
 pub mod proxy;
 pub mod recorded;
 pub mod sas;
+pub mod sshd;
 pub mod tokens;
 pub mod web;
 

@@ -23,10 +23,10 @@ use super::directory::{Directory, if_inside};
 use super::files::{is_temporary, tag_of, temporary_name};
 use super::{LocalBackend, write};
 use crate::TransferError;
-use crate::backend::StorageBackend;
 use crate::backend::attributes::Attributes;
 use crate::backend::calls::Calls;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
+use crate::backend::{StorageBackend, advice};
 use crate::location::Access;
 
 /// A directory as a target that is always visible.
@@ -65,8 +65,8 @@ impl InPlace {
         self.tree.run(op, path, move |inner, _| call(&inner.root, &below)).await.map_err(|error| {
             let TransferError::Io { source, .. } = &error else { return error };
             let advice = match source.kind() {
-                ErrorKind::NotADirectory => "a file or a symbolic link is where a directory is needed; move it away",
-                ErrorKind::DirectoryNotEmpty => "a directory that holds other files has this name; move it away",
+                ErrorKind::NotADirectory => advice::FILE_IN_THE_WAY,
+                ErrorKind::DirectoryNotEmpty => advice::DIRECTORY_IN_THE_WAY,
                 _ => return error,
             };
             let (backend, code) = (self.name().to_owned(), format!("{:?}", source.kind()));

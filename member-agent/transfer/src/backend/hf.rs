@@ -1,0 +1,209 @@
+//! A model, dataset or Space of the Hugging Face Hub, or a directory or file in one. It is only read.
+//!
+//! Invariant: a version never mixes commits. A listing is of one commit, and its files are read from that commit even if
+//! the branch moves on. Other readers compare a file's size and time with the manifest, so the time is derived from the
+//! hash of the contents: new weights of the same size get another, and a file that a commit leaves alone keeps its own.
+
+mod client;
+mod repository;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_base::backends::hf::RepositoryPath;
+use fluvial_base::backends::{Capabilities, HF};
+use fluvial_base::manifest::{Entry, File, RelativePath};
+use percent_encoding::percent_decode_str;
+use tokio::sync::mpsc;
+
+use self::repository::{Blob, Commit, Repository};
+use super::attributes::Attributes;
+use super::readonly::Source;
+use super::selector::Selector;
+use super::types::{Detail, Found, Tag, if_present};
+use crate::TransferError;
+use crate::location::Location;
+
+const MODE: u32 = 0o644;
+/// Times are whole seconds in the 17 years from 2000 on, which every file system and archive can hold.
+const FIRST_SECOND: i64 = 946_684_800;
+const SECONDS: u32 = 1 << 29;
+
+/// A tree in a repository.
+pub(crate) struct HuggingFace {
+    repository: Repository,
+    revision: String,
+    /// Its path in the repository.
+    top: RelativePath,
+    selector: Selector,
+    /// The commit of the last listing.
+    listed: Mutex<Option<String>>,
+}
+
+fn describe(path: RelativePath, blob: &Blob) -> Found {
+    let [a, b, c, d, ..] = *blake3::hash(blob.id.as_bytes()).as_bytes();
+    let second = FIRST_SECOND + i64::from(u32::from_be_bytes([a, b, c, d]) % SECONDS);
+    let file = File { size: blob.size, mtime_ns: second * 1_000_000_000, mode: MODE, digest: None };
+    Found { path, entry: Entry::File(file), tag: Tag(format!("{}:{}", blob.id, blob.size)) }
+}
+
+impl HuggingFace {
+    /// `rest` follows `hf://`.
+    pub(crate) fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let named = RepositoryPath::parse(rest).ok_or_else(|| location.bad(format!("it must be `{}`", HF.form)))?;
+        let mut names = named.path.split('/').filter(|name| !name.is_empty());
+        let top = names.try_fold(RelativePath::root(), |path, name| path.join(name));
+        Ok(Self {
+            repository: Repository::new(location, &named)?,
+            revision: percent_decode_str(&named.revision).decode_utf8_lossy().into_owned(),
+            top: top.map_err(|error| location.bad(error.to_string()))?,
+            selector: Selector::of(location)?,
+            listed: Mutex::default(),
+        })
+    }
+
+    fn listed(&self) -> MutexGuard<'_, Option<String>> {
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn changed(&self, path: &RelativePath) -> TransferError {
+        TransferError::Changed { backend: self.name().to_owned(), path: path.to_string() }
+    }
+
+    fn blob_in(&self, path: &RelativePath, tag: &Tag) -> Result<Blob, TransferError> {
+        let blob =
+            tag.0.rsplit_once(':').and_then(|(id, size)| Some(Blob { id: id.to_owned(), size: size.parse().ok()? }));
+        blob.ok_or_else(|| self.changed(path))
+    }
+
+    /// Reads a range at a revision. If the top is a file, it is the only entry, under its own name.
+    async fn read_at(
+        &self,
+        revision: &str,
+        path: &RelativePath,
+        offset: u64,
+        length: u64,
+    ) -> Result<(Blob, Bytes), TransferError> {
+        if self.top.name() == Some(path.as_str())
+            && let Some(read) = if_present(self.repository.read(revision, self.top.as_str(), offset, length).await)?
+        {
+            return Ok(read);
+        }
+        let full = if self.top.is_root() { path.to_string() } else { format!("{}/{path}", self.top) };
+        self.repository.read(revision, &full, offset, length).await
+    }
+
+    /// The path in the tree of a file of the repository.
+    fn below_top(&self, full: &str) -> Result<RelativePath, TransferError> {
+        let bad = |why: String| TransferError::BadEntry {
+            backend: self.name().to_owned(),
+            name: full.escape_debug().to_string(),
+            why,
+        };
+        let parse = |text| RelativePath::parse(text).map_err(|error| bad(error.to_string()));
+        match parse(full)?.strip_prefix(&self.top) {
+            Some(path) if !path.is_root() => Ok(path),
+            Some(_) => parse(self.top.name().ok_or_else(|| bad("it has no name".to_owned()))?),
+            None => Err(bad("it is outside the directory that was listed".to_owned())),
+        }
+    }
+
+    async fn walk(&self, commit: &Commit, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let (repository, top) = (&self.repository, self.top.as_str());
+        let mut pages = repository.list(&commit.sha, top, true);
+        let mut page = match pages.next().await {
+            Err(TransferError::NotFound { .. }) if !top.is_empty() => {
+                Some(vec![(top.to_owned(), repository.stat(&commit.sha, top).await?)])
+            }
+            page => page?,
+        };
+        let mut may_be_closed = commit.is_gated();
+        while let Some(files) = page {
+            // Anybody can list a gated repository, and read its card.
+            if may_be_closed && let Some((largest, _)) = files.iter().max_by_key(|(_, blob)| blob.size) {
+                repository.stat(&commit.sha, largest).await?;
+                may_be_closed = false;
+            }
+            for (path, blob) in files {
+                if found.send(describe(self.below_top(&path)?, &blob)).await.is_err() {
+                    return Ok(());
+                }
+            }
+            page = pages.next().await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Source for HuggingFace {
+    fn name(&self) -> &str {
+        self.repository.name()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        HF.capabilities
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        // Without a receiver, the walk ends at the first file.
+        let (found, _) = mpsc::channel(1);
+        self.walk(&self.repository.commit(&self.revision).await?, found).await
+    }
+
+    async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let commit = self.repository.commit(&self.revision).await?;
+        tracing::info!(source = self.name(), commit = commit.sha, "listing a repository");
+        *self.listed() = Some(commit.sha.clone());
+        self.selector.select(found, |found| self.walk(&commit, found)).await
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        if path.is_root() {
+            self.probe().await?;
+            return Ok(Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) });
+        }
+        Ok(self.fetch(path, 0).await?.0)
+    }
+
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        let (blob, data) = self.read_at(&self.revision, path, 0, size).await?;
+        Ok((describe(path.clone(), &blob), data))
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        let entry = describe(path.clone(), &self.blob_in(path, tag)?).entry;
+        Ok((entry, Attributes::default(), self.read(path, Some(tag), 0, size).await?))
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let Some(tag) = tag else { return Ok(self.read_at(&self.revision, path, offset, length).await?.1) };
+        let wanted = self.blob_in(path, tag)?;
+        let length = length.min(wanted.size.saturating_sub(offset));
+        if let Some(data) = self.repository.read_again(path.as_str(), &wanted, offset, length).await {
+            return Ok(data);
+        }
+        let listed = self.listed().clone();
+        if let Some(commit) = listed
+            && let Some((blob, data)) = if_present(self.read_at(&commit, path, offset, length).await)?
+            && blob == wanted
+        {
+            return Ok(data);
+        }
+        // The tag is not from the last listing.
+        let (blob, data) = self.read_at(&self.revision, path, offset, length).await?;
+        if blob == wanted { Ok(data) } else { Err(self.changed(path)) }
+    }
+}

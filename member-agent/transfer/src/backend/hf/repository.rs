@@ -1,0 +1,224 @@
+//! The calls of the Hub's API on one repository. Paths are relative to the top of the repository.
+
+use bytes::Bytes;
+use fluvial_base::backends::hf::RepositoryPath;
+use http::StatusCode;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use quick_cache::sync::Cache;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use url::Url;
+
+use super::client::{Answer, Client, Want};
+use crate::TransferError;
+use crate::backend::exchange::Reply;
+use crate::backend::http::retried;
+use crate::backend::types::is_hex;
+use crate::location::Location;
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// Files whose signed links are remembered.
+const LINKS: usize = 256;
+
+/// The contents of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Blob {
+    /// The SHA-256 of a large file, or the id of a Git blob.
+    pub(super) id: String,
+    pub(super) size: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Commit {
+    pub(super) sha: String,
+    /// `false`, `"auto"` or `"manual"`.
+    #[serde(default)]
+    gated: serde_json::Value,
+}
+
+impl Commit {
+    pub(super) fn is_gated(&self) -> bool {
+        self.gated.is_string() || self.gated == true
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+enum TreeEntry {
+    File {
+        path: String,
+        oid: String,
+        size: u64,
+        lfs: Option<Large>,
+    },
+    #[serde(other)]
+    Directory,
+}
+
+#[derive(Deserialize)]
+struct Large {
+    oid: String,
+    size: u64,
+}
+
+/// The pages of a listing.
+pub(super) struct Pages<'a> {
+    repository: &'a Repository,
+    next: Option<Url>,
+}
+
+impl Pages<'_> {
+    /// The files of the next page. Git has no empty directories, so the files imply them all.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<(String, Blob)>>, TransferError> {
+        let (Some(url), client) = (self.next.take(), &self.repository.client) else { return Ok(None) };
+        let (entries, answer) = self.repository.json::<Vec<TreeEntry>>(&url).await?;
+        self.next = next_link(&answer.reply).map(|link| client.follow("list", "", &answer.url, link)).transpose()?;
+        if self.next == Some(url) {
+            return Err(client.connection.malformed("list", "", "a page that follows itself"));
+        }
+        let file = |entry| match entry {
+            TreeEntry::File { path, lfs: Some(Large { oid, size }), .. }
+            | TreeEntry::File { path, oid, size, lfs: None } => Some((path, Blob { id: oid, size })),
+            TreeEntry::Directory => None,
+        };
+        Ok(Some(entries.into_iter().filter_map(file).collect()))
+    }
+}
+
+pub(super) struct Repository {
+    client: Client,
+    /// The paths of its API and of its files, below the endpoint.
+    api: String,
+    files: String,
+    /// Signed links by [`link_key`], so that the parts of a large file count as one request to the Hub.
+    links: Cache<String, Url>,
+}
+
+impl Repository {
+    pub(super) fn new(location: &Location, named: &RepositoryPath) -> Result<Self, TransferError> {
+        let RepositoryPath { kind, id, revision, .. } = named;
+        Ok(Self {
+            client: Client::new(location, format!("{id}@{revision}"))?,
+            api: format!("api/{kind}/{id}"),
+            files: if *kind == "models" { id.clone() } else { format!("{kind}/{id}") },
+            links: Cache::new(LINKS),
+        })
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.client.name
+    }
+
+    fn url(&self, base: &str, call: &str, revision: &str, path: &str) -> Url {
+        let mut url = self.client.endpoint.clone();
+        let segments = [revision].into_iter().chain(path.split('/').filter(|segment| !segment.is_empty()));
+        let segments: Vec<_> = segments.map(|segment| utf8_percent_encode(segment, ESCAPED).to_string()).collect();
+        url.set_path(&format!("{}/{base}/{call}/{}", url.path().trim_end_matches('/'), segments.join("/")));
+        url
+    }
+
+    async fn json<T: DeserializeOwned>(&self, url: &Url) -> Result<(T, Answer), TransferError> {
+        let answer = retried(|| self.client.ask("list", "", url, Want::Json)).await?;
+        let other =
+            |_| self.client.connection.malformed("list", "", "something other than the API of a Hugging Face Hub");
+        Ok((serde_json::from_slice(&answer.reply.body).map_err(other)?, answer))
+    }
+
+    /// The commit that a revision names now.
+    pub(super) async fn commit(&self, revision: &str) -> Result<Commit, TransferError> {
+        let mut url = self.url(&self.api, "revision", revision, "");
+        // Otherwise the answer names every file. Spaces cannot be gated.
+        url.set_query(Some(if self.api.starts_with("api/spaces/") { "expand=sha" } else { "expand=sha&expand=gated" }));
+        Ok(self.json(&url).await?.0)
+    }
+
+    pub(super) fn list(&self, revision: &str, directory: &str, recursive: bool) -> Pages<'_> {
+        let mut url = self.url(&self.api, "tree", revision, directory);
+        url.set_query(recursive.then_some("recursive=true"));
+        Pages { repository: self, next: Some(url) }
+    }
+
+    pub(super) async fn stat(&self, revision: &str, path: &str) -> Result<Blob, TransferError> {
+        let url = self.url(&self.files, "resolve", revision, path);
+        let answer = retried(|| self.client.ask("stat", path, &url, Want::Headers)).await?;
+        self.blob_of(revision, path, &answer).await
+    }
+
+    /// What an answer is about. A mirror may not pass on the Hub's headers; then the listing says it.
+    async fn blob_of(&self, revision: &str, path: &str, answer: &Answer) -> Result<Blob, TransferError> {
+        let id = answer.etag.as_deref().map(|etag| etag.trim_start_matches("W/").trim_matches('"'));
+        let size = answer.linked_size.or_else(|| size_of_file(&answer.reply));
+        if let Some((id, size)) = id.filter(|id| is_hex(id, 40) || is_hex(id, 64)).zip(size) {
+            return Ok(Blob { id: id.to_owned(), size });
+        }
+        let mut pages = self.list(revision, path.rsplit_once('/').map_or("", |(directory, _)| directory), false);
+        while let Some(files) = pages.next().await? {
+            if let Some((_, blob)) = files.into_iter().find(|(listed, _)| listed == path) {
+                return Ok(blob);
+            }
+        }
+        Err(TransferError::NotFound { op: "stat", backend: self.name().to_owned(), path: path.to_owned() })
+    }
+
+    /// Reads a range of what a path has at a revision.
+    pub(super) async fn read(
+        &self,
+        revision: &str,
+        path: &str,
+        offset: u64,
+        length: u64,
+    ) -> Result<(Blob, Bytes), TransferError> {
+        if length == 0 {
+            return Ok((self.stat(revision, path).await?, Bytes::new()));
+        }
+        let url = self.url(&self.files, "resolve", revision, path);
+        let answer = retried(|| self.client.ask("read", path, &url, Want::Range(offset, length))).await?;
+        let blob = self.blob_of(revision, path, &answer).await?;
+        let data = range_of(&answer.reply, &blob, offset, length);
+        let data = data
+            .ok_or_else(|| self.client.connection.malformed("read", path, "another range or size than the file's"))?;
+        // A link without a signature may be that of a branch at another Hub.
+        if length < blob.size && !self.client.is_hub(&answer.url) && answer.url.query().is_some() {
+            self.links.insert(link_key(path, &blob), answer.url);
+        }
+        Ok((blob, data))
+    }
+
+    /// Reads a range by the link that an earlier read was given, if that still works.
+    pub(super) async fn read_again(&self, path: &str, blob: &Blob, offset: u64, length: u64) -> Option<Bytes> {
+        let url = self.links.get(&link_key(path, blob)).filter(|_| length > 0)?;
+        let answer = self.client.ask("read", path, &url, Want::Range(offset, length)).await.ok()?;
+        range_of(&answer.reply, blob, offset, length)
+    }
+}
+
+/// A link is for one version of a file, under its name.
+fn link_key(path: &str, blob: &Blob) -> String {
+    format!("{}/{}", blob.id, path.rsplit('/').next().unwrap_or(path))
+}
+
+fn next_link(reply: &Reply) -> Option<&str> {
+    let links = reply.headers.get_all("link").iter().filter_map(|value| value.to_str().ok());
+    let mut links = links.flat_map(|value| value.split('<')).filter_map(|link| link.split_once('>'));
+    links.find(|(_, parameters)| parameters.replace(['"', ' '], "").contains("rel=next")).map(|(url, _)| url)
+}
+
+fn size_of_file(reply: &Reply) -> Option<u64> {
+    match reply.status {
+        StatusCode::OK => reply.header("content-length")?.parse().ok(),
+        _ => reply.header("content-range")?.rsplit_once('/')?.1.parse().ok(),
+    }
+}
+
+/// The bytes of a range, if the reply has exactly them or the whole file.
+fn range_of(reply: &Reply, blob: &Blob, offset: u64, length: u64) -> Option<Bytes> {
+    let (end, received) = (blob.size.min(offset.saturating_add(length)), reply.body.len() as u64);
+    match reply.status {
+        _ if offset >= end => Some(Bytes::new()),
+        StatusCode::OK if received == blob.size => Some(reply.body.slice(offset as usize..end as usize)),
+        StatusCode::PARTIAL_CONTENT if received == end - offset => (reply.header("content-range")?
+            == format!("bytes {offset}-{}/{}", end - 1, blob.size))
+        .then(|| reply.body.clone()),
+        _ => None,
+    }
+}

@@ -1,0 +1,415 @@
+//! A directory of an SSH server: `sftp://USER@HOST:PORT/DIR`, or `/~/DIR` below the user's home.
+//!
+//! As on a local disk, a new copy is written as `<dir>.partial` and renamed at the end, and every file appears whole. The
+//! temporary name of a large file is the id of its upload. The protocol has no checksums, so callers read files back.
+
+mod channel;
+mod clock;
+mod error;
+mod host_keys;
+mod login;
+mod place;
+mod pool;
+mod session;
+mod tree;
+mod walk;
+mod wire;
+
+use std::any::Any;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_base::backends::{Capabilities, SFTP};
+use fluvial_base::file_report::ReportedFile;
+use fluvial_base::manifest::{Entry, File, RelativePath};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use nix::libc::PATH_MAX;
+use tokio::sync::mpsc;
+
+use self::clock::{Settling, is_fresh};
+use self::error::{if_possible, if_present};
+use self::place::{parent, tag_of};
+use self::pool::Pool;
+use self::session::Open;
+use self::tree::{CONCURRENT_DIRECTORIES, Tree};
+use self::walk::View;
+use super::StorageBackend;
+use super::attributes::Attributes;
+use super::calls::Calls;
+use super::local::{is_temporary, temporary_name};
+use super::selector::Selector;
+use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
+use crate::TransferError;
+use crate::location::{Access, Location};
+
+static ROOT: RelativePath = RelativePath::root();
+/// A file up to this size is read by one call.
+const SMALL_FILE: u64 = 1 << 20;
+
+/// A directory of an SSH server, as a source or as a target.
+pub(crate) struct Sftp {
+    tree: Tree,
+    view: View,
+    /// For a new copy: its path after the commit.
+    visible: Option<String>,
+    /// For a source: the name of its only entry, should the root be a file.
+    own_name: Option<RelativePath>,
+    temporaries: Mutex<Temporaries>,
+}
+
+#[derive(Default)]
+struct Temporaries {
+    /// The temporary files that listings have seen, as they first saw them.
+    listed: HashMap<RelativePath, Tag>,
+    /// The uploads that were begun or continued here, and have not ended.
+    uploads: HashSet<String>,
+}
+
+impl Sftp {
+    /// A directory that is read, removed or written file by file. `rest` follows `sftp://`; its path is taken as written.
+    pub(crate) fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        location.check_options().map_err(|why| location.bad(why))?;
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if path.contains('\0') || path.split('/').any(|part| matches!(part, "." | "..")) {
+            return Err(location.bad("the path must not contain `.`, `..` or NUL"));
+        }
+        let path = path.trim_matches('/');
+        let in_home = path.strip_prefix('~').filter(|below| below.is_empty() || below.starts_with('/'));
+        let tree = Tree {
+            name: location.redacted(),
+            root: in_home.map_or_else(|| format!("/{path}"), |below| format!(".{below}")),
+            pool: Pool::of(location, authority).map_err(|why| location.bad(why))?,
+            calls: Calls::default(),
+        };
+        let skips_unsupported = location.flag("skip_unsupported")?;
+        let view = View { selector: Selector::of(location)?, skips_unsupported, ..View::default() };
+        Ok(Self { tree, view, visible: None, own_name: None, temporaries: Mutex::default() })
+    }
+
+    /// A source or a home of a dataset.
+    pub(crate) fn source(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let mut backend = Self::open(location, rest)?;
+        backend.own_name = backend.tree.root.rsplit('/').next().and_then(|name| ROOT.join(name).ok());
+        backend.view.reports_unreadable = true;
+        backend.view.skips_unsupported |= location.selection.is_home;
+        backend.view.settles = !location.selection.is_home;
+        Ok(backend)
+    }
+
+    /// A target that others read and write meanwhile.
+    pub(crate) fn in_place(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let mut backend = Self::open(location, rest)?;
+        backend.view = View { skips_unsupported: true, ..View::default() };
+        backend.tree.calls = Calls::of(&backend.tree.name);
+        Ok(backend)
+    }
+
+    /// A directory that is created by a copy.
+    pub(crate) fn target(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let mut backend = Self { view: View::default(), ..Self::in_place(location, rest)? };
+        backend.require_own_directory()?;
+        backend.visible = Some(backend.tree.root.clone());
+        backend.tree.root += ".partial";
+        Ok(backend)
+    }
+
+    fn require_own_directory(&self) -> Result<(), TransferError> {
+        let (uri, why) = (self.tree.name.clone(), "a copy needs a directory of its own".to_owned());
+        parent(&self.tree.root).map(drop).ok_or(TransferError::BadLocation { uri, why })
+    }
+
+    fn temporaries(&self) -> MutexGuard<'_, Temporaries> {
+        self.temporaries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The only entry, if the root is a file.
+    async fn single_file(&self, op: &'static str) -> Result<Option<Found>, TransferError> {
+        let Some(name) = &self.own_name else { return Ok(None) };
+        let root = self.tree.run(op, &ROOT, |at| async move { at.describe().await }).await?;
+        Ok((!root.entry.is_directory()).then(|| Found { path: name.clone(), ..root }))
+    }
+
+    /// Where a path of the dataset is in the tree.
+    async fn locate<'a>(&self, op: &'static str, path: &'a RelativePath) -> Result<&'a RelativePath, TransferError> {
+        let is_root = self.own_name.as_ref() == Some(path) && self.single_file(op).await?.is_some();
+        Ok(if is_root { &ROOT } else { path })
+    }
+
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        let found = self.tree.run("stat", self.locate("stat", path).await?, |at| async move { at.describe().await });
+        Ok(Found { path: path.clone(), ..found.await? })
+    }
+
+    /// Removes the listed temporary files in `directory`, or all, unless somebody still writes them.
+    async fn remove_temporaries(&self, directory: Option<&RelativePath>) -> Result<(), TransferError> {
+        let abandoned: Vec<_> = {
+            let Temporaries { listed, uploads } = &mut *self.temporaries();
+            let is_abandoned = |path: &RelativePath| {
+                (directory.is_none() || path.parent().as_ref() == directory)
+                    && path.name().is_some_and(|name| !uploads.contains(name))
+            };
+            listed.extract_if(|path, _| is_abandoned(path)).collect()
+        };
+        for (path, tag) in abandoned {
+            let removal = self.tree.run("remove", &path, |at| async move {
+                let is_idle = if_present(at.stat().await)?.map(tag_of) == Some(tag);
+                if is_idle { at.session.remove_file(at.full.as_bytes()).await } else { Ok(()) }
+            });
+            removal.await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl StorageBackend for Sftp {
+    fn name(&self) -> &str {
+        &self.tree.name
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        SFTP.capabilities
+    }
+
+    fn part_limits(&self) -> PartLimits {
+        PartLimits { smallest: 1024, most: u64::MAX, in_order: false }
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
+    }
+
+    async fn probe(&self, access: Access) -> Result<(), TransferError> {
+        let temporary = temporary_name();
+        let probe = self.tree.run("probe", &ROOT, move |at| async move {
+            match access {
+                Access::Write => at.probe_write(&temporary).await,
+                Access::Read if at.stat().await?.is_file() => at.session.open(&at.full, Open::Read).await.map(drop),
+                Access::Read => at.session.open_directory(&at.full).await.map(drop),
+            }
+        });
+        probe.await
+    }
+
+    async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        for (path, tag) in self.view.walk(&self.tree, self.single_file("list").await?, &found).await? {
+            self.temporaries().listed.entry(path).or_insert(tag);
+        }
+        Ok(())
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.view.skipped.take()
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        let there = self.tree.run("stat", path, |at| async move { if_present(at.stat().await) }).await?;
+        Ok(there.filter(|there| there.is_directory()).map(|there| there.permissions()))
+    }
+
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        self.tree.run("set mode", path, move |at| async move { at.session.set_stat(&at.full, mode, None).await }).await
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        let (found, mut settling) = (self.describe(path).await?, Settling::default());
+        // The tag is to hold the reads of several parts together.
+        if self.view.settles && is_fresh(&found.entry) && found.entry.totals().bytes > SMALL_FILE {
+            settling.saw(&found.entry);
+        }
+        settling.wait().await;
+        Ok(found)
+    }
+
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        let found = self.describe(path).await?;
+        if !matches!(found.entry, Entry::File(_)) {
+            return Ok((found, Bytes::new()));
+        }
+        let may_change_unseen = self.view.settles && is_fresh(&found.entry);
+        let data = self.read(path, Some(&found.tag), 0, size).await?;
+        if may_change_unseen && self.read(path, Some(&found.tag), 0, size).await? != data {
+            return Err(TransferError::Changed { backend: self.tree.name.clone(), path: path.to_string() });
+        }
+        Ok((found, data))
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let (path, tag) = (self.locate("read", path).await?, tag.cloned());
+        self.tree.run("read", path, move |at| async move { at.read(tag.as_ref(), offset, length).await }).await
+    }
+
+    fn refuses_name(&self, path: &RelativePath) -> Option<String> {
+        let (length, most) = (self.tree.full(path).len(), PATH_MAX as usize - 1 - temporary_name().len());
+        if length > most {
+            return Some(format!("with the target directory its path has {length} bytes; at most {most} are allowed"));
+        }
+        path.name().is_some_and(is_temporary).then(|| RESERVED_NAME.to_owned())
+    }
+
+    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
+        let (temporary, file) = (temporary_name(), *file);
+        self.tree.run("write", path, move |at| async move { at.put(&temporary, &file, &data).await }).await
+    }
+
+    async fn hard_link(
+        &self,
+        path: &RelativePath,
+        from: &dyn StorageBackend,
+        file: &Found,
+    ) -> Result<bool, TransferError> {
+        let from = from.downcast_ref::<Self>().filter(|from| Arc::ptr_eq(&from.tree.pool, &self.tree.pool));
+        let Some(from) = from.map(|from| from.tree.full(&file.path)) else { return Ok(false) };
+        let (tag, temporary) = (file.tag.clone(), temporary_name());
+        let link =
+            self.tree.run("link", path, |at| async move { if_possible(at.link_from(&from, &tag, &temporary).await) });
+        Ok(link.await?.is_some())
+    }
+
+    async fn rename(
+        &self,
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        _: &Attributes,
+    ) -> Result<Option<Written>, TransferError> {
+        // Without an atomic rename, a file would be removed to make room for itself.
+        if from == to {
+            return Ok(None);
+        }
+        let (from, tag, file) = (self.tree.full(from), tag.clone(), *file);
+        let moved =
+            self.tree.run("rename", to, move |at| async move { if_possible(at.move_from(&from, &tag, &file).await) });
+        Ok(moved.await?.map(|tag| Written { tag, checked: false }))
+    }
+
+    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+        let (tag, file) = (tag.clone(), *file);
+        self.tree.run("set mode", path, move |at| async move { at.adopt(&tag, &file).await }).await
+    }
+
+    async fn begin(&self, path: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
+        let upload = temporary_name();
+        self.temporaries().uploads.insert(upload.clone());
+        self.tree.run("write", path, |at| async move { at.create(&upload, &[]).await.map(|()| upload) }).await
+    }
+
+    async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError> {
+        let name = upload.to_owned();
+        let there =
+            self.tree.run("write", path, |at| async move { if_present(at.session.lstat(&at.sibling(&name)).await) });
+        let is_open = is_temporary(upload) && there.await?.is_some_and(|there| there.is_file());
+        self.temporaries().uploads.extend(is_open.then(|| upload.to_owned()));
+        Ok(is_open)
+    }
+
+    async fn put_part(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        _number: u32,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<String, TransferError> {
+        let upload = upload.to_owned();
+        self.tree.run("write", path, move |at| async move { at.put_part(&upload, offset, &data).await }).await?;
+        Ok(String::new())
+    }
+
+    async fn complete(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        file: &File,
+        _: &[String],
+    ) -> Result<Tag, TransferError> {
+        self.temporaries().uploads.remove(upload);
+        let (upload, file) = (upload.to_owned(), *file);
+        self.tree.run("write", path, move |at| async move { at.complete(&upload, &file).await }).await
+    }
+
+    async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
+        if !is_temporary(upload) {
+            return Ok(());
+        }
+        self.temporaries().uploads.remove(upload);
+        let upload = upload.to_owned();
+        self.tree
+            .run("abort", path, |at| async move { at.session.remove_file(at.sibling(&upload).as_bytes()).await })
+            .await
+    }
+
+    async fn make_directory(&self, path: &RelativePath, _empty: bool) -> Result<(), TransferError> {
+        self.tree.run("make directory", path, |at| async move { at.make_directory().await }).await
+    }
+
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
+        let (temporary, target) = (temporary_name(), target.to_owned());
+        self.tree.run("make link", path, |at| async move { at.make_symlink(&temporary, &target).await }).await
+    }
+
+    /// Contents were made durable when they were written, which leaves the names.
+    async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
+        let directories: HashSet<_> = paths.iter().filter_map(RelativePath::parent).collect();
+        let calls = stream::iter(directories).map(|path| async move {
+            self.tree.run("sync", &path, |at| async move { at.session.sync_directory(&at.full).await }).await
+        });
+        calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_collect().await
+    }
+
+    async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.remove_temporaries(Some(path)).await?;
+        self.tree.run("remove", path, |at| async move { at.remove().await }).await
+    }
+
+    async fn remove_leftovers(&self) -> Result<(), TransferError> {
+        self.remove_temporaries(None).await
+    }
+
+    async fn remove_all(&self) -> Result<(), TransferError> {
+        self.require_own_directory()?;
+        self.tree.remove_all().await
+    }
+
+    async fn target_state(&self) -> Result<TargetState, TransferError> {
+        self.tree.calls.ended(&self.tree.name).await?;
+        let visible = self.visible.clone();
+        let state = self.tree.run("stat", &ROOT, |at| async move {
+            // The commit renames the partial tree: while that is there, the visible directory is somebody else's.
+            Ok(match visible {
+                Some(_) if if_present(at.stat().await)?.is_some() => TargetState::Partial,
+                Some(visible) if at.session.is_occupied(&visible).await? => TargetState::Visible,
+                None if at.session.is_occupied(&at.full).await? => TargetState::Partial,
+                _ => TargetState::Absent,
+            })
+        });
+        state.await
+    }
+
+    async fn commit(&self) -> Result<(), TransferError> {
+        self.make_directory(&ROOT, true).await?;
+        let Some(visible) = self.visible.clone() else { return Ok(()) };
+        // Nobody else writes to a new copy.
+        let leftovers = std::mem::take(&mut self.temporaries().listed);
+        for path in leftovers.keys() {
+            self.remove(path).await?;
+        }
+        let commit = self.tree.run("commit", &ROOT, |at| async move {
+            // If the partial tree is gone, the answer to the rename was lost.
+            if if_present(at.session.rename(&at.full, &visible).await)?.is_none() {
+                at.session.stat(&visible).await?;
+            }
+            at.session.sync_directory(at.directory()).await
+        });
+        commit.await
+    }
+}

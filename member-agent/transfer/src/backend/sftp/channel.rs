@@ -1,0 +1,162 @@
+//! Carries any number of requests at once over one stream, and matches the responses to them.
+//!
+//! A server that has open requests and answers none for [`SILENCE`] is given up, which fails them all.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufWriter};
+use tokio::sync::{mpsc, oneshot};
+
+use super::error::{Error, Result};
+use super::wire::{Answer, Call, Request, Response, VERSION};
+use crate::backend::http::Watchdog;
+
+const SILENCE: Duration = Duration::from_secs(60);
+/// Requests that wait to be sent.
+const QUEUE: usize = 16;
+/// Four times the limit of OpenSSH.
+const MAX_PACKET: u32 = 1 << 20;
+
+type Queued = (Request, oneshot::Sender<Response>);
+
+/// The stream is closed when the last clone is dropped.
+#[derive(Clone)]
+pub(super) struct Channel {
+    queue: mpsc::Sender<Queued>,
+    failure: Arc<OnceLock<Error>>,
+}
+
+impl Channel {
+    /// Agrees on the version, and returns the server's greeting too. `transport` is kept as long as the stream.
+    pub(super) async fn start(
+        mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        transport: impl Send + 'static,
+    ) -> Result<(Self, Response)> {
+        stream.write_all(&Request::new(Call::Init).finish(VERSION)).await?;
+        stream.flush().await?;
+        let greeting = receive(&mut stream).await?.of_type(Answer::Version)?;
+        if greeting.id != VERSION {
+            return Err(Error::Unusable(format!("the server speaks SFTP version {}, not {VERSION}", greeting.id)));
+        }
+        let (queue, mut queued) = mpsc::channel(QUEUE);
+        let channel = Self { queue, failure: Arc::default() };
+        let failure = channel.failure.clone();
+        fluvial_seams::spawn(async move {
+            let waiting = Mutex::default();
+            if let Err(error) = carry(stream, &mut queued, &waiting).await {
+                failure.get_or_init(|| error);
+            }
+            // In this order, so that whoever tries again finds the channel closed.
+            drop((queued, waiting, transport));
+        });
+        Ok((channel, greeting))
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.queue.is_closed()
+    }
+
+    pub(super) async fn call(&self, request: Request, expected: Answer) -> Result<Response> {
+        let lost = || self.failure.get().cloned().unwrap_or_else(|| Error::Lost("the connection was closed".into()));
+        let (sender, response) = oneshot::channel();
+        self.queue.send((request, sender)).await.map_err(|_| lost())?;
+        response.await.map_err(|_| lost())?.of_type(expected)
+    }
+}
+
+async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Result<Response> {
+    let length = stream.read_u32().await?;
+    if length > MAX_PACKET {
+        let why = "the server sent something other than SFTP; see that the user's shell prints nothing at login";
+        return Err(Error::Unusable(why.to_owned()));
+    }
+    let mut packet = vec![0; length as usize];
+    stream.read_exact(&mut packet).await?;
+    Response::new(packet.into())
+}
+
+async fn carry(
+    stream: impl AsyncRead + AsyncWrite,
+    queued: &mut mpsc::Receiver<Queued>,
+    waiting: &Mutex<HashMap<u32, oneshot::Sender<Response>>>,
+) -> Result<()> {
+    let ((mut reader, writer), watchdog) = (tokio::io::split(stream), Watchdog::default());
+    let waiting = || waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    let send = async {
+        let (mut writer, mut id) = (BufWriter::new(writer), 0_u32);
+        while let Some((request, sender)) = queued.recv().await {
+            id = id.wrapping_add(1);
+            if waiting().is_empty() {
+                watchdog.progress();
+            }
+            waiting().insert(id, sender);
+            writer.write_all(&request.finish(id)).await?;
+            if queued.is_empty() {
+                writer.flush().await?;
+            }
+        }
+        Ok(())
+    };
+    let deliver = async {
+        loop {
+            let response = receive(&mut reader).await?;
+            if let Some(sender) = waiting().remove(&response.id) {
+                watchdog.progress();
+                // The caller may have given up.
+                let _ = sender.send(response);
+            }
+        }
+    };
+    let watch = async {
+        watchdog.stalled(SILENCE).await;
+        while waiting().is_empty() {
+            watchdog.stalled(SILENCE).await;
+        }
+    };
+    tokio::select! {
+        sent = send => sent,
+        failed = deliver => Result::<Infallible>::map(failed, drop),
+        () = watch => Err(Error::Lost(format!("timed out after {} s without an answer", SILENCE.as_secs()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{DuplexStream, duplex};
+
+    use super::*;
+
+    async fn started() -> (Channel, DuplexStream) {
+        let (client, mut server) = duplex(1024);
+        server.write_all(&[0, 0, 0, 5, 2, 0, 0, 0, 3]).await.unwrap();
+        let (channel, _) = Channel::start(client, ()).await.unwrap();
+        receive(&mut server).await.unwrap();
+        (channel, server)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_do_not_wait_for_each_other_and_may_be_answered_in_any_order() {
+        let (channel, mut server) = started().await;
+        let call = || channel.call(Request::new(Call::Remove), Answer::Status);
+        let serve = async {
+            let (first, second) = (receive(&mut server).await.unwrap().id, receive(&mut server).await.unwrap().id);
+            for (id, code) in [(second, 2), (first, 0)] {
+                server.write_all(&[0, 0, 0, 9, 101, 0, 0, 0, id as u8, 0, 0, 0, code]).await.unwrap();
+            }
+        };
+        assert!(matches!(futures::join!(call(), call(), serve), (Ok(_), Err(Error::NotFound), ())));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_ends_a_channel_only_while_a_request_is_open() {
+        let (channel, _server) = started().await;
+        tokio::time::sleep(SILENCE.mul_f64(3.5)).await;
+        let start = tokio::time::Instant::now();
+        let answer = channel.call(Request::new(Call::Remove), Answer::Status).await;
+        assert!(matches!(answer, Err(Error::Lost(why)) if why.contains("timed out")));
+        assert!(channel.is_closed() && start.elapsed() == SILENCE);
+    }
+}

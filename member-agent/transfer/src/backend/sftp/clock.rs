@@ -1,0 +1,43 @@
+//! Makes times in whole seconds safe to compare.
+//!
+//! A file that is written twice within a second may keep its size and time, so contents that were read in between would
+//! pass for current for ever. But one second after a time was seen, the server's clock has left it behind, however that
+//! clock is set. What is read from then on is final, and any later write changes the tag.
+
+use std::time::Duration;
+
+use fluvial_base::manifest::Entry;
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+/// A second, and a tick of the clock that stamps files.
+const SETTLING_TIME: Duration = Duration::from_millis(1020);
+/// How far off the server's clock may be. A wrong time zone fits.
+const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
+
+/// When the files that were seen can be read.
+#[derive(Default)]
+pub(super) struct Settling(Option<Instant>);
+
+impl Settling {
+    pub(super) fn saw(&mut self, entry: &Entry) {
+        if was_written_within(entry, MAX_SKEW) {
+            self.0 = Some(Instant::now() + SETTLING_TIME);
+        }
+    }
+
+    pub(super) async fn wait(self) {
+        if let Some(settled) = self.0 {
+            tokio::time::sleep_until(settled).await;
+        }
+    }
+}
+
+/// Whether somebody may be writing a file right now, if the clocks agree.
+pub(super) fn is_fresh(entry: &Entry) -> bool {
+    was_written_within(entry, SETTLING_TIME * 2)
+}
+
+fn was_written_within(entry: &Entry, distance: Duration) -> bool {
+    matches!(entry, Entry::File(file) if Timestamp::now().as_nanosecond().abs_diff(file.mtime_ns.into()) < distance.as_nanos())
+}

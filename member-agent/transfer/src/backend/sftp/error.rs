@@ -1,0 +1,110 @@
+//! Why a call to an SFTP server failed, and what that means to the backend's callers.
+
+use std::io;
+
+use crate::TransferError;
+use crate::backend::advice;
+
+pub(super) type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, Clone)]
+pub(super) enum Error {
+    EndOfFile,
+    NotFound,
+    Denied,
+    Unsupported,
+    NoSpace,
+    /// Any other status. Version 3 has one code for most errors.
+    Failed(String),
+    /// The connection broke or could not be made; another may work.
+    Lost(String),
+    /// The server is not trusted, or does not speak the protocol.
+    Unusable(String),
+    LoginRefused(String),
+    /// The file is not the version that was asked for.
+    Changed,
+    NotADirectory,
+    DirectoryNotEmpty,
+    /// The temporary file of an upload is gone.
+    NoSuchUpload,
+    /// Why a dataset cannot hold the entry.
+    BadEntry(String),
+}
+
+impl Error {
+    pub(super) fn of_status(code: u32, message: &[u8]) -> Self {
+        let text = || format!("SFTP status {code}, \"{}\"", message[..message.len().min(200)].escape_ascii());
+        // The codes above 8 are from later drafts, and some servers send them regardless.
+        match code {
+            1 => Self::EndOfFile,
+            2 | 10 => Self::NotFound,
+            3 | 12 => Self::Denied,
+            6 | 7 => Self::Lost(text()),
+            8 => Self::Unsupported,
+            14 | 15 => Self::NoSpace,
+            _ => Self::Failed(text()),
+        }
+    }
+
+    pub(super) fn at(self, op: &'static str, name: &str, below: &str) -> TransferError {
+        let (backend, path) = (name.to_owned(), below.to_owned());
+        let io = |kind, why: &str| TransferError::io(op, name, below, io::Error::new(kind, why));
+        match self {
+            Self::NotFound => TransferError::NotFound { op, backend, path },
+            Self::Denied => TransferError::Denied { op, backend, path },
+            Self::NoSpace => TransferError::NoSpace { op, backend, path },
+            Self::EndOfFile => io(io::ErrorKind::UnexpectedEof, "the server reported the end of the file"),
+            Self::Unsupported => io(io::ErrorKind::Unsupported, "the server does not support this request"),
+            Self::Failed(why) => io(io::ErrorKind::InvalidData, &why),
+            Self::Lost(why) => TransferError::Unreachable { op, backend, why },
+            Self::Unusable(why) => TransferError::BadLocation { uri: backend, why },
+            Self::LoginRefused(code) => TransferError::CredentialsRefused { op, backend, code },
+            Self::Changed => TransferError::Changed { backend, path },
+            Self::NotADirectory => TransferError::Refused {
+                op,
+                backend,
+                path,
+                code: "NotADirectory".into(),
+                advice: advice::FILE_IN_THE_WAY,
+            },
+            Self::DirectoryNotEmpty => {
+                let code = "DirectoryNotEmpty".into();
+                TransferError::Refused { op, backend, path, code, advice: advice::DIRECTORY_IN_THE_WAY }
+            }
+            Self::NoSuchUpload => TransferError::Server { op, backend, path, status: 404, code: "NoSuchUpload".into() },
+            Self::BadEntry(why) => TransferError::BadEntry { backend, name: path.escape_debug().to_string(), why },
+        }
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        let is_closed = error.kind() == io::ErrorKind::UnexpectedEof;
+        Self::Lost(if is_closed { "the connection was closed".to_owned() } else { error.to_string() })
+    }
+}
+
+impl From<russh::Error> for Error {
+    fn from(error: russh::Error) -> Self {
+        match error {
+            russh::Error::NoCommonAlgo { .. } | russh::Error::WrongServerSig => Self::Unusable(error.to_string()),
+            error => Self::Lost(error.to_string()),
+        }
+    }
+}
+
+/// Turns "not found" into `None`.
+pub(super) fn if_present<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::NotFound) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Turns every answer of the server but success into `None`.
+pub(super) fn if_possible<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error @ (Error::Lost(_) | Error::Unusable(_))) => Err(error),
+        result => Ok(result.ok()),
+    }
+}

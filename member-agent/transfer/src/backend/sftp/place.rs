@@ -1,0 +1,273 @@
+//! The calls on one path over one connection. Each may be repeated after it was cut off at any point.
+//!
+//! Invariant: a file or link is written under a temporary name beside its own, and then renamed.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::backends::SFTP;
+use fluvial_base::manifest::{Entry, File, RelativePath};
+
+use super::error::{Error, Result, if_possible, if_present};
+use super::session::{Open, Session};
+use super::wire::Stat;
+use crate::backend::types::{Found, Tag, check_link, written_mode};
+
+const SECOND: i64 = 1_000_000_000;
+/// By how many seconds a file's time is advanced at most, to tell it from its predecessors.
+const MAX_ADVANCE: u32 = 2;
+/// The bytes of two files that are compared at a time.
+const COMPARED: u64 = 1 << 20;
+
+/// A path of a tree on a server.
+pub(super) struct Place {
+    pub(super) session: Arc<Session>,
+    pub(super) path: RelativePath,
+    /// The path at the server.
+    pub(super) full: String,
+}
+
+pub(super) fn join(directory: &str, below: &str) -> String {
+    if below.is_empty() { directory.to_owned() } else { format!("{}/{below}", directory.trim_end_matches('/')) }
+}
+
+/// `None` for `/` and for the home directory, `.`.
+pub(super) fn parent(path: &str) -> Option<&str> {
+    path.rsplit_once('/').filter(|_| path != "/").map(|(parent, _)| if parent.is_empty() { "/" } else { parent })
+}
+
+/// The version of a file: all that the protocol shows of it.
+pub(super) fn tag_of(stat: Stat) -> Tag {
+    Tag(format!("{}-{}-{:o}", stat.size.unwrap_or(0), stat.mtime.unwrap_or(0), stat.mode))
+}
+
+fn seconds_of(file: &File) -> u32 {
+    (SFTP.capabilities.stored_time(file.mtime_ns) / SECOND) as u32
+}
+
+/// The owner can always read a file, or it could not be verified.
+fn mode_of(file: &File) -> u32 {
+    written_mode(file.mode) | 0o400
+}
+
+/// Describes anything but a link.
+pub(super) fn describe(path: RelativePath, stat: Stat) -> Result<Found> {
+    let mode = stat.permissions();
+    if stat.is_directory() {
+        return Ok(Found { path, entry: Entry::Directory { mode }, tag: Tag("directory".to_owned()) });
+    }
+    if !stat.is_file() {
+        return Err(Error::BadEntry("it is not a file, a directory or a link".to_owned()));
+    }
+    let unknown = || Error::BadEntry("the server does not report its size and time".to_owned());
+    let (size, mtime) = stat.size.zip(stat.mtime).ok_or_else(unknown)?;
+    let file = File { size, mtime_ns: i64::from(mtime) * SECOND, mode, digest: None };
+    Ok(Found { path, entry: Entry::File(file), tag: tag_of(stat) })
+}
+
+impl Place {
+    pub(super) fn directory(&self) -> &str {
+        parent(&self.full).unwrap_or(&self.full)
+    }
+
+    pub(super) fn sibling(&self, name: &str) -> String {
+        join(self.directory(), name)
+    }
+
+    /// Only the root may be reached through a link.
+    pub(super) async fn stat(&self) -> Result<Stat> {
+        if self.path.is_root() { self.session.stat(&self.full).await } else { self.session.lstat(&self.full).await }
+    }
+
+    pub(super) async fn describe(&self) -> Result<Found> {
+        let (stat, path) = (self.stat().await?, self.path.clone());
+        if !stat.is_link() {
+            return describe(path, stat);
+        }
+        let target = String::from_utf8(self.session.read_link(&self.full).await?);
+        let target = target.map_err(|_| Error::BadEntry("the target of the link is not UTF-8".to_owned()))?;
+        check_link(&path, &target).map_err(Error::BadEntry)?;
+        let tag = Tag(format!("link-{}", blake3::hash(target.as_bytes())));
+        Ok(Found { path, entry: Entry::Symlink { target }, tag })
+    }
+
+    /// Fails unless the file is the version `tag`.
+    async fn require(&self, tag: &Tag) -> Result<Stat> {
+        Some(self.stat().await?).filter(|stat| stat.is_file() && tag_of(*stat) == *tag).ok_or(Error::Changed)
+    }
+
+    pub(super) async fn read(&self, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes> {
+        // Opening would follow a link, and would block the server at a FIFO.
+        let stat = match tag {
+            Some(tag) => self.require(tag).await?,
+            None => Some(self.stat().await?).filter(|stat| stat.is_file()).ok_or(Error::NotFound)?,
+        };
+        let length = length.min(stat.size.unwrap_or(0).saturating_sub(offset));
+        let data = self.session.open(&self.full, Open::Read).await?.read(offset, length).await?;
+        if let Some(tag) = tag {
+            self.require(tag).await?;
+        }
+        Ok(data)
+    }
+
+    /// Makes a directory that is `depth` levels below the root, and its parents.
+    async fn make_directories(&self, directory: &str, depth: usize) -> Result<()> {
+        let mut made = self.session.make_directory(directory).await;
+        if let (Err(Error::NotFound), Some(parent)) = (&made, parent(directory)) {
+            Box::pin(self.make_directories(parent, depth.saturating_sub(1))).await?;
+            made = self.session.make_directory(directory).await;
+        }
+        let Err(failure) = made else { return Ok(()) };
+        let there = if depth == 0 { self.session.stat(directory).await } else { self.session.lstat(directory).await };
+        if if_present(there)?.ok_or(failure)?.is_directory() { Ok(()) } else { Err(Error::NotADirectory) }
+    }
+
+    pub(super) async fn make_directory(&self) -> Result<()> {
+        self.make_directories(&self.full, self.path.depth()).await
+    }
+
+    /// Makes a request, and again after making the directory if that is missing.
+    async fn in_directory<T, F: Future<Output = Result<T>>>(&self, request: impl Fn() -> F) -> Result<T> {
+        if let Some(done) = if_present(request().await)? {
+            return Ok(done);
+        }
+        self.make_directories(self.directory(), self.path.depth().saturating_sub(1)).await?;
+        request().await
+    }
+
+    /// Removes the temporary file of a step that has failed. If that fails too, the next pass finds a leftover.
+    async fn tidy<T>(&self, temporary: &str, result: Result<T>) -> Result<T> {
+        if result.is_err() {
+            let _ = self.session.remove_file(self.sibling(temporary).as_bytes()).await;
+        }
+        result
+    }
+
+    pub(super) async fn create(&self, temporary: &str, data: &[u8]) -> Result<()> {
+        let at = self.sibling(temporary);
+        let out = self.in_directory(|| self.session.open(&at, Open::Create)).await?;
+        self.tidy(temporary, out.write_and_close(0, data).await).await
+    }
+
+    pub(super) async fn put(&self, temporary: &str, file: &File, data: &[u8]) -> Result<Tag> {
+        self.create(temporary, data).await?;
+        self.tidy(temporary, self.publish(&self.sibling(temporary), file).await).await
+    }
+
+    pub(super) async fn put_part(&self, upload: &str, offset: u64, data: &[u8]) -> Result<()> {
+        let out = if_present(self.session.open(&self.sibling(upload), Open::Write).await)?;
+        out.ok_or(Error::NoSuchUpload)?.write_and_close(offset, data).await
+    }
+
+    pub(super) async fn complete(&self, upload: &str, file: &File) -> Result<Tag> {
+        if let Some(tag) = if_present(self.publish(&self.sibling(upload), file).await)? {
+            return Ok(tag);
+        }
+        // The answer to the rename may have been lost. The caller reads the file back.
+        if_present(self.stat().await)?.filter(|there| resembles(*there, file)).map(tag_of).ok_or(Error::NoSuchUpload)
+    }
+
+    /// Gives the file at `from` its mode and time, and this path. Other contents of the same size and second get the next
+    /// second, or no reader could tell them from those that they replace.
+    async fn publish(&self, from: &str, file: &File) -> Result<Tag> {
+        let (old, set) =
+            futures::join!(self.stat(), self.session.set_stat(from, mode_of(file), Some(seconds_of(file))));
+        set?;
+        if let Some(old) = if_present(old)?.filter(|old| resembles(*old, file)) {
+            let differs = if_possible(self.equals(from, file.size).await)? != Some(true);
+            let mtime = old.mtime.map(|mtime| mtime.saturating_add(differs.into()));
+            self.session.set_stat(from, mode_of(file), mtime).await?;
+        }
+        self.session.rename(from, &self.full).await?;
+        self.stat().await.map(tag_of)
+    }
+
+    async fn equals(&self, other: &str, size: u64) -> Result<bool> {
+        let ours = self.session.open(&self.full, Open::Read).await?;
+        let theirs = self.session.open(other, Open::Read).await?;
+        for offset in (0..size).step_by(COMPARED as usize) {
+            let length = COMPARED.min(size - offset);
+            let (ours, theirs) = futures::try_join!(ours.read(offset, length), theirs.read(offset, length))?;
+            if ours != theirs {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Moves the version `tag` of the file at `from` here.
+    pub(super) async fn move_from(&self, from: &str, tag: &Tag, file: &File) -> Result<Tag> {
+        if tag_of(self.session.lstat(from).await?) != *tag {
+            return Err(Error::Changed);
+        }
+        self.in_directory(|| self.publish(from, file)).await
+    }
+
+    /// Makes this another name of the version `tag` of the file at `from`.
+    pub(super) async fn link_from(&self, from: &str, tag: &Tag, temporary: &str) -> Result<()> {
+        let at = self.sibling(temporary);
+        let link = async {
+            self.in_directory(|| self.session.hard_link(from, &at)).await?;
+            if tag_of(self.session.lstat(&at).await?) != *tag {
+                return Err(Error::Changed);
+            }
+            self.session.rename(&at, &self.full).await
+        };
+        let linked = link.await;
+        // Renaming one name of a file to another leaves both.
+        self.session.remove_file(at.as_bytes()).await.and(linked)
+    }
+
+    pub(super) async fn adopt(&self, tag: &Tag, file: &File) -> Result<Tag> {
+        let there = self.require(tag).await?;
+        if (there.permissions(), there.mtime) == (mode_of(file), Some(seconds_of(file))) {
+            return Ok(tag.clone());
+        }
+        self.session.set_stat(&self.full, mode_of(file), Some(seconds_of(file))).await?;
+        self.stat().await.map(tag_of)
+    }
+
+    pub(super) async fn make_symlink(&self, temporary: &str, target: &str) -> Result<Tag> {
+        let at = self.sibling(temporary);
+        self.session.remove_file(at.as_bytes()).await?;
+        self.in_directory(|| self.session.symlink(&at, target)).await?;
+        self.tidy(temporary, self.session.rename(&at, &self.full).await).await?;
+        match self.describe().await? {
+            Found { entry: Entry::Symlink { target: stored }, tag, .. } if stored == target => Ok(tag),
+            _ => Err(Error::BadEntry("the server does not store the link as it is".to_owned())),
+        }
+    }
+
+    /// Removes a file, a link or an empty directory. One with contents stays.
+    pub(super) async fn remove(&self) -> Result<()> {
+        match if_present(self.stat().await)? {
+            None => Ok(()),
+            Some(there) if !there.is_directory() => self.session.remove_file(self.full.as_bytes()).await,
+            Some(_) => match self.session.remove_directory(&self.full).await {
+                Err(Error::DirectoryNotEmpty) => Ok(()),
+                removed => removed,
+            },
+        }
+    }
+
+    /// Writes and removes a file here, or in the nearest directory above that exists.
+    pub(super) async fn probe_write(&self, temporary: &str) -> Result<()> {
+        let mut directory = self.full.as_str();
+        loop {
+            match if_present(self.session.stat(directory).await)? {
+                Some(there) if there.is_directory() => break,
+                Some(_) => return Err(Error::NotADirectory),
+                None => directory = parent(directory).ok_or(Error::NotFound)?,
+            }
+        }
+        let at = join(directory, temporary);
+        let written = self.session.open(&at, Open::Create).await?.write_and_close(0, b"1").await;
+        self.session.remove_file(at.as_bytes()).await.and(written)
+    }
+}
+
+/// Whether an entry looks like `file` once that is written.
+fn resembles(there: Stat, file: &File) -> bool {
+    let advance = there.mtime.and_then(|mtime| mtime.checked_sub(seconds_of(file)));
+    there.is_file() && there.size == Some(file.size) && advance.is_some_and(|advance| advance < MAX_ADVANCE)
+}

@@ -1,0 +1,100 @@
+//! The connections of one login, which all of its open backends share.
+//!
+//! One is made when it is needed, and more while those are busy: OpenSSH serves each by one thread, and takes only 2 MiB per
+//! round trip on it. They are made one at a time, since servers limit unfinished logins and count failed ones.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use fluvial_base::backends::SFTP;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::error::{Error, Result};
+use super::login::Login;
+use super::session::Session;
+use crate::location::Location;
+
+const MAX_CONNECTIONS: usize = 4;
+/// The calls on a connection that make it busy.
+const BUSY: usize = 4;
+/// Calls at once. Each has a file open at the server.
+const MAX_CALLS: usize = 256;
+/// How long no further connection is tried after a failure. The server may limit them.
+const GROWTH_PAUSE: Duration = Duration::from_secs(60);
+
+/// By a hash of the server, the user and all options.
+static POOLS: LazyLock<Mutex<HashMap<blake3::Hash, Weak<Pool>>>> = LazyLock::new(Mutex::default);
+
+pub(super) struct Pool {
+    login: Login,
+    sessions: Mutex<Vec<Arc<Session>>>,
+    /// Locked while a connection is made.
+    last_failure: tokio::sync::Mutex<Option<(Instant, Error)>>,
+    calls: Arc<Semaphore>,
+}
+
+impl Pool {
+    pub(super) fn of(location: &Location, authority: &str) -> std::result::Result<Arc<Self>, String> {
+        let options: Vec<_> = SFTP.options().map(|option| location.option(option.name)).collect();
+        let key = blake3::hash(format!("{authority:?} {options:?}").as_bytes());
+        let mut pools = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
+        pools.retain(|_, pool| pool.strong_count() > 0);
+        if let Some(pool) = pools.get(&key).and_then(Weak::upgrade) {
+            return Ok(pool);
+        }
+        let pool = Arc::new(Self {
+            login: Login::new(location, authority)?,
+            sessions: Mutex::default(),
+            last_failure: tokio::sync::Mutex::default(),
+            calls: Arc::new(Semaphore::new(MAX_CALLS)),
+        });
+        pools.insert(key, Arc::downgrade(&pool));
+        Ok(pool)
+    }
+
+    /// A connection, and the right to make one call on it.
+    pub(super) async fn lease(&self) -> Result<(Arc<Session>, OwnedSemaphorePermit)> {
+        let asked = Instant::now();
+        let permit = self.calls.clone().acquire_owned().await.map_err(|error| Error::Lost(error.to_string()))?;
+        if let Some(session) = self.least_busy() {
+            // Each call holds one reference, as do the pool and this function.
+            let is_busy = Arc::strong_count(&session) >= BUSY + 2;
+            let another = if is_busy { self.grow().await } else { None };
+            return Ok((another.unwrap_or(session), permit));
+        }
+        let mut last_failure = self.last_failure.lock().await;
+        match (self.least_busy(), &*last_failure) {
+            (Some(session), _) => Ok((session, permit)),
+            // All who waited for an attempt share its outcome.
+            (None, Some((at, error))) if *at > asked => Err(error.clone()),
+            (None, _) => Ok((self.connect(&mut last_failure).await?, permit)),
+        }
+    }
+
+    fn sessions(&self) -> MutexGuard<'_, Vec<Arc<Session>>> {
+        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.retain(|session| !session.is_closed());
+        sessions
+    }
+
+    fn least_busy(&self) -> Option<Arc<Session>> {
+        self.sessions().iter().min_by_key(|session| Arc::strong_count(session)).cloned()
+    }
+
+    async fn grow(&self) -> Option<Arc<Session>> {
+        let mut last_failure = self.last_failure.try_lock().ok()?;
+        let is_full = self.sessions().len() >= MAX_CONNECTIONS;
+        if is_full || last_failure.as_ref().is_some_and(|(at, _)| at.elapsed() < GROWTH_PAUSE) {
+            return None;
+        }
+        self.connect(&mut last_failure).await.ok()
+    }
+
+    async fn connect(&self, last_failure: &mut Option<(Instant, Error)>) -> Result<Arc<Session>> {
+        let connected = self.login.connect().await.map(Arc::new);
+        *last_failure = connected.as_ref().err().map(|error| (Instant::now(), error.clone()));
+        connected.inspect(|session| self.sessions().push(session.clone()))
+    }
+}

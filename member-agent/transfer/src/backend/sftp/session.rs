@@ -1,0 +1,280 @@
+//! The requests of SFTP, with the extensions of OpenSSH (its file `PROTOCOL`, section 4) where the server has them.
+
+use std::collections::HashSet;
+
+use bytes::{Bytes, BytesMut};
+use futures::future::join_all;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::channel::Channel;
+use super::error::{Error, Result, if_possible, if_present};
+use super::wire::{Answer, Call, Request, Response, Stat};
+
+/// The bytes in one request that every server takes.
+const MIN_CHUNK: u64 = 32 << 10;
+const MAX_CHUNK: u64 = 128 << 10;
+/// The bytes of one read or write that are requested before the first answer.
+const IN_FLIGHT: u64 = 4 << 20;
+/// Pages of one directory that are requested together. OpenSSH has 100 names on each.
+const MAX_PAGES_IN_FLIGHT: usize = 32;
+/// A directory is held in memory, so that its listing can start over on a new connection.
+const MAX_NAMES: usize = 10_000_000;
+
+/// The flags with which a file is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Open {
+    Read = 0x01,
+    Write = 0x02,
+    /// For writing, as an empty file that only its owner can read.
+    Create = 0x1a,
+}
+
+/// One connection.
+pub(super) struct Session {
+    channel: Channel,
+    extensions: HashSet<Bytes>,
+    chunk: u64,
+}
+
+/// An open file or directory. Dropping it closes it without waiting.
+pub(super) struct Handle<'a> {
+    session: &'a Session,
+    id: Bytes,
+    is_open: bool,
+}
+
+impl Session {
+    pub(super) async fn new(channel: Channel, mut greeting: Response) -> Result<Self> {
+        let mut session = Self { channel, extensions: HashSet::new(), chunk: MIN_CHUNK };
+        while !greeting.is_empty() {
+            let (name, _version) = (greeting.string()?, greeting.string()?);
+            session.extensions.insert(name);
+        }
+        if let Some(request) = session.extended("limits@openssh.com")
+            && let Some(mut limits) = if_possible(session.channel.call(request, Answer::Extended).await)?
+        {
+            let (_packet, read, write) = (limits.u64()?, limits.u64()?, limits.u64()?);
+            session.chunk = read.min(write).clamp(MIN_CHUNK, MAX_CHUNK);
+        }
+        Ok(session)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.channel.is_closed()
+    }
+
+    fn extended(&self, name: &str) -> Option<Request> {
+        self.extensions.contains(name.as_bytes()).then(|| Request::new(Call::Extended).string(name))
+    }
+
+    async fn command(&self, request: Request) -> Result<()> {
+        self.channel.call(request, Answer::Status).await.map(drop)
+    }
+
+    async fn handle(&self, request: Request) -> Result<Handle<'_>> {
+        Ok(Handle { session: self, id: self.channel.call(request, Answer::Handle).await?.string()?, is_open: true })
+    }
+
+    /// Describes what a path leads to.
+    pub(super) async fn stat(&self, path: &str) -> Result<Stat> {
+        self.channel.call(Request::new(Call::Stat).string(path), Answer::Stat).await?.stat()
+    }
+
+    /// Describes an entry, even if it is a link.
+    pub(super) async fn lstat(&self, path: &str) -> Result<Stat> {
+        self.channel.call(Request::new(Call::Lstat).string(path), Answer::Stat).await?.stat()
+    }
+
+    /// Does nothing on a server that keeps no modes and times, such as a gateway to an object store.
+    pub(super) async fn set_stat(&self, path: &str, mode: u32, mtime: Option<u32>) -> Result<()> {
+        match self.command(Request::new(Call::SetStat).string(path).attributes(Some(mode), mtime)).await {
+            Err(Error::Unsupported) => Ok(()),
+            result => result,
+        }
+    }
+
+    pub(super) async fn open(&self, path: &str, how: Open) -> Result<Handle<'_>> {
+        let mode = (how == Open::Create).then_some(0o600);
+        self.handle(Request::new(Call::Open).string(path).u32(how as u32).attributes(mode, None)).await
+    }
+
+    pub(super) async fn make_directory(&self, path: &str) -> Result<()> {
+        self.command(Request::new(Call::MakeDirectory).string(path).attributes(Some(0o755), None)).await
+    }
+
+    /// Removes a file or link, if there is one.
+    pub(super) async fn remove_file(&self, path: &[u8]) -> Result<()> {
+        if_present(self.command(Request::new(Call::Remove).string(path)).await).map(drop)
+    }
+
+    /// Removes an empty directory, if there is one.
+    pub(super) async fn remove_directory(&self, path: &str) -> Result<()> {
+        match if_present(self.command(Request::new(Call::RemoveDirectory).string(path)).await) {
+            Err(Error::Failed(_)) if !self.read_directory(path).await?.is_empty() => Err(Error::DirectoryNotEmpty),
+            result => result.map(drop),
+        }
+    }
+
+    /// Renames an entry over a file, a link or an empty directory. Plain SFTP replaces nothing, so there the old entry is
+    /// removed first.
+    pub(super) async fn rename(&self, from: &str, to: &str) -> Result<()> {
+        const ATOMIC: &str = "posix-rename@openssh.com";
+        let request = || self.extended(ATOMIC).unwrap_or_else(|| Request::new(Call::Rename)).string(from).string(to);
+        let failure = match self.command(request()).await {
+            Err(failure @ Error::Failed(_)) => failure,
+            result => return result,
+        };
+        let moved = self.lstat(from).await?;
+        match if_present(self.lstat(to).await)? {
+            Some(old) if old.is_directory() => self.remove_directory(to).await?,
+            Some(_) if self.extended(ATOMIC).is_none() && !moved.is_directory() => {
+                self.remove_file(to.as_bytes()).await?
+            }
+            _ => return Err(failure),
+        }
+        self.command(request()).await
+    }
+
+    pub(super) async fn hard_link(&self, from: &str, to: &str) -> Result<()> {
+        self.command(self.extended("hardlink@openssh.com").ok_or(Error::Unsupported)?.string(from).string(to)).await
+    }
+
+    pub(super) async fn symlink(&self, path: &str, target: &str) -> Result<()> {
+        // OpenSSH reverses the draft's order, and other servers follow it.
+        self.command(Request::new(Call::Symlink).string(target).string(path)).await
+    }
+
+    pub(super) async fn read_link(&self, path: &str) -> Result<Vec<u8>> {
+        let mut names = self.channel.call(Request::new(Call::ReadLink).string(path), Answer::Names).await?.names()?;
+        Ok(names.pop().map(|(target, _)| target).unwrap_or_default())
+    }
+
+    pub(super) async fn open_directory(&self, path: &str) -> Result<Handle<'_>> {
+        self.handle(Request::new(Call::OpenDirectory).string(path)).await
+    }
+
+    /// Whether a path has anything but an empty directory.
+    pub(super) async fn is_occupied(&self, path: &str) -> Result<bool> {
+        let Some(there) = if_present(self.stat(path).await)? else { return Ok(false) };
+        Ok(!there.is_directory() || !self.read_directory(path).await?.is_empty())
+    }
+
+    /// The entries of a directory, each once.
+    pub(super) async fn read_directory(&self, path: &str) -> Result<Vec<(Vec<u8>, Stat)>> {
+        let directory = self.open_directory(path).await?;
+        let (mut names, mut together, mut has_ended) = (Vec::new(), 2, false);
+        while !has_ended {
+            let pages = (0..together).map(|_| self.channel.call(directory.request(Call::ReadDirectory), Answer::Names));
+            let before = names.len();
+            for page in join_all(pages).await {
+                match page {
+                    Ok(mut page) => names.extend(page.names()?),
+                    Err(Error::EndOfFile) => has_ended = true,
+                    Err(Error::Failed(_)) if has_ended => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            if names.len() > MAX_NAMES || (names.len() == before && !has_ended) {
+                return Err(Error::Failed(format!("the directory has no end, or more than {MAX_NAMES} entries")));
+            }
+            together = (together * 2).min(MAX_PAGES_IN_FLIGHT);
+        }
+        // OpenSSH shows a directory that may be read but not searched as one that lacks even `.`.
+        if names.is_empty()
+            && let Err(error @ (Error::Denied | Error::Lost(_))) = self.lstat(&format!("{path}/.")).await
+        {
+            return Err(error);
+        }
+        names.retain(|(name, _)| name != b"." && name != b"..");
+        names.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        names.dedup_by(|a, b| a.0 == b.0);
+        Ok(names)
+    }
+
+    /// Makes the renames in a directory durable, if the server can.
+    pub(super) async fn sync_directory(&self, path: &str) -> Result<()> {
+        let Some(sync) = self.extended(Handle::FSYNC) else { return Ok(()) };
+        let Some(directory) = if_possible(self.open(path, Open::Read).await)? else { return Ok(()) };
+        if_possible(self.command(sync.string(&directory.id)).await).map(drop)
+    }
+}
+
+impl Handle<'_> {
+    const FSYNC: &'static str = "fsync@openssh.com";
+
+    fn request(&self, call: Call) -> Request {
+        Request::new(call).string(&self.id)
+    }
+
+    /// Reads `length` bytes; fewer at the end of the file.
+    pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes> {
+        let (chunk, end) = (self.session.chunk, offset + length);
+        let reads = (offset..end).step_by(chunk as usize).map(|at| self.read_chunk(at, chunk.min(end - at)));
+        let mut chunks = stream::iter(reads).buffered((IN_FLIGHT / chunk) as usize);
+        let mut data = BytesMut::with_capacity(length.min(64 << 20) as usize);
+        while let Some(read) = chunks.try_next().await? {
+            data.extend_from_slice(&read);
+            if (read.len() as u64) < chunk {
+                break;
+            }
+        }
+        Ok(data.freeze())
+    }
+
+    /// A server may answer with less than it was asked for, anywhere in a file.
+    async fn read_chunk(&self, offset: u64, length: u64) -> Result<Bytes> {
+        let mut data = Bytes::new();
+        while let missing @ 1.. = length - data.len() as u64 {
+            let request = self.request(Call::Read).u64(offset + data.len() as u64).u32(missing as u32);
+            let more = match self.session.channel.call(request, Answer::Data).await {
+                Err(Error::EndOfFile) => break,
+                response => response?.string()?,
+            };
+            if !(1..=missing).contains(&(more.len() as u64)) {
+                return Err(Error::Failed(format!(
+                    "the server answered a read of {missing} bytes with {}",
+                    more.len()
+                )));
+            }
+            data = if data.is_empty() { more } else { [data, more].concat().into() };
+        }
+        Ok(data)
+    }
+
+    /// Writes the data, makes it durable if the server can, and closes the file.
+    pub(super) async fn write_and_close(mut self, offset: u64, data: &[u8]) -> Result<()> {
+        let (session, chunk) = (self.session, self.session.chunk as usize);
+        let writes = (0..data.len()).step_by(chunk).map(|at| {
+            let bytes = &data[at..data.len().min(at + chunk)];
+            session.command(self.request(Call::Write).u64(offset + at as u64).string(bytes))
+        });
+        match stream::iter(writes).buffered(IN_FLIGHT as usize / chunk).try_collect::<()>().await {
+            Err(Error::Failed(_)) if self.free_bytes().await.is_ok_and(|free| free < IN_FLIGHT) => {
+                return Err(Error::NoSpace);
+            }
+            written => written?,
+        }
+        if let Some(sync) = session.extended(Self::FSYNC) {
+            session.command(sync.string(&self.id)).await?;
+        }
+        self.is_open = false;
+        session.command(self.request(Call::Close)).await
+    }
+
+    async fn free_bytes(&self) -> Result<u64> {
+        let request = self.session.extended("fstatvfs@openssh.com").ok_or(Error::Unsupported)?.string(&self.id);
+        let mut disk = self.session.channel.call(request, Answer::Extended).await?;
+        let (_block, unit, _total, _free, available) =
+            (disk.u64()?, disk.u64()?, disk.u64()?, disk.u64()?, disk.u64()?);
+        Ok(unit.saturating_mul(available))
+    }
+}
+
+impl Drop for Handle<'_> {
+    fn drop(&mut self) {
+        if self.is_open && tokio::runtime::Handle::try_current().is_ok() {
+            let (channel, close) = (self.session.channel.clone(), self.request(Call::Close));
+            fluvial_seams::spawn(async move { drop(channel.call(close, Answer::Status).await) });
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! A directory of a server, on whose paths calls are run, and repeated on a new connection if theirs is lost.
+
+use std::sync::Arc;
+
+use fluvial_base::manifest::RelativePath;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+
+use super::error::{Error, if_possible, if_present};
+use super::place::{Place, join};
+use super::pool::Pool;
+use crate::TransferError;
+use crate::backend::calls::Calls;
+use crate::backend::http::retried;
+
+/// Directories that are worked on together.
+pub(super) const CONCURRENT_DIRECTORIES: usize = 32;
+/// Entries of one directory that are worked on together.
+pub(super) const CONCURRENT_ENTRIES: usize = 64;
+
+pub(super) struct Tree {
+    /// For messages.
+    pub(super) name: String,
+    /// Absolute, or relative to the home directory and beginning with `.`.
+    pub(super) root: String,
+    pub(super) pool: Arc<Pool>,
+    pub(super) calls: Calls,
+}
+
+impl Tree {
+    pub(super) fn full(&self, path: &RelativePath) -> String {
+        join(&self.root, path.as_str())
+    }
+
+    /// An attempt runs to its end even if the caller is dropped, so it leaves no open handle.
+    pub(super) fn run<'a, T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+        &'a self,
+        op: &'static str,
+        path: &'a RelativePath,
+        call: impl FnOnce(Place) -> F + Clone + Send + Sync + 'static,
+    ) -> BoxFuture<'a, Result<T, TransferError>> {
+        let failed = move |error: Error| error.at(op, &self.name, path.as_str());
+        let attempt = move || {
+            let call = call.clone();
+            async move {
+                let (session, permit) = self.pool.lease().await.map_err(failed)?;
+                let call = call(Place { session, path: path.clone(), full: self.full(path) });
+                let call = call.inspect(move |_| drop(permit));
+                self.calls.finish(call.boxed()).await.ok_or(TransferError::Cancelled { op })?.map_err(failed)
+            }
+        };
+        retried(attempt).boxed()
+    }
+
+    /// Removes the tree level by level: the files on the way down, the directories on the way up. It follows no link.
+    pub(super) async fn remove_all(&self) -> Result<(), TransferError> {
+        let (mut levels, mut level) = (Vec::new(), vec![RelativePath::root()]);
+        while !level.is_empty() {
+            let calls =
+                stream::iter(level.clone()).map(|path| async move { self.run("remove", &path, remove_files).await });
+            let below = calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_concat().await?;
+            levels.push(std::mem::replace(&mut level, below));
+        }
+        while let Some(level) = levels.pop() {
+            let calls = stream::iter(level).map(|path| async move {
+                self.run("remove", &path, |at| async move { at.session.remove_directory(&at.full).await }).await
+            });
+            calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes all that a directory holds except its directories, which it returns.
+async fn remove_files(at: Place) -> Result<Vec<RelativePath>, Error> {
+    let Place { session, path, full } = &at;
+    let Some(there) = if_present(session.lstat(full).await)? else { return Ok(Vec::new()) };
+    if there.is_link() {
+        return session.remove_file(full.as_bytes()).await.map(|()| Vec::new());
+    } else if !there.is_directory() {
+        return Err(Error::NotADirectory);
+    } else if there.mode & 0o700 != 0o700 {
+        if_possible(session.set_stat(full, there.permissions() | 0o700, None).await)?;
+    }
+    let (mut directories, mut files) = (Vec::new(), Vec::new());
+    for (name, stat) in session.read_directory(full).await? {
+        if stat.is_directory() {
+            directories.extend(str::from_utf8(&name).ok().and_then(|name| path.join(name).ok()));
+        } else if !name.contains(&b'/') {
+            files.push(name);
+        }
+    }
+    let remove = |name: Vec<u8>| async move { session.remove_file(&[full.as_bytes(), b"/", &name].concat()).await };
+    stream::iter(files).map(remove).buffer_unordered(CONCURRENT_ENTRIES).try_collect::<()>().await?;
+    Ok(directories)
+}

@@ -1,0 +1,154 @@
+//! Lists a tree, many directories at once. An entry that vanishes meanwhile is left out.
+
+use std::fmt::Display;
+
+use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::manifest::RelativePath;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, stream};
+use tokio::sync::mpsc;
+
+use super::clock::Settling;
+use super::place::{describe, tag_of};
+use super::tree::{CONCURRENT_DIRECTORIES, CONCURRENT_ENTRIES, Tree};
+use crate::TransferError;
+use crate::backend::local::is_temporary;
+use crate::backend::selector::Selector;
+use crate::backend::skipped::SkipLog;
+use crate::backend::types::{Found, Tag};
+
+/// What listings show.
+#[derive(Default)]
+pub(super) struct View {
+    pub(super) selector: Selector,
+    /// What a dataset cannot hold is left out, instead of failing the listing.
+    pub(super) skips_unsupported: bool,
+    /// A directory that cannot be read is recorded, instead of failing the listing.
+    pub(super) reports_unreadable: bool,
+    /// Others write to the files, so a listing ends only when their tags can be relied on.
+    pub(super) settles: bool,
+    pub(super) skipped: SkipLog,
+}
+
+#[derive(Default)]
+struct Contents {
+    entries: Vec<Found>,
+    temporaries: Vec<(RelativePath, Tag)>,
+}
+
+impl View {
+    /// Sends every entry except temporary files, which it returns. `single` is the only entry, if the root is a file.
+    pub(super) async fn walk(
+        &self,
+        tree: &Tree,
+        single: Option<Found>,
+        found: &mpsc::Sender<Found>,
+    ) -> Result<Vec<(RelativePath, Tag)>, TransferError> {
+        let (root, mut pass, mut settling) = (RelativePath::root(), self.selector.pass(), Settling::default());
+        let (mut open, mut reading, mut temporaries) = (Vec::new(), FuturesUnordered::new(), Vec::new());
+        let mut contents = match single {
+            Some(file) if self.selector.skips(file.path.as_str(), false) => Contents::default(),
+            Some(file) => Contents { entries: vec![file], ..Contents::default() },
+            None => self.read(tree, &root).await?,
+        };
+        while !found.is_closed() {
+            temporaries.extend(contents.temporaries);
+            for entry in contents.entries {
+                if entry.entry.is_directory() {
+                    open.push(entry);
+                } else {
+                    settling.saw(&entry.entry);
+                    send(found, pass.offer(entry)?).await;
+                }
+            }
+            while reading.len() < CONCURRENT_DIRECTORIES
+                && let Some(directory) = open.pop()
+            {
+                reading.push(async move { (self.read(tree, &directory.path).await, directory) });
+            }
+            let Some((read, directory)) = reading.next().await else { break };
+            contents = Contents::default();
+            match read {
+                Ok(read) => {
+                    contents = read;
+                    send(found, pass.offer(directory)?).await;
+                }
+                Err(TransferError::NotFound { .. }) => {}
+                Err(TransferError::Denied { .. }) if self.skips_unsupported || self.reports_unreadable => {
+                    if self.record_unreadable(&directory.path) {
+                        send(found, pass.keep(directory)?).await;
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        drop(reading);
+        // A tree that was moved away as a whole is missing, not smaller.
+        tree.run("list", &root, |at| async move { at.stat().await }).await?;
+        if self.settles {
+            settling.wait().await;
+        }
+        Ok(temporaries)
+    }
+
+    async fn read(&self, tree: &Tree, directory: &RelativePath) -> Result<Contents, TransferError> {
+        let names = tree.run("list", directory, |at| async move { at.session.read_directory(&at.full).await }).await?;
+        let below =
+            |name: &dyn Display| if directory.is_root() { name.to_string() } else { format!("{directory}/{name}") };
+        let (mut contents, mut others) = (Contents::default(), Vec::new());
+        for (name, stat) in names {
+            let text = below(&String::from_utf8_lossy(&name));
+            if self.selector.skips(&text, stat.is_directory()) {
+                continue;
+            }
+            match str::from_utf8(&name).map(|name| directory.join(name)) {
+                Err(_) => self.unsupported(tree, &below(&name.escape_ascii()), "its name is not UTF-8")?,
+                Ok(Err(error)) => self.unsupported(tree, &text, error)?,
+                Ok(Ok(path)) if !stat.is_directory() && path.name().is_some_and(is_temporary) => {
+                    contents.temporaries.push((path, tag_of(stat)));
+                }
+                Ok(Ok(path)) => match describe(path.clone(), stat) {
+                    Ok(found) => contents.entries.push(found),
+                    Err(_) => others.push(path),
+                },
+            }
+        }
+        // Links, and entries that the server lists without their attributes.
+        let look_up =
+            |path| async move { (tree.run("list", &path, |at| async move { at.describe().await }).await, path) };
+        let mut others = stream::iter(others).map(look_up).buffer_unordered(CONCURRENT_ENTRIES);
+        while let Some((described, path)) = others.next().await {
+            match described {
+                Ok(found) => contents.entries.push(found),
+                Err(TransferError::NotFound { .. }) => {}
+                Err(TransferError::BadEntry { why, .. }) => self.unsupported(tree, path.as_str(), why)?,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Returns whether the directory is listed all the same, so that nobody takes it for deleted.
+    fn record_unreadable(&self, directory: &RelativePath) -> bool {
+        let is_listed = !self.skips_unsupported && directory.name() != Some("lost+found");
+        let reason = if is_listed { Reason::Unreadable } else { Reason::Unsupported };
+        self.skipped.extend([ReportedFile::new(directory, reason, "the user may not list it")]);
+        is_listed
+    }
+
+    fn unsupported(&self, tree: &Tree, path: &str, why: impl Display) -> Result<(), TransferError> {
+        if self.skips_unsupported {
+            self.skipped.record(path, why);
+            return Ok(());
+        }
+        let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
+        Err(TransferError::BadEntry { backend: tree.name.clone(), name: path.escape_debug().to_string(), why })
+    }
+}
+
+async fn send(found: &mpsc::Sender<Found>, entries: Vec<Found>) {
+    for entry in entries {
+        // The walk ends once the receiver is gone.
+        let _ = found.send(entry).await;
+    }
+}
