@@ -1,4 +1,7 @@
-//! The contract suite for all storage backends.
+//! The contract suite for all storage backends. This file has its part on writing.
+
+pub mod reads;
+mod runs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +13,6 @@ use fluvial_transfer::backend::{Attributes, Detail, Found, StorageBackend, Targe
 use fluvial_transfer::{Access, Location, TransferError};
 use tokio::sync::mpsc;
 
-use crate::support::azurite::Azurite;
-use crate::support::gcs::Gcs;
-use crate::support::oss::Oss;
 use crate::support::*;
 
 pub fn path(text: &str) -> RelativePath {
@@ -88,7 +88,8 @@ async fn holds_behind(
 
     // The listing has exactly that.
     let all = listed(&*backend, Detail::Full).await;
-    let expected = |name: &str, size: u64| (path(name), Entry::File(file(size)));
+    let mtime_ns = backend.capabilities().stored_time(file(0).mtime_ns);
+    let expected = |name: &str, size: u64| (path(name), Entry::File(File { mtime_ns, ..file(size) }));
     let entries: BTreeMap<_, _> = [
         expected("a", 1),
         expected(odd, odd.len() as u64),
@@ -164,12 +165,6 @@ async fn holds_behind(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn local_backend_meets_the_contract() {
-    let bench = Bench::new();
-    holds(local(&bench.path("place")), ODD).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn in_place_directory_meets_the_contract() {
     let bench = Bench::new();
     let location = local(&bench.path("place"));
@@ -181,37 +176,4 @@ async fn rate_limited_backend_meets_the_contract() {
     let bench = Bench::new();
     let limit = Arc::new(Limit::new(Arc::new(|| Some(64 << 20))));
     holds_behind(local(&bench.path("place")), ODD, |backend| Arc::new(Limited::new(backend, limit.clone()))).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn s3_backend_meets_the_contract() {
-    let minio = Minio::start();
-    holds(minio.location("some/ place"), ODD).await;
-    // A sibling key that shares the name prefix is outside the tree.
-    minio.location("some/ place").open().unwrap().probe(Access::Write).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn azure_backend_meets_the_contract() {
-    let azurite = Azurite::start();
-    holds(azurite.location("some/ place"), LESS_ODD).await;
-    azurite.location("some/ place").open().unwrap().probe(Access::Write).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn oss_backend_meets_the_contract_with_both_signatures() {
-    for region in [None, Some("cn-hangzhou")] {
-        let oss = Oss::start(region);
-        let backend = oss.location_at(oss.port, "some/ place");
-        holds(backend.clone(), LEAST_ODD).await;
-        backend.open().unwrap().probe(Access::Write).await.unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn gcs_backend_meets_the_contract() {
-    let gcs = Gcs::start();
-    let backend = gcs.location_at(gcs.port, "some/ place");
-    holds(backend.clone(), LEAST_ODD).await;
-    backend.open().unwrap().probe(Access::Write).await.unwrap();
 }

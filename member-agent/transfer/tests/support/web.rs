@@ -1,11 +1,15 @@
 //! A small HTTP/1.1 file server with index pages and configurable capabilities.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
+
+use fluvial_transfer::Location;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// The server's capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,16 +22,35 @@ pub struct ServerCapabilities {
 
 /// Serves a folder for as long as the process lives; returns its URL.
 pub fn serve(folder: &Path, capabilities: ServerCapabilities) -> String {
+    format!("http://{}/", listen(folder, capabilities, |stream| stream))
+}
+
+/// Like [`serve`], with TLS; returns a location that trusts the server.
+pub fn serve_tls(folder: &Path, capabilities: ServerCapabilities) -> Location {
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let config = ServerConfig::builder().with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], own.signing_key.into()).unwrap());
+    let secure = move |stream| StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), stream);
+    let mut location = Location::new(format!("https://{}/", listen(folder, capabilities, secure)));
+    location.options.insert("ca_cert".into(), own.cert.pem());
+    location
+}
+
+fn listen<S: Read + Write + Send + 'static>(
+    folder: &Path,
+    capabilities: ServerCapabilities,
+    wrap: impl Fn(TcpStream) -> S + Send + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let address = listener.local_addr().unwrap();
     let folder = folder.to_owned();
     std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
+        for stream in listener.incoming().flatten().map(wrap) {
             let folder = folder.clone();
             std::thread::spawn(move || answer(stream, &folder, capabilities));
         }
     });
-    url
+    address
 }
 
 fn decoded(text: &str) -> String {
@@ -50,8 +73,8 @@ fn encoded(text: &str) -> String {
         .collect()
 }
 
-fn answer(mut stream: TcpStream, folder: &Path, capabilities: ServerCapabilities) -> Option<()> {
-    let mut lines = BufReader::new(stream.try_clone().ok()?).lines();
+fn answer(mut stream: impl Read + Write, folder: &Path, capabilities: ServerCapabilities) -> Option<()> {
+    let mut lines = BufReader::new(&mut stream).lines();
     let first = lines.next()?.ok()?;
     let headers: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let header = |name: &str| {
@@ -115,5 +138,5 @@ fn answer(mut stream: TcpStream, folder: &Path, capabilities: ServerCapabilities
     if method != "HEAD" {
         stream.write_all(&body).ok()?;
     }
-    Some(())
+    stream.flush().ok()
 }

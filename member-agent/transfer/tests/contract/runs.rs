@@ -1,0 +1,143 @@
+//! One run of the contract for each row of the table of backends.
+
+use fluvial_base::backends::{self, Authority, Backend};
+use fluvial_transfer::{Access, Location, copy, probe};
+
+use super::reads::{arrives, make, reads};
+use super::{LEAST_ODD, LESS_ODD, ODD, holds, holds_behind};
+use crate::support::azurite::{ACCOUNT, Azurite, CONTAINER};
+use crate::support::gcs::Gcs;
+use crate::support::hdfs::Hdfs;
+use crate::support::hf::Hub;
+use crate::support::oss::Oss;
+use crate::support::sshd::Sshd;
+use crate::support::web::{ServerCapabilities, serve, serve_tls};
+use crate::support::*;
+
+/// Makes a test of each `SCHEME: FUNCTION`, which is called with the scheme's row.
+macro_rules! runs {
+    ($($scheme:ident: $run:ident,)*) => {
+        const SCHEMES: &[&str] = &[$(stringify!($scheme)),*];
+        $(
+            #[tokio::test(flavor = "multi_thread")]
+            async fn $scheme() {
+                Box::pin($run(backends::find(stringify!($scheme)).unwrap())).await;
+            }
+        )*
+    };
+}
+
+runs! {
+    file: on_disk,
+    s3: on_minio,
+    cos: on_minio,
+    obs: on_minio,
+    oss: on_oss,
+    gs: on_gcs,
+    azblob: on_azurite,
+    abfss: on_azurite,
+    sftp: on_openssh,
+    hf: on_hub,
+    webhdfs: on_hdfs,
+    http: on_web_server,
+    https: on_web_server,
+}
+
+#[test]
+fn every_backend_has_a_run() {
+    // The agent turns a claim into a directory or a relay before it is opened.
+    for row in backends::ALL.iter().filter(|row| !matches!(row.authority, Authority::Claim)) {
+        assert!(SCHEMES.contains(&row.scheme), "add {} to `runs!`", row.scheme);
+    }
+}
+
+/// The whole contract. `at` gives the location of a directory. A backend that cannot be written must have the files of
+/// [`make`] in `set`; any other must accept the name `odd`.
+async fn meets_contract(row: &Backend, at: impl Fn(&str) -> Location, odd: &str) {
+    let (bench, set) = (Bench::new(), at("set"));
+    assert!(set.uri.starts_with(&format!("{}://", row.scheme)), "{}", set.uri);
+    assert_eq!(set.open().unwrap().capabilities(), row.capabilities);
+    let files = make(&bench.path("set"));
+    if row.is_writable() {
+        holds(at("some/ place"), odd).await;
+        probe(&at("some/ place"), Access::Write).await.unwrap();
+        copy(job("fill", local(&bench.path("set")), set.clone()), bench.context()).await.unwrap();
+    }
+    reads(&set, &at("none"), &files, true).await;
+    arrives(set, &files).await;
+}
+
+async fn on_disk(row: &Backend) {
+    let bench = Bench::new();
+    meets_contract(row, |name| local(&bench.path(name)), ODD).await;
+}
+
+async fn on_minio(row: &Backend) {
+    let minio = Minio::start();
+    let at = |name: &str| Location { uri: format!("{}://{BUCKET}/{name}", row.scheme), ..minio.location(name) };
+    meets_contract(row, at, ODD).await;
+}
+
+async fn on_oss(row: &Backend) {
+    // Each has another version of the signature.
+    for region in [None, Some("cn-hangzhou")] {
+        let oss = Oss::start(region);
+        meets_contract(row, |name| oss.location_at(oss.port, name), LEAST_ODD).await;
+    }
+}
+
+async fn on_gcs(row: &Backend) {
+    let gcs = Gcs::start();
+    meets_contract(row, |name| gcs.location_at(gcs.port, name), LEAST_ODD).await;
+}
+
+async fn on_azurite(row: &Backend) {
+    let azurite = Azurite::start();
+    // The option `endpoint` takes precedence over this host.
+    let host = if row.scheme == "abfss" { format!("@{ACCOUNT}.dfs.core.windows.net") } else { String::new() };
+    let at =
+        |name: &str| Location { uri: format!("{}://{CONTAINER}{host}/{name}", row.scheme), ..azurite.location(name) };
+    meets_contract(row, at, LESS_ODD).await;
+}
+
+async fn on_openssh(row: &Backend) {
+    // The second has none of the extensions.
+    for flags in ["", "-P posix-rename,fsync,hardlink,limits,fstatvfs"] {
+        let server = Sshd::start(&bed("sshd"), flags);
+        meets_contract(row, |name| server.location(name), ODD).await;
+        let mirror = server.location("mirror");
+        holds_behind(mirror.clone(), ODD, |_| mirror.open_in_place().unwrap()).await;
+    }
+}
+
+async fn on_hub(row: &Backend) {
+    let (hub, bench) = (Hub::start("org/model"), Bench::new());
+    let files: Vec<_> =
+        make(&bench.path("set")).into_iter().map(|(path, data)| (format!("set/{path}"), data)).collect();
+    hub.commit("main", files.iter().map(|(path, data)| (path.as_str(), data.as_slice())));
+    hub.state().is_private = true;
+    for is_plain_mirror in [false, true] {
+        hub.state().is_plain_mirror = is_plain_mirror;
+        meets_contract(row, |name| hub.location(&format!("org/model/{name}")), "").await;
+    }
+    assert!(!hub.state().has_leaked_token);
+}
+
+async fn on_hdfs(row: &Backend) {
+    let bench = Bench::new();
+    let files = make(&bench.path("set"));
+    let hdfs = Hdfs::start(&bench.path("set"));
+    meets_contract(row, |name| hdfs.location(&format!("data/{name}")), "").await;
+    // HDFS takes long to start, so its own tests share this one.
+    crate::sources::hdfs_fails_over_and_detects_changes(&hdfs, &files).await;
+}
+
+async fn on_web_server(row: &Backend) {
+    let (bench, capabilities) = (Bench::new(), ServerCapabilities { etags: true, ranges: true });
+    make(&bench.path("set"));
+    let top = match row.scheme {
+        "https" => serve_tls(&bench.path(""), capabilities),
+        _ => Location::new(serve(&bench.path(""), capabilities)),
+    };
+    meets_contract(row, |name| Location { uri: format!("{}{name}/", top.uri), ..top.clone() }, "").await;
+}
