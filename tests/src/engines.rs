@@ -66,3 +66,10 @@ pub fn processes(directory: &Path) -> Vec<u32> {
         all.filter(|entry| fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(directory)));
     inside.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
+
+/// The mount of the only engine that runs below a directory.
+pub fn own_mount(directory: &Path) -> Option<PathBuf> {
+    let table = fs::read_to_string("/proc/self/mountinfo").expect("failed to read mountinfo");
+    let mut points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(PathBuf::from);
+    points.find(|point| point.strip_prefix(directory).is_ok_and(|inside| inside.iter().any(|name| name == "engines")))
+}

@@ -1,6 +1,7 @@
 //! External engines on hosts, with their real programs: apply, bind, load, read back, kill, scale, edit, remove.
 
 mod fleet;
+mod passthrough;
 mod proprietary;
 
 use std::fs;
@@ -17,21 +18,11 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-use self::fleet::{BYTES, DEADLINE, Fleet, write_files};
-
-fn writable(mount: &Value) -> Value {
-    json!({ "accessModes": ["ReadWriteMany"], "mounts": [mount] })
-}
+use self::fleet::{BYTES, DEADLINE, Fleet, local_volume, writable, write_files};
 
 /// An AlluxioRuntime whose JVMs start quickly.
 fn alluxio() -> Value {
     json!({ "jvmOptions": ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"], "tieredstore": tier("SSD", "256Mi") })
-}
-
-/// A JuiceFS volume whose data is in a directory.
-fn local_volume(fleet: &Fleet, name: &str, metaurl: &str) -> Value {
-    let bucket = fleet.federation.folder().join(name);
-    writable(&mount("juicefs:///", &json!({ "metaurl": metaurl, "storage": "file", "bucket": bucket }), &[]))
 }
 
 #[test]

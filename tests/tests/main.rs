@@ -42,6 +42,7 @@ mod models;
 mod mount_faults;
 mod mount_model;
 mod mount_points;
+mod mount_small_files;
 mod mount_suites;
 mod mount_writes;
 mod mounts;

@@ -17,6 +17,8 @@ use fluvial_transfer::TransferError;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::watch;
 
+use crate::cached_file::CachedFile;
+
 /// Which version of which dataset to hold, and where its bytes are read.
 #[derive(Debug, Clone)]
 pub struct CacheRequest {
@@ -350,6 +352,18 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// [`EngineError::Superseded`], [`EngineError::NotPrepared`], or if the table cannot be written.
     async fn locations(&self, uid: &str, root: Root) -> Result<File, EngineError>;
+
+    /// Where each of these files is, if it is fully cached. With `opened`, they count as just opened.
+    ///
+    /// # Errors
+    /// [`EngineError::Superseded`], [`EngineError::NotPrepared`], or if the engine cannot read its state.
+    async fn locate(
+        &self,
+        uid: &str,
+        root: Root,
+        paths: Vec<RelativePath>,
+        opened: bool,
+    ) -> Result<Vec<Option<CachedFile>>, EngineError>;
 
     /// Prefetches a file that is likely to be opened soon, if there is space.
     ///

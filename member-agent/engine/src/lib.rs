@@ -4,17 +4,20 @@
 //! |---|---|
 //! | [`engine`] | the [`Engine`] trait, its requests and errors |
 //! | [`nodecache`] | the native engine: content-addressed files in local tiers |
+//! | `cached_file` | where a tier keeps a complete file |
 //! | `contract` | the contract test suite (only with debug assertions) |
 //!
 //! Invariants: an engine makes no placement decisions; a file reported as complete has been verified.
 //!
 //! Deliberately absent: retries and scheduling (see the reconciler), mounts, talking to the hub.
 
+mod cached_file;
 #[cfg(debug_assertions)]
 pub mod contract;
 pub mod engine;
 pub mod nodecache;
 
+pub use cached_file::CachedFile;
 pub use engine::{
     CacheRequest, Contents, Engine, EngineError, Filling, Loaded, OpenFile, PrefetchProgress, PrefetchRequest,
     UncachedFile,

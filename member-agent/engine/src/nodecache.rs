@@ -60,6 +60,7 @@ use self::context::FetchContext;
 use self::share::{PartHashes, Peers, SharedRange};
 use self::state::{MaintenanceTask, Shared};
 use self::store::Store;
+use crate::cached_file::CachedFile;
 use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, PrefetchProgress, PrefetchRequest};
 
 /// The size of one readahead buffer for an uncached file.
@@ -242,6 +243,21 @@ impl Engine for NodeCache {
     async fn locations(&self, uid: &str, root: Root) -> Result<std::fs::File, EngineError> {
         let uid = uid.to_owned();
         self.blocking("list cached files", move |shared| locations::write(&shared.store, &uid, root)).await
+    }
+
+    async fn locate(
+        &self,
+        uid: &str,
+        root: Root,
+        paths: Vec<RelativePath>,
+        opened: bool,
+    ) -> Result<Vec<Option<CachedFile>>, EngineError> {
+        let root = self.shared.fetch.resolve(uid, root);
+        if opened {
+            paths.iter().for_each(|path| pattern_prefetch::opened(&self.shared, uid, root, path.as_str(), false));
+        }
+        let uid = uid.to_owned();
+        self.blocking("locate", move |shared| locations::find(&shared.store, &uid, root, &paths, opened)).await
     }
 
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {

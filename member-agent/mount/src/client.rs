@@ -15,26 +15,22 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_engine::CachedFile;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;
 
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::fs::MAX_READ_BYTES;
+use crate::readahead::Readahead;
 use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};
 
 /// How long a reader waits for an agent that is gone.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long an open waits for locations, which it can do without.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Granularity for tracking cached ranges.
 const PART_BYTES: u64 = 1 << 20;
-/// Initial readahead window for a sequential reader.
-const INITIAL_READAHEAD: u64 = 4 << 20;
-/// Growth factor of the readahead window.
-const READAHEAD_GROWTH: u64 = 4;
-/// Maximum readahead window: all the ranges that one file can have in flight.
-const MAX_READAHEAD: u64 = 64 << 20;
-/// The largest seek that still counts as sequential.
-const MAX_SEQUENTIAL_GAP: u64 = 4 << 20;
 /// Suffixes of model files, which are usually read whole and so are prefetched on open.
 const MODEL_SUFFIXES: [&str; 8] = [".safetensors", ".gguf", ".ggml", ".bin", ".pt", ".pth", ".ckpt", ".onnx"];
 
@@ -43,6 +39,7 @@ enum Answer {
     Opened { handle: u64, opened: OpenedAs, file: Option<OwnedFd> },
     Filled { complete: bool },
     Lost,
+    Located(Vec<Option<CachedFile>>),
     Contents { length: u32, file: Option<OwnedFd> },
     Failed(Failure),
 }
@@ -69,6 +66,8 @@ pub struct Client {
     link: watch::Sender<Option<Link>>,
     /// Set when there will be no other connection.
     abandoned: AtomicBool,
+    /// Whether the connected agent knows [`FromMount::Locate`].
+    locates: AtomicBool,
     pending: Mutex<HashMap<u64, oneshot::Sender<Answer>>>,
     requests: AtomicU64,
     links: AtomicU64,
@@ -84,6 +83,7 @@ impl Client {
             runtime,
             link: watch::Sender::new(None),
             abandoned: AtomicBool::new(false),
+            locates: AtomicBool::new(false),
             pending: Mutex::default(),
             requests: AtomicU64::new(1),
             links: AtomicU64::new(1),
@@ -98,6 +98,11 @@ impl Client {
         self.link.send_replace(Some(link.clone()));
         let client = self.clone();
         self.runtime.spawn(async move { client.repin_complete(&link).await });
+    }
+
+    /// Records what the agent's welcome says, until the connection is dropped.
+    pub fn set_locates(&self, locates: bool) {
+        self.locates.store(locates, Ordering::SeqCst);
     }
 
     fn complete(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Complete>>> {
@@ -132,6 +137,7 @@ impl Client {
 
     /// Drops the connection. Pending requests retry on the next one.
     pub fn disconnected(&self) {
+        self.set_locates(false);
         self.link.send_replace(None);
         self.pending().clear();
     }
@@ -152,6 +158,7 @@ impl Client {
         let (request, answer) = match message {
             FromAgent::Opened { request, handle, opened } => (request, Answer::Opened { handle, opened, file }),
             FromAgent::Filled { request, complete } => (request, Answer::Filled { complete }),
+            FromAgent::Located { request, files } => (request, Answer::Located(files)),
             FromAgent::Lost { request } => (request, Answer::Lost),
             FromAgent::Contents { request, length } => (request, Answer::Contents { length, file }),
             FromAgent::Failed { request, failure } => (request, Answer::Failed(failure)),
@@ -251,42 +258,6 @@ impl AgentFileHandle {
             }
             self.present_parts[word] |= 1 << (part % 64);
         }
-    }
-}
-
-/// Readahead state.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Readahead {
-    /// The next offset of a sequential reader.
-    expected: u64,
-    /// The end of the range requested so far.
-    requested: u64,
-    /// The next window size; 0 during random access.
-    piece: u64,
-}
-
-impl Readahead {
-    /// Records a read in a file of `size` bytes, and returns the range to read ahead, if any.
-    fn step(&mut self, offset: u64, end: u64, size: u64) -> Option<(u64, u64)> {
-        let on = offset <= self.expected.saturating_add(MAX_SEQUENTIAL_GAP)
-            && end >= self.expected.saturating_sub(MAX_SEQUENTIAL_GAP);
-        self.expected = end;
-        if !on {
-            (self.requested, self.piece) = (end, 0);
-            return None;
-        }
-        if self.piece == 0 {
-            self.piece = INITIAL_READAHEAD;
-        }
-        let from = self.requested.max(end);
-        // Start the next window when half a window or less remains.
-        if from >= size || from > end.saturating_add(self.piece / 2) {
-            return None;
-        }
-        let to = from.saturating_add(self.piece).min(size);
-        self.requested = to;
-        self.piece = (self.piece * READAHEAD_GROWTH).min(MAX_READAHEAD);
-        Some((from, to))
     }
 }
 
@@ -402,9 +373,9 @@ impl ReadAt for Arc<Remote> {
         }
         let length = u32::try_from(end - offset).unwrap_or(MAX_READ_BYTES);
         if self.agent_handle().opened == OpenedAs::Filling {
-            let readahead = self.readahead.lock().unwrap_or_else(PoisonError::into_inner).step(offset, end, self.size);
-            if let Some((from, to)) = readahead {
-                self.clone().read_ahead(from, to);
+            let readahead = self.readahead.lock().unwrap_or_else(PoisonError::into_inner).step(offset..end, self.size);
+            for range in readahead {
+                self.clone().read_ahead(range.start, range.end);
             }
         }
         loop {
@@ -449,7 +420,8 @@ impl Complete {
         let keep = |request| FromMount::Keep { request, root: self.root, path: self.path.clone() };
         match self.client.ask(link, keep).await {
             Ok(Some(Answer::Opened { handle, .. })) => {
-                *self.handle.lock().unwrap_or_else(PoisonError::into_inner) = Some((link.number, handle));
+                let earlier = self.handle.lock().unwrap_or_else(PoisonError::into_inner).replace((link.number, handle));
+                earlier.into_iter().for_each(|handle| self.client.close(handle));
             }
             // The file was evicted or its version superseded, but its data stays readable until closed. After a
             // disconnect, the next connection retries.
@@ -496,7 +468,22 @@ impl Files for RemoteFiles {
     }
 
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync> {
-        Box::new(self.0.track_complete(root, path, None))
+        let complete = self.0.track_complete(root, path, None);
+        if let Some(link) = self.0.link.borrow().clone() {
+            let complete = complete.clone();
+            self.0.runtime.spawn(async move { complete.pin(&link).await });
+        }
+        Box::new(complete)
+    }
+
+    async fn locate(&self, root: Root, paths: Vec<RelativePath>, opened: bool) -> Vec<Option<CachedFile>> {
+        let link = self.0.link.borrow().clone();
+        let Some(link) = link.filter(|_| self.0.locates.load(Ordering::SeqCst)) else { return Vec::new() };
+        let answer = self.0.ask(&link, |request| FromMount::Locate { request, root, paths, opened });
+        match tokio::time::timeout(LOCATE_TIMEOUT, answer).await {
+            Ok(Ok(Some(Answer::Located(files)))) => files,
+            _ => Vec::new(),
+        }
     }
 
     async fn open(&self, root: Root, path: &RelativePath, size: u64) -> io::Result<Opened> {
@@ -529,29 +516,6 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
-
-    #[test]
-    fn sequential_reads_grow_the_readahead_window() {
-        let (mut readahead, size) = (Readahead::default(), 1000 * MIB);
-        let mut requested = Vec::new();
-        for at in 0..100 {
-            requested.extend(readahead.step(at * MIB, (at + 1) * MIB, size));
-        }
-        assert_eq!(requested[..3], [(MIB, 5 * MIB), (5 * MIB, 21 * MIB), (21 * MIB, 85 * MIB)]);
-        assert!(requested.windows(2).all(|pair| pair[0].1 == pair[1].0), "without gaps: {requested:?}");
-        assert!(requested.iter().all(|(from, to)| to - from <= MAX_READAHEAD));
-    }
-
-    #[test]
-    fn no_readahead_for_random_reads_or_past_eof() {
-        let (mut readahead, size) = (Readahead::default(), 1000 * MIB);
-        for at in [500, 20, 900, 300] {
-            assert_eq!(readahead.step(at * MIB, at * MIB + 4096, size), None);
-        }
-        let mut readahead = Readahead::default();
-        assert_eq!(readahead.step(0, MIB, 2 * MIB), Some((MIB, 2 * MIB)));
-        assert_eq!(readahead.step(MIB, 2 * MIB, 2 * MIB), None);
-    }
 
     #[test]
     fn cached_parts_are_tracked() {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_engine::CachedFile;
 
 /// Where the contents of files come from.
 #[async_trait]
@@ -19,9 +20,11 @@ pub trait Files: Send + Sync + 'static {
     /// Errors are passed on to the reading program.
     async fn open(&self, root: Root, path: &RelativePath, size: u64) -> io::Result<Opened>;
 
-    /// Pins a complete file inherited from the previous process, from the next connection until the returned guard is
-    /// dropped.
+    /// Pins a complete file that was not opened through the provider, until the returned guard is dropped. Does not wait.
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync>;
+
+    /// As [`fluvial_engine::Engine::locate`]. Empty if the provider cannot tell now.
+    async fn locate(&self, root: Root, paths: Vec<RelativePath>, opened: bool) -> Vec<Option<CachedFile>>;
 
     /// Whether the provider is connected. While it is not, opens and uncached reads wait for it.
     fn is_connected(&self) -> bool;

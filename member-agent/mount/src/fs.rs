@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_base::manifest::preorder::{IndexedEntry, weight};
+use fluvial_base::manifest::preorder::weight;
 use fluvial_base::manifest::{BlockRef, Item, ReadError};
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags,
@@ -33,9 +33,10 @@ use crate::opens::{Opens, Registered};
 pub use crate::passthrough::Mode;
 use crate::passthrough::Passthrough;
 use crate::raw;
-use crate::siblings::{BATCH, SMALL_BYTES, Siblings};
+use crate::siblings::SMALL_BYTES;
+use crate::small_files::{DirectOpen, SmallFiles};
 use crate::table::{self, Found, OpenFile, Table};
-use crate::tree::{Tree, Versions};
+use crate::tree::{Inode, Versions};
 use crate::usage::Counter;
 
 /// Inode number bits for the pre-order index within a version.
@@ -76,7 +77,9 @@ struct Shared {
     files: Arc<dyn Files>,
     passthrough: Mutex<Passthrough>,
     opens: Mutex<Opens>,
-    siblings: Mutex<Siblings>,
+    small: Arc<SmallFiles>,
+    /// Those since the last sweep.
+    direct_opens: Mutex<Vec<DirectOpen>>,
     handles: RwLock<HashMap<u64, Arc<OpenHandle>>>,
     next_handle: AtomicU64,
     device: Arc<File>,
@@ -109,9 +112,14 @@ impl Probe {
         self.0.passthrough().mode()
     }
 
-    /// Releases files that have been closed for a while. Call periodically.
-    pub fn sweep(&self) {
+    /// Releases files that have been closed for a while, and tells the agent about direct opens. Call periodically.
+    pub async fn sweep(&self) {
         self.0.opens().sweep(Instant::now());
+        let opens = std::mem::take(&mut *self.0.direct_opens.lock().unwrap_or_else(PoisonError::into_inner));
+        for open in &opens {
+            self.0.opens().pin_or_release(open.inode, || self.0.files.keep(open.root, open.path.clone()));
+        }
+        self.0.small.report(&opens).await;
     }
 
     /// The open-file table, for a successor.
@@ -230,14 +238,6 @@ impl Shared {
     }
 }
 
-/// An inode, looked up.
-struct Inode {
-    version: u32,
-    preorder: u64,
-    tree: Arc<Tree>,
-    place: Arc<IndexedEntry>,
-}
-
 impl DatasetFs {
     /// A file system over these versions, whose files belong to `owner` (user and group).
     #[must_use]
@@ -254,10 +254,11 @@ impl DatasetFs {
         let requests = Requests::start(&runtime, move || !provider.is_connected());
         let shared = Shared {
             versions,
+            small: Arc::new(SmallFiles::new(files.clone())),
             files,
             passthrough: Mutex::default(),
             opens: Mutex::new(Opens::new(descriptors)),
-            siblings: Mutex::default(),
+            direct_opens: Mutex::default(),
             handles: RwLock::new(kernel.found.files.iter().map(|(handle, open)| (*handle, inherited(open))).collect()),
             // The pid prefix avoids reusing a previous process's handles.
             next_handle: AtomicU64::new((u64::from(std::process::id()) << 32) | 1),
@@ -332,32 +333,17 @@ impl DatasetFs {
         }
     }
 
-    /// Prefetches the following small files, if the reader is traversing the directory in order.
-    fn fetch_siblings(&self, inode: &Inode) {
-        let parent = inode.place.parent;
-        let mut siblings = self.shared.siblings.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(from) = siblings.step(inode.version, parent, inode.preorder) else { return };
-        let Ok(Some(directory)) = inode.tree.entry_at(parent) else { return };
-        let Item::Directory { block, .. } = directory.item else { return };
-        let (mut paths, mut looked, mut to) = (Vec::new(), 0, from);
-        // Ignore errors: they surface when the file is opened.
-        let _ = inode.tree.entries(&block, parent, from, &mut |preorder, entry| {
-            (looked, to) = (looked + 1, preorder + weight(&entry.item));
-            if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
-                && file.size <= SMALL_BYTES
-            {
-                paths.push(path);
-            }
-            if looked < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
-        siblings.mark_requested(to);
-        drop(siblings);
-        let (shared, root) = (self.shared.clone(), inode.tree.root);
-        self.runtime.spawn(async move {
-            for some in paths.chunks(BATCH / 4) {
-                shared.files.prefetch_files(root, some.to_vec()).await;
-            }
-        });
+    /// Opens a small file of the current version where the cache keeps it. Otherwise returns the reply unused.
+    fn open_directly(&self, request: u64, inode: &Inode, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
+        let (shared, ino) = (&self.shared, number(inode.version, inode.preorder));
+        let is_current = shared.versions.current().is_some_and(|(version, _)| version == inode.version);
+        let file = if is_current { shared.small.open(inode) } else { None };
+        shared.small.look_ahead(inode, &self.runtime);
+        let Some(file) = file else { return Some(reply) };
+        shared.opened(request, ino, size, Opened { contents: Contents::Complete(Arc::new(file)), lease: None }, reply);
+        let open = DirectOpen { inode: ino, root: inode.tree.root, path: inode.place.path.clone() };
+        shared.direct_opens.lock().unwrap_or_else(PoisonError::into_inner).push(open);
+        None
     }
 
     /// Reads through a handle inherited from the previous process.
@@ -513,12 +499,7 @@ impl Filesystem for DatasetFs {
         let _ = config.set_max_background(MAX_BACKGROUND);
         let _ = config.set_max_write(MAX_READ_BYTES);
         let _ = config.set_max_readahead(MAX_READ_BYTES);
-        if config.add_capabilities(InitFlags::FUSE_PASSTHROUGH).is_err() {
-            self.shared.passthrough().unsupported = Some("the kernel does not support FUSE passthrough");
-        } else if config.set_max_stack_depth(1).is_err() {
-            self.shared.passthrough().unsupported =
-                Some("the kernel does not allow stacking a file system below this one");
-        }
+        self.shared.passthrough().negotiate(config);
         Ok(())
     }
 
@@ -552,12 +533,15 @@ impl Filesystem for DatasetFs {
             Err(error) => return reply.error(error),
         };
         let Some(reply) = self.shared.opened_again(request, ino.0, size, reply) else { return };
-        if size <= SMALL_BYTES {
-            self.fetch_siblings(&inode);
-        }
+        let is_small = size <= SMALL_BYTES;
+        let unanswered = if is_small { self.open_directly(request, &inode, size, reply) } else { Some(reply) };
+        let Some(reply) = unanswered else { return };
         let (shared, reply) = (self.shared.clone(), self.requests.track(req, &[], reply));
         self.runtime.spawn(async move {
             let opened = shared.files.open(inode.tree.root, &inode.place.path, size).await;
+            if is_small && matches!(opened, Ok(Opened { contents: Contents::Complete(_), .. })) {
+                shared.small.locate_neighbours(&inode).await;
+            }
             let Some(reply) = reply.take() else { return };
             match opened {
                 Ok(opened) => shared.opened(request, ino.0, size, opened, reply),

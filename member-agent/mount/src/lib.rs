@@ -12,10 +12,12 @@
 //! | `opens` | mount | which inodes are open and how, and files that may be opened again |
 //! | `passthrough` | mount | whether the kernel reads complete files directly |
 //! | `interrupt` | mount | ends the requests of callers that were killed or interrupted |
+//! | `readahead` | mount | what to fetch ahead of a sequential reader |
+//! | `small_files`, `locations` | mount | opens small cached files without the agent |
 //! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
 //! | [`guard`] | both | keeps programs out of the bare directory while its mount is away |
-//! | `raw` | mount | the two `unsafe` calls |
+//! | `raw` | mount | the `unsafe` calls |
 //! | [`process`] | mount | the process as a whole |
 //! | [`lock_file`] | both | lock files: which mounts have a live process |
 //! | [`machine`] | agent, CLI | identifies the machine and its view of mounts |
@@ -35,14 +37,17 @@ pub mod files;
 pub mod fs;
 pub mod guard;
 mod interrupt;
+mod locations;
 pub mod lock_file;
 pub mod machine;
 mod opens;
 mod passthrough;
 pub mod process;
 mod raw;
+mod readahead;
 pub mod serve;
 mod siblings;
+mod small_files;
 mod table;
 pub mod tree;
 pub mod usage;

@@ -60,7 +60,7 @@ pub(crate) struct InodeOpens {
     pub(crate) daemon: usize,
     /// Lives as long as any passthrough open does, and while it is kept.
     pub(crate) backing: Option<Arc<Registered>>,
-    /// Pins a cache file that the previous process registered.
+    /// Pins a cache file that the previous process registered, or that was opened without the agent.
     pub(crate) lease: Option<Box<dyn Any + Send + Sync>>,
     /// The complete file, to be opened again.
     kept: Option<Arc<Opened>>,
@@ -126,6 +126,14 @@ impl Opens {
         opens.closed = self.closings;
         self.idle.push_back((inode, self.closings, now));
         self.sweep(now);
+    }
+
+    /// Pins a file that was opened without the agent if it is still open. Otherwise it is released, since the cache may evict it.
+    pub(crate) fn pin_or_release(&mut self, inode: u64, pin: impl FnOnce() -> Box<dyn Any + Send + Sync>) {
+        match self.inodes.get_mut(&inode) {
+            Some(opens) if opens.is_open() => opens.lease = opens.lease.take().or_else(|| Some(pin())),
+            _ => drop(self.inodes.remove(&inode)),
+        }
     }
 
     /// Releases closed files that have expired or exceed the limit.
@@ -194,6 +202,19 @@ mod tests {
         assert!(opens.is_tracked(2), "as in a process before this one, twice");
         opens.close(2, true, now);
         assert!(!opens.is_tracked(2));
+    }
+
+    #[test]
+    fn directly_opened_file_is_pinned_once_while_open_and_otherwise_released() {
+        let (mut opens, pin) = (Opens::new(u64::MAX), Arc::new(()));
+        open(&mut opens, 1);
+        open(&mut opens, 2);
+        opens.close(2, true, Instant::now());
+        for inode in [1, 1, 2, 3] {
+            opens.pin_or_release(inode, || Box::new(pin.clone()));
+        }
+        assert!(opens.is_tracked(1) && !opens.is_tracked(2));
+        assert_eq!(Arc::strong_count(&pin), 2);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use fuser::{InitFlags, KernelConfig};
 use serde::{Deserialize, Serialize};
 
 /// How complete files are read.
@@ -22,13 +23,22 @@ pub enum Mode {
 #[derive(Default)]
 pub(crate) struct Passthrough {
     /// Why passthrough is unavailable on this kernel.
-    pub(crate) unsupported: Option<&'static str>,
+    unsupported: Option<&'static str>,
     /// Why it refused the last file.
     refusal: Option<io::Error>,
     warned: bool,
 }
 
 impl Passthrough {
+    /// Asks the kernel for passthrough. A depth of 1 leaves room for an overlay above the mount.
+    pub(crate) fn negotiate(&mut self, config: &mut KernelConfig) {
+        if config.add_capabilities(InitFlags::FUSE_PASSTHROUGH).is_err() {
+            self.unsupported = Some("the kernel does not support FUSE passthrough");
+        } else if config.set_max_stack_depth(1).is_err() {
+            self.unsupported = Some("the kernel does not allow stacking a file system below this one");
+        }
+    }
+
     pub(crate) fn mode(&self) -> Mode {
         match (self.unsupported, &self.refusal) {
             (Some(reason), _) => Mode::Daemon(reason.to_owned()),
@@ -47,7 +57,7 @@ impl Passthrough {
             Ok(registered) => Some(registered),
             Err(error) => {
                 if !std::mem::replace(&mut self.warned, true) {
-                    tracing::warn!(%error, "the kernel refused a cache file for passthrough; such files are read through this process");
+                    tracing::warn!(%error, "the kernel refused a file for passthrough; such files are read through this process");
                 }
                 self.refusal = Some(error);
                 None

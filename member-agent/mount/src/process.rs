@@ -40,8 +40,8 @@ use crate::write::targets::WriteTargets;
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the first connection may take.
 const CONNECT: Duration = Duration::from_secs(10);
-/// Interval for releasing closed files.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval for releasing closed files, and for telling the agent about direct opens.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between usage reports to the agent.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between attempts to open the write targets of a cutover.
@@ -181,6 +181,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             for_all,
             guarded,
             consumer,
+            locates,
         } = message
         else {
             return Err(ProcessError::NoWelcome);
@@ -200,6 +201,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         }
         let runtime = tokio::runtime::Handle::current();
         let client = Arc::new(Client::new(runtime.clone()));
+        client.set_locates(locates);
         let access = match targets {
             None => Access::Read,
             Some(_) if for_all => Access::WriteForAll,
@@ -215,9 +217,10 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                     return Err(error);
                 }
             };
-            let serve = move |_: &Device| {
+            let serve = move |device: &Device| {
                 let write_notifier = Arc::new(WriteNotifier::default());
-                let fs = WritableFs::new(targets, write_notifier.clone(), runtime);
+                let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
+                let fs = WritableFs::new(targets, write_notifier.clone(), runtime, device);
                 fs.probe().gate().set_hold(opener.hold());
                 let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
                 Ok((fs, served))
@@ -466,7 +469,8 @@ impl Process {
             };
             match self.client.answered(received) {
                 Some(FromAgent::Version(version)) => self.show(version),
-                Some(FromAgent::Welcome { versions, targets, .. }) => {
+                Some(FromAgent::Welcome { versions, targets, locates, .. }) => {
+                    self.client.set_locates(locates);
                     self.is_assigned = true;
                     versions.into_iter().for_each(|version| self.show(version));
                     pending = PendingWriteTargets { count: targets.map_or(0, |(_, count)| count), specs: Vec::new() };
@@ -490,8 +494,10 @@ impl Process {
     async fn write_to(&mut self, specs: Vec<WriteTargetSpec>) -> Option<Vec<WriteTargetSpec>> {
         let Served::WriteTargets(probe, _, opener) = &mut self.served else { return None };
         let is_cutover = probe.gate().confirmed().borrow().is_some() && opener.is_elsewhere(&specs);
+        // Files that are still open at an engine's previous client must not stand in for those of the new one.
+        let changes_engine = opener.changes_engine(&specs);
         match opener.open(&specs, &[]).await {
-            Ok(targets) if is_cutover => {
+            Ok(targets) if is_cutover || changes_engine => {
                 let probe = probe.clone();
                 fluvial_seams::spawn_blocking(move || probe.cut_over(targets)).await.ok()?;
             }
@@ -571,7 +577,11 @@ async fn spool_usage(served: Served, spool: Arc<Spool>) {
     loop {
         tokio::time::sleep(USAGE_INTERVAL).await;
         // A file that stays open may be read by passthrough or from the page cache at any time.
-        if matches!(&served, Served::Versions(probe) if probe.open_files() > 0) {
+        let is_read = match &served {
+            Served::Versions(probe) => probe.open_files() > 0,
+            Served::WriteTargets(probe, ..) => probe.has_passthrough_files(),
+        };
+        if is_read {
             served.usage().add(0, 0);
         }
         let spool = spool.clone();
@@ -582,8 +592,8 @@ async fn spool_usage(served: Served, spool: Arc<Spool>) {
 /// Periodically releases closed files, until aborted.
 async fn sweep(probe: Probe) {
     loop {
-        tokio::time::sleep(SWEEP_INTERVAL).await;
-        probe.sweep();
+        // An agent that is slow to take a report must not delay the next sweep.
+        let _ = tokio::join!(tokio::time::sleep(SWEEP_INTERVAL), tokio::time::timeout(SWEEP_INTERVAL, probe.sweep()));
     }
 }
 

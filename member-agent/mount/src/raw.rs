@@ -40,6 +40,16 @@ pub(crate) fn unregister(device: &File, number: u32) {
     }
 }
 
+/// Whether a file can be mapped with `MAP_SHARED`. Reads nothing.
+pub(crate) fn can_map_shared(file: &File) -> bool {
+    use nix::libc::{MAP_FAILED, MAP_SHARED, PROT_READ, mmap, munmap};
+    // SAFETY: the kernel chooses an unused address, and the mapping is removed without being accessed.
+    unsafe {
+        let address = mmap(std::ptr::null_mut(), 1, PROT_READ, MAP_SHARED, file.as_raw_fd(), 0);
+        address != MAP_FAILED && munmap(address, 1) == 0
+    }
+}
+
 /// Limits malloc to one arena per CPU instead of eight. Multi-MiB buffers are freed on other threads than allocated
 /// them, and each arena retains its peak size. Call before spawning threads. On two CPUs this cut an S3 backup from 520
 /// to 310 MiB, with no slowdown.

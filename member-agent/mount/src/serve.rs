@@ -419,6 +419,7 @@ impl Connection {
             init,
             guarded: slot.guarded,
             consumer: slot.consumer.clone(),
+            locates: true,
             targets: slot.writes.as_ref().map(|(staging, _)| (staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|(_, for_all)| *for_all),
         };
@@ -441,6 +442,15 @@ impl Connection {
                 (request, self.read(request, handle, offset, length).await)
             }
             FromMount::Prefetch { root, paths } => return self.prefetch_files(root, paths).await,
+            FromMount::Locate { request, root, paths, opened } => {
+                // Errors surface on open.
+                let files = self.engine.locate(&self.slot.uid, root, paths, opened).await.unwrap_or_default();
+                if self.send(&FromAgent::Located { request, files }).await.is_err() {
+                    // The tiers' paths may be too long for one message.
+                    self.answer(FromAgent::Located { request, files: Vec::new() }, None).await;
+                }
+                return;
+            }
             _ => return,
         };
         if let Err(error) = answered {

@@ -90,6 +90,15 @@ impl Versions {
     }
 }
 
+/// An inode, looked up.
+#[derive(Clone)]
+pub(crate) struct Inode {
+    pub version: u32,
+    pub preorder: u64,
+    pub tree: Arc<Tree>,
+    pub place: Arc<IndexedEntry>,
+}
+
 /// One version.
 pub struct Tree {
     /// The root hash that identifies the version.

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
+use fluvial_engine::CachedFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_seqpacket::UnixSeqpacket;
@@ -88,6 +89,17 @@ pub enum FromMount {
         root: Root,
         /// The file.
         path: RelativePath,
+    },
+    /// Asks where files are cached. Only for an agent whose welcome has `locates`.
+    Locate {
+        /// The request id.
+        request: u64,
+        /// The version.
+        root: Root,
+        /// The files.
+        paths: Vec<RelativePath>,
+        /// Whether they have just been opened at their locations.
+        opened: bool,
     },
     /// Fills a range of the handle's cache file.
     Fill {
@@ -180,6 +192,9 @@ pub enum FromAgent {
         /// The consumer of the reads. An agent that collects no [usage](crate::usage) leaves it out.
         #[serde(default)]
         consumer: Option<Box<Consumer>>,
+        /// Whether the agent answers `Locate`.
+        #[serde(default)]
+        locates: bool,
     },
     /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
     #[serde(rename = "Homes")]
@@ -199,6 +214,13 @@ pub enum FromAgent {
         handle: u64,
         /// How to read it.
         opened: OpenedAs,
+    },
+    /// The reply to `Locate`.
+    Located {
+        /// The request.
+        request: u64,
+        /// One for each path, or none at all if the cache cannot tell.
+        files: Vec<Option<CachedFile>>,
     },
     /// The requested range is cached.
     Filled {

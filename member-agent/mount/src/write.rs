@@ -11,7 +11,8 @@
 //! | [`targets`] | combines several write targets, each at its path |
 //! | [`nodes`] | the inode table |
 //! | [`fs`], `handlers` | FUSE request dispatch and handlers |
-//! | `read_order` | keeps readahead in order for engines |
+//! | `backing` | passthrough to the files of engines |
+//! | `read_order` | keeps forwarded readahead in order for engines |
 //! | [`gate`] | holds writes during a cutover |
 //! | [`debounce`] | debounced write notifications |
 //! | [`spec`] | validates and opens the configured write targets |
@@ -22,6 +23,7 @@
 //! successor keeps the mount, and programs must reopen their files.
 
 pub mod backend;
+mod backing;
 pub mod debounce;
 pub mod directory;
 pub mod fs;

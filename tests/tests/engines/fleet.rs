@@ -36,6 +36,16 @@ pub fn write_files(directory: &Path) {
     }
 }
 
+pub fn writable(mount: &Value) -> Value {
+    json!({ "accessModes": ["ReadWriteMany"], "mounts": [mount] })
+}
+
+/// A JuiceFS volume whose data is in a directory.
+pub fn local_volume(fleet: &Fleet, name: &str, metaurl: &str) -> Value {
+    let bucket = fleet.federation.folder().join(name);
+    writable(&engines::mount("juicefs:///", &json!({ "metaurl": metaurl, "storage": "file", "bucket": bucket }), &[]))
+}
+
 impl Fleet {
     /// Starts these agents: clusters, and the node `n1` of cluster `a`.
     pub fn start(agents: &[&'static str]) -> Self {

@@ -315,13 +315,20 @@ impl Index {
         note().map_err(failed("record synced objects"))
     }
 
-    /// Updates an object's last open time.
-    pub(super) fn opened(&self, id: &str, now: i64) -> Result<(), EngineError> {
+    /// Updates the last open time of objects.
+    pub(super) fn opened(&self, ids: &[String], now: i64) -> Result<(), EngineError> {
         let checkpointed = self
             .connection
-            .prepare_cached("UPDATE objects SET opened = ?2 WHERE id = ?1 AND opened < ?2")
-            .and_then(|mut statement| statement.execute(params![id, now]));
+            .prepare_cached(
+                "UPDATE objects SET opened = ?2 WHERE id IN (SELECT value FROM json_each(?1)) AND +opened < ?2",
+            )
+            .and_then(|mut statement| statement.execute(params![serde_json::json!(ids).to_string(), now]));
         checkpointed.map(drop).map_err(failed("note opening"))
+    }
+
+    #[cfg(test)]
+    pub(super) fn forget_open_times(&self) {
+        self.connection.execute("UPDATE objects SET opened = 0", []).unwrap();
     }
 
     /// A dataset's on-demand objects that no other dataset uses, least recently opened first.

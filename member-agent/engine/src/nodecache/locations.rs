@@ -1,14 +1,15 @@
-//! Writes the location table, with which local programs open cached files without asking the agent.
+//! Lists the locations of cached files, at which mounts and local programs open them without asking the agent.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use fluvial_base::manifest::Root;
+use fluvial_base::manifest::{RelativePath, Root};
 
 use super::ranges::PathRanges;
 use super::store::{self, Store};
+use crate::cached_file::CachedFile;
 use crate::engine::EngineError;
 
 /// Files listed at a time. Readers get the index between pages.
@@ -43,4 +44,31 @@ pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, Engine
     }
     table.rewind().map_err(failed)?;
     table.into_inner().map_err(|error| failed(error.into_error()))
+}
+
+/// See [`crate::Engine::locate`].
+pub(super) fn find(
+    store: &Store,
+    uid: &str,
+    root: Root,
+    paths: &[RelativePath],
+    opened: bool,
+) -> Result<Vec<Option<CachedFile>>, EngineError> {
+    let (inner, now) = (store.lock(), store::now());
+    let (mut found, mut used) = (Vec::new(), Vec::new());
+    for path in paths {
+        let Some((file, Some((tier, last_opened)))) = inner.index.openable(uid, root, path.as_str())?.file else {
+            found.push(None);
+            continue;
+        };
+        let location = std::path::absolute(tier).ok().zip(file.object.parse().ok());
+        found.push(location.map(|(tier, object)| CachedFile { tier, object }));
+        if opened && now - last_opened > store::OPEN_TIME_GRANULARITY {
+            used.push(file.object);
+        }
+    }
+    if !used.is_empty() {
+        inner.index.opened(&used, now)?;
+    }
+    Ok(found)
 }

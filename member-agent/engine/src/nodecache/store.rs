@@ -18,18 +18,18 @@ use super::config::Tier;
 use super::index::{DatasetTotals, Index, Object, Unfinished};
 use super::provenance::{Provenance, digest_of};
 use super::ranges::PathRanges;
+use crate::cached_file::OBJECTS;
+pub(super) use crate::cached_file::object_path;
 use crate::engine::EngineError;
 
 pub(super) mod reservation;
 mod suspended;
 
-/// Directory of complete files in a tier.
-const OBJECTS: &str = "objects";
 /// Directory of unfinished files in a tier; on the same file system, so that a rename is enough.
 const UNFINISHED: &str = "unfinished";
 
 /// The granularity of last-open times, in seconds.
-const OPEN_TIME_GRANULARITY: i64 = 30;
+pub(super) const OPEN_TIME_GRANULARITY: i64 = 30;
 /// Files that are synced together.
 const SYNC_BATCH: usize = 512;
 /// Bytes deleted per attempt to make space for the index on a full disk.
@@ -238,7 +238,7 @@ impl Store {
         };
         let now = now();
         if now - opened > OPEN_TIME_GRANULARITY {
-            inner.index.opened(id, now)?;
+            inner.index.opened(std::slice::from_ref(id), now)?;
         }
         Ok(Some((file, self.leased(&mut inner, id))))
     }
@@ -348,11 +348,6 @@ impl Drop for Lease {
 /// Whether a tier is currently skipped.
 fn is_backing_off(error: &Option<(Instant, String)>) -> bool {
     error.as_ref().is_some_and(|(since, _)| since.elapsed() < TIER_BACKOFF)
-}
-
-/// The file of an object: two hex digits of fan-out.
-pub(super) fn object_path(tier: &Path, id: &str) -> PathBuf {
-    tier.join(OBJECTS).join(id.get(..2).unwrap_or("00")).join(id)
 }
 
 /// Frees space by deleting partial files, or else [`EMERGENCY_EVICTION_BYTES`] bytes of arbitrary objects. Returns false if nothing is left.

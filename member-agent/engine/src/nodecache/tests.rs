@@ -472,3 +472,27 @@ impl Drop for Unmount {
         let _ = nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH);
     }
 }
+
+#[tokio::test]
+async fn located_files_count_as_opened_only_when_that_is_reported() {
+    let bed = Bed::new(open);
+    let names = ["a", "b", "missing"];
+    names.iter().for_each(|name| bed.write(name, name.as_bytes(), 1));
+    let request = bed.request("set", bed.version(&names, false));
+    let (root, paths) = (request.root, names.map(|name| RelativePath::parse(name).unwrap()));
+    let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 50)]);
+    engine.prepare(&request).await.unwrap();
+    for path in &paths[..2] {
+        engine.prefetch_file("uid-set", root, path).await.unwrap();
+    }
+    engine.shared.store.lock().index.forget_open_times();
+
+    let found = engine.locate("uid-set", root, paths.to_vec(), false).await.unwrap();
+    let contents: Vec<_> = found.into_iter().map(|file| fs::read_to_string(file?.path()).ok()).collect();
+    assert_eq!(contents, [Some("a".to_owned()), Some("b".to_owned()), None]);
+
+    engine.locate("uid-set", root, paths[1..2].to_vec(), true).await.unwrap();
+    let opened =
+        |name| engine.shared.store.lock().index.openable("uid-set", root, name).unwrap().file.unwrap().1.unwrap().1;
+    assert_eq!((opened("a"), opened("b") > 0, engine.hits()), (0, true, 1));
+}

@@ -4,6 +4,7 @@
 //! write target, whose root always exists. Every implementation is tested against an in-memory model, with random
 //! operations through a mount (the `mount_model` system test).
 
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -198,6 +199,11 @@ pub trait WritableBackend: Send + Sync + 'static {
     /// If the backend fails.
     fn sync_directory(&self, path: &RelativePath) -> io::Result<()>;
 
+    /// Whether it is an engine's mount.
+    fn is_engine(&self) -> bool {
+        false
+    }
+
     /// Returns total and free capacity.
     ///
     /// # Errors
@@ -212,6 +218,11 @@ pub trait OpenFile: Send + Sync {
     /// # Errors
     /// If the backend fails.
     fn attr(&self) -> io::Result<Attr>;
+
+    /// The file that the kernel may read in its place.
+    fn for_passthrough(&self) -> Option<&File> {
+        None
+    }
 
     /// Reads `length` bytes from `offset`; fewer only at end of file.
     ///

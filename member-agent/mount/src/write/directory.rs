@@ -33,6 +33,7 @@ const SET_GROUP_ID: u32 = 0o2000;
 pub struct Directory {
     root: OwnedFd,
     is_engine: bool,
+    passthrough: bool,
     hidden: Option<String>,
 }
 
@@ -43,12 +44,17 @@ impl Directory {
     /// If it cannot be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_RDONLY | OFlag::O_CLOEXEC;
-        Ok(Self { root: nix::fcntl::open(path, flags, Mode::empty())?, is_engine: false, hidden: None })
+        Ok(Self {
+            root: nix::fcntl::open(path, flags, Mode::empty())?,
+            is_engine: false,
+            passthrough: false,
+            hidden: None,
+        })
     }
 
     /// Marks it as an engine's mount, in which every entry named `hidden` is refused.
-    pub(crate) fn of_engine(self, hidden: Option<String>) -> Self {
-        Self { is_engine: true, hidden, ..self }
+    pub(crate) fn of_engine(self, hidden: Option<String>, passthrough: bool) -> Self {
+        Self { is_engine: true, passthrough, hidden, ..self }
     }
 
     /// Opens an existing file.
@@ -66,7 +72,12 @@ impl Directory {
 
     fn opened(&self, file: OwnedFd, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         let append = how.append.then(|| File::options().append(true).open(by_number(&file))).transpose()?;
-        Ok(Arc::new(Open { file: file.into(), append, reads: self.is_engine.then(ReadOrder::default) }))
+        Ok(Arc::new(Open {
+            file: file.into(),
+            append,
+            reads: self.is_engine.then(ReadOrder::default),
+            passthrough: self.passthrough,
+        }))
     }
 
     /// Opens the entry at a path.
@@ -300,6 +311,10 @@ impl WritableBackend for Directory {
         File::from(self.at(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?).sync_all()
     }
 
+    fn is_engine(&self) -> bool {
+        self.is_engine
+    }
+
     fn space(&self) -> io::Result<Space> {
         let stat = fstatvfs(&self.root)?;
         let unit = stat.fragment_size();
@@ -333,11 +348,16 @@ struct Open {
     append: Option<File>,
     /// Only for engines.
     reads: Option<ReadOrder>,
+    passthrough: bool,
 }
 
 impl OpenFile for Open {
     fn attr(&self) -> io::Result<Attr> {
         attr(&fstat(&self.file)?)
+    }
+
+    fn for_passthrough(&self) -> Option<&File> {
+        self.passthrough.then_some(&self.file)
     }
 
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {

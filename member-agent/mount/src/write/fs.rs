@@ -1,9 +1,11 @@
 //! The FUSE interface of a writable mount.
 //!
 //! Entries and attributes have zero TTL, and the page cache is dropped on open, which gives close-to-open consistency
-//! across mounts. Calls block on the write target, so they run on blocking threads.
+//! across mounts. Only an engine's attributes and directories are cached, briefly and not across an open.
+//! Calls block on the write target, so they run on blocking threads.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -14,24 +16,24 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_base::manifest::path::MAX_COMPONENT_BYTES;
 use fluvial_transfer::backend::check_link;
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags, KernelConfig,
-    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
-    ReplyIoctl, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags,
+    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyIoctl, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 use nix::libc;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::interrupt::{Pending, Reply, Requests};
+use crate::raw;
 use crate::write::backend::{Changes, OpenMode, Space, WritableBackend, errno};
+use crate::write::backing::Registrar;
 use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Effect;
 pub use crate::write::handlers::WritableFsProbe;
-use crate::write::handlers::{BLOCK_SIZE, Shared, answer, create_attrs, open_mode, set, text};
+use crate::write::handlers::{BLOCK_SIZE, Opened, Shared, answer, create_attrs, open_mode, set, text};
 use crate::write::targets::WriteTargets;
 
-/// TTL of kernel entry and attribute caches.
-const TTL: Duration = Duration::ZERO;
 /// Maximum size of one read or write.
 const MAX_BYTES: u32 = 1 << 20;
 /// Maximum concurrent reads and writes, each buffering up to [`MAX_BYTES`]. The kernel issues one write per file and
@@ -65,14 +67,33 @@ macro_rules! respond {
 /// Answers with an entry that was found or created.
 fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result<FileAttr>) {
     let forget = |attr: FileAttr| shared.nodes().forget(attr.ino.0, 1);
-    respond!(reply, entry, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation), forget);
+    let ttl = shared.attr_ttl();
+    let is_directory = entry.as_ref().is_ok_and(|attr| attr.kind == FileType::Directory);
+    let name_ttl = if is_directory { ttl } else { Duration::ZERO };
+    respond!(reply, entry, |attr: FileAttr| reply.entry_with_ttls(&ttl, &name_ttl, &attr, shared.generation), forget);
+}
+
+fn respond_opened(reply: ReplyOpen, Opened { handle, flags, backing }: Opened) {
+    match backing {
+        Some(backing) => {
+            raw::with_registered(reply, backing.number, |reply, id| reply.opened_passthrough(handle, flags, id))
+        }
+        None => reply.opened(handle, flags),
+    }
 }
 
 impl WritableFs {
-    /// Creates a file system over these write targets that signals writes through `debounce`.
+    /// Creates a file system over these write targets that signals writes through `debounce`. With the mount's `device`, it
+    /// offers the files of engines for passthrough.
     #[must_use]
-    pub fn new(targets: WriteTargets, write_notifier: Arc<WriteNotifier>, runtime: Handle) -> Self {
-        let shared = Shared::new(targets, write_notifier, TRANSFERS);
+    pub fn new(
+        targets: WriteTargets,
+        write_notifier: Arc<WriteNotifier>,
+        runtime: Handle,
+        device: Option<File>,
+    ) -> Self {
+        let registrar = device.map(Registrar::new).inspect(Registrar::release_inherited);
+        let shared = Shared::new(targets, write_notifier, TRANSFERS, registrar);
         // No request of a writable mount waits for the agent.
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
     }
@@ -154,6 +175,9 @@ impl Filesystem for WritableFs {
         let _ = config.set_max_readahead(MAX_BYTES);
         let _ = config.set_max_background(MAX_BACKGROUND);
         let _ = config.set_time_granularity(Duration::from_nanos(1));
+        if let Some(registrar) = &self.shared.registrar {
+            registrar.passthrough().negotiate(config);
+        }
         Ok(())
     }
 
@@ -178,7 +202,7 @@ impl Filesystem for WritableFs {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
             let attr = shared.with_paths(|| shared.attr(ino, fh));
-            respond!(reply, attr, |attr: FileAttr| reply.attr(&TTL, &attr));
+            respond!(reply, attr, |attr: FileAttr| reply.attr(&shared.attr_ttl(), &attr));
         });
     }
 
@@ -205,7 +229,7 @@ impl Filesystem for WritableFs {
         let reply = self.requests.track(req, &[ino], reply);
         self.gated_call(Some(Effect::Changes), [ino], reply, move |shared, reply| {
             let done = shared.with_paths(|| shared.changed(shared.change(ino, fh, &changes)));
-            respond!(reply, done, |attr: FileAttr| reply.attr(&TTL, &attr));
+            respond!(reply, done, |attr: FileAttr| reply.attr(&Duration::ZERO, &attr));
         });
     }
 
@@ -317,8 +341,8 @@ impl Filesystem for WritableFs {
         let effect = (how.write || how.truncate).then_some(Effect::OpensForWriting);
         self.gated_call(effect, [ino], reply, move |shared, reply| {
             let opened = shared.with_paths(|| shared.open(ino, how));
-            let close = |handle: FileHandle| shared.release(ino, handle);
-            respond!(reply, opened, |handle: FileHandle| reply.opened(handle, FopenFlags::empty()), close);
+            let close = |opened: Opened| shared.release(ino, opened.handle);
+            respond!(reply, opened, |opened| respond_opened(reply, opened), close);
         });
     }
 
@@ -337,11 +361,13 @@ impl Filesystem for WritableFs {
         self.gated_call(Some(Effect::OpensForWriting), [parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| shared.create(parent, &name?, attrs, open_mode(OpenFlags(flags))));
             match (made, reply.take()) {
-                (Ok((attr, handle)), Some(reply)) => {
-                    reply.created(&TTL, &attr, shared.generation, handle, FopenFlags::empty())
+                (Ok((attr, Opened { handle, flags, backing: None })), Some(reply)) => {
+                    reply.created(&Duration::ZERO, &attr, shared.generation, handle, flags);
                 }
-                (Ok((attr, handle)), None) => {
-                    shared.release(attr.ino, handle);
+                (Ok((attr, opened)), reply) => {
+                    // Unless it was interrupted, the file exists and is open with passthrough. The kernel will look it up and open it.
+                    reply.into_iter().for_each(|reply| reply.error(Errno::ESTALE));
+                    shared.release(attr.ino, opened.handle);
                     shared.nodes().forget(attr.ino.0, 1);
                 }
                 (Err(error), Some(reply)) => reply.error(answer(&error)),

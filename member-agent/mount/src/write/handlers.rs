@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::manifest::path::MAX_COMPONENT_BYTES;
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Generation, INodeNo, Notifier, OpenAccMode, OpenFlags, ReplyDirectory,
-    Request, TimeOrNow,
+    Errno, FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, Notifier, OpenAccMode, OpenFlags,
+    ReplyDirectory, Request, TimeOrNow,
 };
 use nix::libc;
 use tokio::sync::Semaphore;
@@ -21,6 +21,7 @@ use crate::usage::Counter;
 use crate::write::backend::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Time, WritableBackend, errno,
 };
+use crate::write::backing::{self, Backing, Registrar};
 use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Gate;
 use crate::write::nodes::{Nodes, bad_path};
@@ -32,6 +33,16 @@ pub(super) const BLOCK_SIZE: u32 = 128 << 10;
 const MAX_NODES: usize = 200_000;
 /// Inodes to invalidate per batch.
 const INVALIDATION_BATCH: usize = 20_000;
+/// How long the kernel keeps an engine's attributes and directory names: long enough for a burst of opens, and short beside the
+/// engines' own caches.
+const ENGINE_TTL: Duration = Duration::from_millis(100);
+
+/// The answer to an open.
+pub(super) struct Opened {
+    pub handle: FileHandle,
+    pub flags: FopenFlags,
+    pub backing: Option<Arc<Backing>>,
+}
 
 /// State shared by the handler threads.
 pub(super) struct Shared {
@@ -50,6 +61,8 @@ pub(super) struct Shared {
     pub(super) write_notifier: Arc<WriteNotifier>,
     pub(super) gate: Arc<Gate>,
     pub(super) usage: Arc<Counter>,
+    /// Only in a mount that began with an engine.
+    pub(super) registrar: Option<Registrar>,
     notifier: OnceLock<Notifier>,
     forgetting: AtomicBool,
 }
@@ -71,6 +84,10 @@ impl WritableFsProbe {
     #[must_use]
     pub fn open_files(&self) -> usize {
         self.0.written.lock().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
+    pub(crate) fn has_passthrough_files(&self) -> bool {
+        self.0.nodes().has_backings()
     }
 
     /// The gate that writes pass.
@@ -102,7 +119,12 @@ impl WritableFsProbe {
 type Done<T> = io::Result<T>;
 
 impl Shared {
-    pub(super) fn new(targets: WriteTargets, write_notifier: Arc<WriteNotifier>, transfers: usize) -> Self {
+    pub(super) fn new(
+        targets: WriteTargets,
+        write_notifier: Arc<WriteNotifier>,
+        transfers: usize,
+        registrar: Option<Registrar>,
+    ) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // The kernel keeps 31 bits: the milliseconds of 24 days.
         let generation = u64::try_from(since.as_millis()).unwrap_or_default() & u64::from(u32::MAX >> 1);
@@ -118,6 +140,7 @@ impl Shared {
             write_notifier,
             gate: Arc::default(),
             usage: Arc::default(),
+            registrar,
             notifier: OnceLock::new(),
             forgetting: AtomicBool::new(false),
         }
@@ -201,18 +224,37 @@ impl Shared {
     }
 
     /// A new handle of an open file.
-    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode) -> Done<FileHandle> {
-        let identity = file.attr().map(|attr| attr.identity).ok();
+    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode) -> Done<Opened> {
+        let (identity, size) = file.attr().map_or((None, 0), |attr| (Some(attr.identity), attr.size));
+        let writes = how.write || how.truncate;
+        let large = file.for_passthrough().filter(|_| !writes && size > backing::MIN_BYTES);
+        let offered = large.and_then(|file| self.registrar.as_ref()?.register(file));
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
-        self.written().insert(handle, (how.write || how.truncate).then_some(how.truncate));
-        if how.write || how.truncate {
+        let backing = {
+            let mut nodes = self.nodes();
+            let backing = nodes.backing(number, identity, offered.as_ref())?;
+            nodes.opened(number, handle, file, identity);
+            backing
+        };
+        self.written().insert(handle, writes.then_some(how.truncate));
+        if writes {
             self.gate.opened();
+        } else {
+            // Passthrough reads are invisible here, so the whole file counts.
+            self.usage.add(1, if backing.is_some() { size } else { 0 });
         }
-        self.nodes().opened(number, handle, file, identity);
-        Ok(FileHandle(handle))
+        let mut flags = FopenFlags::empty();
+        flags.set(FopenFlags::FOPEN_NOFLUSH, !writes);
+        flags.set(FopenFlags::FOPEN_DIRECT_IO, writes && backing.is_some());
+        Ok(Opened { handle: FileHandle(handle), flags, backing })
     }
 
-    pub(super) fn open(&self, ino: INodeNo, how: OpenMode) -> Done<FileHandle> {
+    /// How long the kernel may keep attributes.
+    pub(super) fn attr_ttl(&self) -> Duration {
+        if self.targets().is_engine() { ENGINE_TTL } else { Duration::ZERO }
+    }
+
+    pub(super) fn open(&self, ino: INodeNo, how: OpenMode) -> Done<Opened> {
         self.nodes().check_attached(ino.0)?;
         let file = if self.nodes().is_gone(ino.0) {
             // An unlinked but open file, reopened through `/proc/PID/fd`.
@@ -220,8 +262,9 @@ impl Shared {
         } else {
             self.targets().open(&self.path(ino)?, how)?
         };
-        if !how.write {
-            self.usage.add(1, 0);
+        if let Some(notifier) = self.notifier.get().filter(|_| self.targets().is_engine()) {
+            // An engine may learn of another node's write only on open. A negative offset drops just the attributes.
+            let _ = notifier.inval_inode(ino, -1, 0);
         }
         self.add(ino.0, file, how)
     }
@@ -232,12 +275,12 @@ impl Shared {
         name: &str,
         attrs: CreateAttrs,
         how: OpenMode,
-    ) -> Done<(FileAttr, FileHandle)> {
+    ) -> Done<(FileAttr, Opened)> {
         let file = self.targets().create(&self.child(parent, name)?, attrs, how)?;
         let attr = file.attr()?;
         let number = self.nodes().enter(parent.0, name, &attr);
-        let handle = self.add(number, file, OpenMode { truncate: true, ..how })?;
-        Ok((file_attr(number, &attr), handle))
+        let opened = self.add(number, file, OpenMode { truncate: true, ..how })?;
+        Ok((file_attr(number, &attr), opened))
     }
 
     pub(super) fn file(&self, ino: INodeNo, fh: FileHandle) -> Done<Arc<dyn OpenFile>> {
@@ -267,6 +310,10 @@ impl Shared {
 
     /// Handles the last close, flushing any mmap writes made since the last flush.
     pub(super) fn release(&self, ino: INodeNo, fh: FileHandle) {
+        // Writes to a mapping of a backing file are invisible here.
+        if self.nodes().has_backing(ino.0) {
+            self.mark_written(fh.0);
+        }
         let wrote = self.written().remove(&fh.0).flatten();
         let file = self.nodes().closed(ino.0, fh.0);
         if let Some(file) = file.filter(|_| wrote == Some(true)) {

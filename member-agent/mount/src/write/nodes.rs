@@ -11,6 +11,7 @@ use fluvial_base::manifest::{PathError, RelativePath};
 use nix::libc;
 
 use crate::write::backend::{Attr, Kind, OpenFile, errno};
+use crate::write::backing::Backing;
 
 /// The root.
 pub const ROOT: u64 = 1;
@@ -38,12 +39,14 @@ struct Node {
 pub struct Nodes {
     by_number: HashMap<u64, Node>,
     by_place: HashMap<(u64, Arc<str>), u64>,
+    /// What the kernel reads in place of the inodes that are open with passthrough.
+    backings: HashMap<u64, Arc<Backing>>,
     next: u64,
 }
 
 impl Default for Nodes {
     fn default() -> Self {
-        Self { by_number: HashMap::new(), by_place: HashMap::new(), next: OWN_NUMBERS }
+        Self { by_number: HashMap::new(), by_place: HashMap::new(), backings: HashMap::new(), next: OWN_NUMBERS }
     }
 }
 
@@ -205,6 +208,35 @@ impl Nodes {
         }
     }
 
+    /// The backing file that a new handle must use: `offered` for an inode's first, and otherwise that of the others.
+    ///
+    /// # Errors
+    /// `ESTALE` if the others read a file that has been replaced, on which the kernel looks the path up again.
+    pub(super) fn backing(
+        &mut self,
+        number: u64,
+        identity: Option<u64>,
+        offered: Option<&Arc<Backing>>,
+    ) -> io::Result<Option<Arc<Backing>>> {
+        let Some(node) = self.by_number.get(&number) else { return Ok(None) };
+        if node.handles.is_empty() {
+            self.backings.extend(offered.map(|backing| (number, backing.clone())));
+        } else if self.backings.contains_key(&number) && identity != Some(node.identity) {
+            return Err(errno(libc::ESTALE));
+        }
+        Ok(self.backings.get(&number).cloned())
+    }
+
+    /// Whether an inode is open with passthrough.
+    pub(super) fn has_backing(&self, number: u64) -> bool {
+        self.backings.contains_key(&number)
+    }
+
+    /// Whether any inode is open with passthrough.
+    pub(super) fn has_backings(&self) -> bool {
+        !self.backings.is_empty()
+    }
+
     /// An inode was opened.
     pub fn opened(&mut self, number: u64, handle: u64, file: Arc<dyn OpenFile>, identity: Option<u64>) {
         if let Some(node) = self.by_number.get_mut(&number) {
@@ -231,6 +263,9 @@ impl Nodes {
         let node = self.by_number.get_mut(&number)?;
         let at = node.handles.iter().position(|(known, _)| *known == handle)?;
         let (_, file) = node.handles.swap_remove(at);
+        if node.handles.is_empty() {
+            self.backings.remove(&number);
+        }
         self.drop_if_unknown(number);
         Some(file)
     }

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::device;
 use crate::write::backend::WritableBackend;
+use crate::write::backing;
 use crate::write::directory::Directory;
 use crate::write::s3::S3Target;
 use crate::write::staging::{Staging, Unfinished};
@@ -122,12 +123,16 @@ pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(W
     Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
-fn open_directory(path: &Path, options: &BTreeMap<String, String>) -> io::Result<Directory> {
+fn open_directory(path: &Path, WriteTargetSpec { options, read_only, .. }: &WriteTargetSpec) -> io::Result<Directory> {
     let directory = Directory::open(path)?;
     match options.get(MOUNTED_DEVICES) {
         // Writes would go to the empty mount point.
         Some(devices) if *devices != device::devices_below(path)? => Err(io::Error::other("its engine has stopped")),
-        Some(_) => Ok(directory.of_engine(options.get(HIDDEN_NAME).cloned())),
+        Some(_) => {
+            let is_safe = |mount: &device::MountLine| backing::tolerates_idle_writers(&mount.fs_type);
+            let passthrough = *read_only || device::mounted_below(path)?.iter().all(is_safe);
+            Ok(directory.of_engine(options.get(HIDDEN_NAME).cloned(), passthrough))
+        }
         None => Ok(directory),
     }
 }
@@ -150,6 +155,16 @@ pub(crate) fn hold(specs: &[WriteTargetSpec]) -> Option<String> {
 impl Opener {
     pub(crate) fn hold(&self) -> Option<String> {
         hold(&self.specs)
+    }
+
+    /// Whether what is open is an engine's mount.
+    pub(crate) fn is_engine(&self) -> bool {
+        self.specs.iter().any(|spec| spec.options.contains_key(MOUNTED_DEVICES))
+    }
+
+    /// Whether `specs` replace an engine's client, or change the access to it.
+    pub(crate) fn changes_engine(&self, specs: &[WriteTargetSpec]) -> bool {
+        self.is_engine() && self.specs != specs
     }
 
     /// Whether `specs` name other locations than those that are open.
@@ -175,7 +190,7 @@ impl Opener {
             let path = path.map_err(|error| OpenError::Path { uri: uri.clone(), why: error.to_string() })?;
             let backend: Arc<dyn WritableBackend> = match uri.split_once("://") {
                 Some(("file", directory)) => {
-                    let directory = open_directory(Path::new(directory), &spec.options);
+                    let directory = open_directory(Path::new(directory), spec);
                     Arc::new(directory.map_err(|source| OpenError::Directory { uri, source })?)
                 }
                 Some(("s3", _))

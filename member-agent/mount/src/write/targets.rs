@@ -206,6 +206,10 @@ impl WritableBackend for WriteTargets {
         }
     }
 
+    fn is_engine(&self) -> bool {
+        self.sources.iter().any(|source| source.backend.is_engine())
+    }
+
     /// Reports the first write target's capacity, since a sum would be meaningless.
     fn space(&self) -> io::Result<Space> {
         self.sources.first().map_or_else(|| Ok(Space::default()), |source| source.backend.space())

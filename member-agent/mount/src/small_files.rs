@@ -1,0 +1,135 @@
+//! Keeps the agent out of the opens of small files: they are located, prefetched and reported in batches.
+
+use std::fs::File;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use fluvial_base::manifest::preorder::weight;
+use fluvial_base::manifest::{Item, RelativePath, Root};
+use tokio::runtime::Handle;
+
+use crate::files::Files;
+use crate::locations::Locations;
+use crate::siblings::{BATCH, SMALL_BYTES, Siblings};
+use crate::tree::Inode;
+
+/// Files of one directory, with their pre-order indexes.
+type Batch = Vec<(u64, RelativePath)>;
+
+/// An open that the agent has not heard of.
+pub(crate) struct DirectOpen {
+    pub inode: u64,
+    pub root: Root,
+    pub path: RelativePath,
+}
+
+pub(crate) struct SmallFiles {
+    files: Arc<dyn Files>,
+    siblings: Mutex<Siblings>,
+    locations: Mutex<Locations>,
+    started: Instant,
+}
+
+impl SmallFiles {
+    pub(crate) fn new(files: Arc<dyn Files>) -> Self {
+        Self { files, siblings: Mutex::default(), locations: Mutex::default(), started: Instant::now() }
+    }
+
+    fn locations(&self) -> MutexGuard<'_, Locations> {
+        self.locations.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens the cached file, if its location is known and it is still there.
+    pub(crate) fn open(&self, inode: &Inode) -> Option<File> {
+        let location = self.locations().get(inode.version, inode.preorder)?;
+        let file = File::open(location.path()).ok();
+        if file.is_none() {
+            self.locations().set(inode.version, inode.preorder, None, self.started.elapsed());
+        }
+        file
+    }
+
+    /// Locates the files around one that turned out to be cached.
+    pub(crate) async fn locate_neighbours(&self, inode: &Inode) {
+        if self.locations().is_due(inode.version, inode.preorder, self.started.elapsed()) {
+            let from = (inode.preorder - inode.preorder % BATCH as u64).max(inode.place.parent + 1);
+            self.locate(inode, &batch(inode, from).0).await;
+        }
+    }
+
+    /// Locates or else prefetches the following files, if the reader is traversing the directory in order.
+    pub(crate) fn look_ahead(self: &Arc<Self>, inode: &Inode, runtime: &Handle) {
+        let mut siblings = self.siblings.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(from) = siblings.step(inode.version, inode.place.parent, inode.preorder) else { return };
+        let (files, to) = batch(inode, from);
+        siblings.mark_requested(to);
+        drop(siblings);
+        if files.is_empty() {
+            return;
+        }
+        let (this, inode) = (self.clone(), inode.clone());
+        runtime.spawn(async move {
+            // After an eviction, the known locations of the following files are probably outdated too.
+            if this.locations().get(inode.version, inode.preorder).is_some() {
+                this.locate(&inode, &files).await;
+            } else {
+                this.ask(&inode, files.clone()).await;
+            }
+            let missing = files.into_iter().filter(|(at, _)| this.locations().get(inode.version, *at).is_none());
+            let missing: Vec<_> = missing.map(|(_, path)| path).collect();
+            for some in missing.chunks(BATCH / 4) {
+                this.files.prefetch_files(inode.tree.root, some.to_vec()).await;
+            }
+        });
+    }
+
+    /// Asks about those of an inode's siblings that are due.
+    async fn locate(&self, inode: &Inode, files: &Batch) {
+        let now = self.started.elapsed();
+        let due = files.iter().filter(|(at, _)| self.locations().is_due(inode.version, *at, now)).cloned().collect();
+        self.ask(inode, due).await;
+    }
+
+    async fn ask(&self, inode: &Inode, files: Batch) {
+        if files.is_empty() {
+            return;
+        }
+        let (indexes, paths): (Vec<_>, Vec<_>) = files.into_iter().unzip();
+        let mut found = self.files.locate(inode.tree.root, paths, false).await.into_iter();
+        let (mut locations, now) = (self.locations(), self.started.elapsed());
+        for preorder in indexes {
+            locations.set(inode.version, preorder, found.next().flatten(), now);
+        }
+    }
+
+    /// Tells the cache about opens, for its order of eviction and its metrics.
+    pub(crate) async fn report(&self, opens: &[DirectOpen]) {
+        for of_version in opens.chunk_by(|one, other| one.root == other.root) {
+            for some in of_version.chunks(BATCH) {
+                let paths = some.iter().map(|open| open.path.clone()).collect();
+                self.files.locate(some[0].root, paths, true).await;
+            }
+        }
+    }
+}
+
+/// The small files among [`BATCH`] entries of an inode's directory, and the pre-order index after those entries.
+fn batch(inode: &Inode, from: u64) -> (Batch, u64) {
+    let (mut files, mut looked, mut to) = (Vec::new(), 0, from);
+    // Errors surface when a file is opened.
+    if let Ok(Some(directory)) = inode.tree.entry_at(inode.place.parent)
+        && let Item::Directory { block, .. } = directory.item
+    {
+        let _ = inode.tree.entries(&block, inode.place.parent, from, &mut |preorder, entry| {
+            (looked, to) = (looked + 1, preorder + weight(&entry.item));
+            if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
+                && file.size <= SMALL_BYTES
+            {
+                files.push((preorder, path));
+            }
+            if looked < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+    }
+    (files, to)
+}

@@ -1,0 +1,70 @@
+//! Lets the kernel read an engine's large files from the engine's own mount (passthrough).
+//!
+//! The kernel forbids mixing passthrough and cached I/O on one inode, so the first open decides until the last is closed. A
+//! writer that joins passthrough readers uses direct I/O, which still sends its writes to this process.
+
+use std::fs::File;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fuser::BackingId;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+use crate::passthrough::Passthrough;
+use crate::raw;
+
+/// Smaller files are forwarded: passthrough opens a file at the engine a second time, which costs more than one read.
+pub(super) const MIN_BYTES: u64 = 128 << 10;
+
+/// Whether a type of file system may have passthrough in a writable mount. The kernel opens the backing file for a writer too,
+/// and never writes to it. A program that uploads on close might then store an empty file.
+pub(super) fn tolerates_idle_writers(fs_type: &str) -> bool {
+    // Alluxio admits no writer while a file has readers.
+    matches!(fs_type, "fuse.juicefs" | "fuse.alluxio-fuse") || !fs_type.starts_with("fuse")
+}
+
+/// A file registered with the kernel, until this is dropped.
+pub(super) struct Backing {
+    device: Arc<File>,
+    /// The kernel's backing id.
+    pub(super) number: u32,
+}
+
+impl Drop for Backing {
+    fn drop(&mut self) {
+        raw::unregister(&self.device, self.number);
+    }
+}
+
+/// Registers the files of one mount.
+pub(super) struct Registrar {
+    device: Arc<File>,
+    passthrough: Mutex<Passthrough>,
+}
+
+impl Registrar {
+    pub(super) fn new(device: File) -> Self {
+        Self { device: Arc::new(device), passthrough: Mutex::default() }
+    }
+
+    pub(super) fn passthrough(&self) -> MutexGuard<'_, Passthrough> {
+        self.passthrough.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers a file, unless the kernel refuses or programs could no longer map it, as with an engine that uses direct I/O.
+    pub(super) fn register(&self, file: &File) -> Option<Arc<Backing>> {
+        if !raw::can_map_shared(file) {
+            return None;
+        }
+        let number = self.passthrough().register(|| BackingId::create_raw(&self.device, file))?;
+        Some(Arc::new(Backing { device: self.device.clone(), number }))
+    }
+
+    /// Ends the registrations of earlier processes, which would keep files open at the engine. The kernel's ids count up, so
+    /// theirs are below the next one. Call before any file is registered.
+    pub(super) fn release_inherited(&self) {
+        let Ok(marker) = memfd_create("marker", MFdFlags::MFD_CLOEXEC) else { return };
+        let Ok(last) = BackingId::create_raw(&self.device, &marker) else { return };
+        let device = self.device.clone();
+        fluvial_seams::spawn_blocking(move || (1..=last).rev().for_each(|number| raw::unregister(&device, number)));
+    }
+}
