@@ -1,6 +1,7 @@
-//! `bench engines`: the same files through each engine's mount, beside the native cache.
+//! `bench engines`: the same files through each engine's mount, beside the native cache and the engine's own mount.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use fluvial_tests::engines::{self, object, tier};
@@ -8,7 +9,7 @@ use fluvial_tests::minio::Minio;
 use serde_json::{Value, json};
 
 use crate::figures::{Case, Report, Unit};
-use crate::mount::{BUCKET, Cold, JUICEFS_BUCKET, Plan, fio, make, read_cold, upload};
+use crate::mount::{BUCKET, Cold, JUICEFS_BUCKET, Plan, drop_page_cache, fio, make, read_cold, upload};
 use crate::mounted::{Server, World};
 use crate::size::Size;
 
@@ -20,6 +21,10 @@ const CASES: [(&str, Unit, &str); 6] = [
     ("random", Unit::MibPerSecond, "random reads of 4 KiB from the engine's cache"),
     ("memory", Unit::Mib, "peak resident memory of the mount process and the engine's processes, without the agent"),
 ];
+/// Those of [`CASES`] that [`read_warm`] measures.
+const WARM: [usize; 3] = [2, 3, 4];
+/// The engines that applications read without the native cache in between.
+const FORWARDED: [&str; 2] = ["alluxio", "juicefs"];
 
 struct Contender {
     name: &'static str,
@@ -28,11 +33,13 @@ struct Contender {
     runtime: String,
     /// The results of each case, by round.
     results: [Vec<f64>; CASES.len()],
+    /// The same for [`WARM`] on the engine's own mount.
+    own: [Vec<f64>; WARM.len()],
 }
 
 /// Runs the benchmark.
 pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
-    // A round takes four minutes, most of them in Alluxio.
+    // A round takes minutes, most of them in Alluxio.
     let rounds = if matches!(size, Size::Small) { 1 } else { 5 };
     let plan = Plan { small_files: 500, rounds, ..Plan::of(size) };
     let folder = tempfile::Builder::new().prefix("bench-engines-").tempdir()?;
@@ -62,6 +69,7 @@ pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
         mount: mount.clone(),
         runtime: runtime.map(|(kind, spec)| object(kind, name, &spec).to_string()).unwrap_or_default(),
         results: Default::default(),
+        own: Default::default(),
     });
     for round in 1..=plan.rounds {
         for contender in &mut contenders {
@@ -85,13 +93,37 @@ pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
             })?;
         }
     }
+    for engine in others.iter().filter(|engine| FORWARDED.contains(&engine.name)) {
+        for (index, own) in WARM.into_iter().zip(&engine.own) {
+            let (case, unit, note) = CASES[index];
+            report.add(Case {
+                area: "engines",
+                case: format!("{case}-{}-own", engine.name),
+                unit,
+                ours: &engine.results[index],
+                peer: own,
+                peer_name: "its own mount",
+                bar: Some(0.9),
+                note: note.into(),
+            })?;
+        }
+    }
     Ok(())
 }
 
+fn read_warm(directory: &Path, plan: &Plan) -> Result<[f64; WARM.len()]> {
+    let mut reads = Cold::default();
+    read_cold(directory, plan, &mut reads)?;
+    drop_page_cache()?;
+    let random = fio(&directory.join("large"), &["--rw=randread", "--bs=4k", "--ioengine=sync"], plan.fio_seconds)?;
+    Ok([reads.sequential[0], reads.small[0], random])
+}
+
 /// One round of [`CASES`] on a new dataset.
-fn measure(world: &World<'_>, plan: &Plan, contender: &Contender) -> Result<[f64; CASES.len()]> {
-    let Contender { name, mount, runtime, .. } = contender;
+fn measure(world: &World<'_>, plan: &Plan, contender: &mut Contender) -> Result<[f64; CASES.len()]> {
+    let Contender { name, mount, runtime, own, .. } = contender;
     let (manifest, directory) = (world.folder.join("dataset.json"), world.folder.join("mount"));
+    let name = *name;
     let dataset = object("Dataset", name, &json!({ "mounts": [mount] }));
     fs::write(&manifest, format!("{}{runtime}{dataset}", engines::secret(world.minio, &[])))?;
     let mount_point = directory.to_str().context("a UTF-8 path")?;
@@ -100,8 +132,19 @@ fn measure(world: &World<'_>, plan: &Plan, contender: &Contender) -> Result<[f64
     let mut reads = Cold::default();
     read_cold(&directory, plan, &mut reads)?;
     world.server.run(&["load", name, "--wait"])?;
-    read_cold(&directory, plan, &mut reads)?;
-    let random = fio(&directory.join("large"), &["--rw=randread", "--bs=4k", "--ioengine=sync"], plan.fio_seconds)?;
+    let own_mount =
+        FORWARDED.contains(&name).then(|| engines::own_mount(world.folder).context("the engine has no mount"));
+    let own_mount = own_mount.transpose()?;
+    // A JVM gets faster as it runs, so the engine's own mount is measured both before and after.
+    let mut measure_own = || {
+        if let Some(directory) = &own_mount {
+            own.iter_mut().zip(read_warm(directory, plan)?).for_each(|(rounds, value)| rounds.push(value));
+        }
+        anyhow::Ok(())
+    };
+    measure_own()?;
+    let [sequential, small, random] = read_warm(&directory, plan)?;
+    measure_own()?;
     let engine_bytes: u64 = engines::processes(world.folder).into_iter().map(fluvial_tests::mount::peak).sum();
     let memory = world.server.mount_peak_mib()? + (engine_bytes >> 20) as f64;
     world.server.run(&["unmount", mount_point])?;
@@ -109,5 +152,5 @@ fn measure(world: &World<'_>, plan: &Plan, contender: &Contender) -> Result<[f64
     fluvial_tests::wait::wait_for(fluvial_tests::federation::DEADLINE, "the engine to stop", || {
         engines::processes(world.folder).pop().map_or(Ok(()), Err)
     });
-    Ok([reads.sequential[0], reads.small[0], reads.sequential[1], reads.small[1], random, memory])
+    Ok([reads.sequential[0], reads.small[0], sequential, small, random, memory])
 }

@@ -24,6 +24,7 @@ mod fleet;
 mod footprint;
 mod hub;
 mod hubs;
+mod idle_fs;
 mod load;
 mod measured;
 mod model;

@@ -15,6 +15,7 @@ use fluvial_tests::minio::Minio;
 use fluvial_tests::tree;
 
 use crate::figures::{Case, DESIGN, Report, Unit, median};
+use crate::idle_fs::{IdleFs, Opens};
 use crate::mounted::{Kind, Server, World};
 use crate::programs;
 use crate::size::Size;
@@ -85,6 +86,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     ensure!(difference.is_empty(), "the mount differs from the source: {difference}");
     let peak = server.mount_peak_mib()?;
     warm(report, &plan, &mounted.directory, &source)?;
+    small_cached(report, &plan, &world, &source)?;
     report.add(Case {
         area: AREA,
         case: "rss".into(),
@@ -125,18 +127,21 @@ pub(crate) fn upload(minio: &Minio, source: &Path) -> Result<()> {
 }
 
 /// Drops the system's page cache.
-fn drop_page_cache() -> Result<()> {
+pub(crate) fn drop_page_cache() -> Result<()> {
     nix::unistd::sync();
     fs::write("/proc/sys/vm/drop_caches", "3").context("dropping the page cache needs root")
 }
 
 /// Reads a whole file and returns its size.
 fn read_through(path: &Path) -> Result<u64> {
+    read_into(path, &mut vec![0; 1 << 20])
+}
+
+fn read_into(path: &Path, buffer: &mut [u8]) -> Result<u64> {
     let mut file = File::open(path).with_context(|| format!("opening {}", path.display()))?;
-    let mut buffer = vec![0; 1 << 20];
     let mut bytes = 0;
     loop {
-        match file.read(&mut buffer)? {
+        match file.read(buffer)? {
             0 => return Ok(bytes),
             read => bytes += read as u64,
         }
@@ -171,9 +176,9 @@ pub(crate) fn read_cold(directory: &Path, plan: &Plan, reached: &mut Cold) -> Re
 fn small(directory: &Path, plan: &Plan) -> Result<f64> {
     let paths: Vec<PathBuf> =
         (0..plan.small_files).map(|number| directory.join(format!("small/{number:05}"))).collect();
-    let started = Instant::now();
+    let (mut buffer, started) = (vec![0; 1 << 20], Instant::now());
     for path in &paths {
-        ensure!(read_through(path)? == SMALL_BYTES as u64, "{} has the wrong length", path.display());
+        ensure!(read_into(path, &mut buffer)? == SMALL_BYTES as u64, "{} has the wrong length", path.display());
     }
     Ok(paths.len() as f64 / started.elapsed().as_secs_f64())
 }
@@ -237,21 +242,47 @@ fn warm(report: &mut Report, plan: &Plan, mount: &Path, source: &Path) -> Result
             note: format!("fio {}, in the page cache on both sides", arguments.join(" ")),
         })?;
     }
-    let (mut ours, mut native) = (Vec::new(), Vec::new());
+    Ok(())
+}
+
+/// Measures small files that are cached and in the page cache, and the limits of any FUSE file system.
+fn small_cached(report: &mut Report, plan: &Plan, world: &World<'_>, source: &Path) -> Result<()> {
+    let cases = [
+        ("small-cached-once", Some(0.8), "the first pass through a new mount of a cached dataset"),
+        ("small-cached", Some(0.8), "the second pass"),
+        ("small-limit", None, "not Fluvial: a FUSE server that only answers each open"),
+        ("small-limit-no-open", None, "not Fluvial: a FUSE server that is not told of opens"),
+    ];
+    let (mut ours, mut native) = (cases.map(|_| Vec::new()), Vec::new());
+    let directory = world.folder.join("mount-again");
+    let mount_point = directory.to_str().context("a UTF-8 path")?;
+    let second_pass = |directory: &Path| small(directory, plan).and_then(|_| small(directory, plan));
     for _ in 0..plan.rounds {
-        ours.push(small(mount, plan)?);
-        native.push(small(source, plan)?);
+        world.server.run(&["mount", &Kind::Fluvial.name_in(plan.rounds), mount_point, "--detach"])?;
+        ours[0].push(small(&directory, plan)?);
+        ours[1].push(small(&directory, plan)?);
+        world.server.run(&["unmount", mount_point])?;
+        for (results, opens) in ours[2..].iter_mut().zip([Opens::Answered, Opens::LeftToKernel]) {
+            fs::create_dir_all(&directory)?;
+            let session = IdleFs { opens, contents: vec![0; SMALL_BYTES] }.mount(&directory)?;
+            results.push(second_pass(&directory)?);
+            session.umount_and_join()?;
+        }
+        native.push(second_pass(source)?);
     }
-    report.add(Case {
-        area: AREA,
-        case: "small-cached".into(),
-        unit: Unit::FilesPerSecond,
-        ours: &ours,
-        peer: &native,
-        peer_name: "the disk",
-        bar: Some(0.8),
-        note: "files opened, read and closed sequentially, in the page cache on both sides".into(),
-    })
+    for ((case, bar, note), ours) in cases.into_iter().zip(&ours) {
+        report.add(Case {
+            area: AREA,
+            case: case.into(),
+            unit: Unit::FilesPerSecond,
+            ours,
+            peer: &native,
+            peer_name: "the disk",
+            bar,
+            note: format!("files opened, read and closed in turn; {note}"),
+        })?;
+    }
+    Ok(())
 }
 
 /// MiB/s of one fio job on one file that is in the page cache.

@@ -29,6 +29,11 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) const PEERS: [Self; 3] = [Self::Rclone, Self::S3fs, Self::Juicefs];
 
+    /// The name of a round's mount, and of Fluvial's dataset.
+    pub(crate) fn name_in(self, round: usize) -> String {
+        format!("{}-{round}", self.name().replace(' ', "-"))
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Fluvial => "fluvial",
@@ -115,7 +120,7 @@ pub(crate) struct World<'a> {
 impl World<'_> {
     /// Mounts with an empty cache. `round` makes the names unique.
     pub(crate) fn mount(&self, kind: Kind, round: usize) -> Result<Mounted> {
-        let name = format!("{}-{round}", kind.name().replace(' ', "-"));
+        let name = kind.name_in(round);
         let (directory, cache) = (self.folder.join(format!("mount-{name}")), self.folder.join(format!("cache-{name}")));
         fs::create_dir_all(&directory)?;
         fs::create_dir_all(&cache)?;
