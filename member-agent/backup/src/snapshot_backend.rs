@@ -207,7 +207,7 @@ impl StorageBackend for SnapshotBackend {
     }
 
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1, most: u64::MAX, in_order: false }
+        PartLimits { smallest: 1, most: u64::MAX }
     }
 
     async fn put(&self, _: &RelativePath, _: &File, _: Bytes) -> Result<Tag, TransferError> {

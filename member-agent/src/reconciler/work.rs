@@ -63,11 +63,19 @@ impl WorkContext {
         let mut failing_since = None;
         loop {
             let started = tokio::time::Instant::now();
-            let attempt = Box::pin(self.attempt(id, generation, &cancel));
+            let is_copy =
+                self.ledger.assignment(id).is_some_and(|it| matches!(it.work, Work::Migrate(copy) if !copy.cancel));
+            let mut attempt = Box::pin(self.attempt(id, generation, &cancel));
             let ended = tokio::select! {
                 biased;
-                () = cancel.cancelled() => return Outcome::Stopped,
-                ended = attempt => ended,
+                () = cancel.cancelled() => {
+                    if is_copy {
+                        // It writes what it has read already. The next run finds the outcome in the journal.
+                        let _ = tokio::time::timeout(fluvial_transfer::copy::STOP_LIMIT, attempt).await;
+                    }
+                    return Outcome::Stopped;
+                }
+                ended = &mut attempt => ended,
             };
             let (work, mut problem) = match ended {
                 Ok(()) => return Outcome::Settled,

@@ -6,6 +6,7 @@
 pub mod advice;
 mod attributes;
 mod calls;
+mod checksum_probe;
 mod dal;
 mod exchange;
 pub(crate) mod hf;
@@ -20,6 +21,7 @@ mod selector;
 pub(crate) mod sftp;
 pub mod skipped;
 mod types;
+pub mod uploads;
 pub(crate) mod web;
 pub(crate) mod webhdfs;
 
@@ -145,7 +147,7 @@ pub trait StorageBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Multipart upload constraints: minimum part size, maximum count and ordering.
+    /// Multipart upload constraints: minimum part size and maximum count.
     fn part_limits(&self) -> PartLimits;
 
     /// Writes a small file atomically (for a copy target, as of the commit).
@@ -209,8 +211,7 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Whether an upload that was started can still be continued.
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError>;
 
-    /// Writes one part and returns its receipt. Parts may be repeated and in any order, except with
-    /// [`PartLimits::in_order`].
+    /// Writes one part and returns its receipt. Parts may be repeated and in any order.
     async fn put_part(
         &self,
         path: &RelativePath,
@@ -240,7 +241,7 @@ pub trait StorageBackend: Send + Sync + 'static {
         Ok(Written { tag: self.complete(path, upload, file, receipts).await?, checked: false })
     }
 
-    /// Aborts a multipart upload. Succeeds if it does not exist.
+    /// Aborts a multipart upload. Succeeds if it does not exist. An object store also takes the placeholders of [`uploads`].
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError>;
 
     /// Creates a directory. `empty` means that it will have no entries.

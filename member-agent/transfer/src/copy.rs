@@ -12,6 +12,7 @@
 //! verified by a target-side checksum or a read-back. [`mod@file`] copies one file, and [`record`] makes progress
 //! durable.
 
+mod buffered;
 mod directories;
 mod discard;
 mod file;
@@ -33,6 +34,8 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use self::buffered::Buffered;
+pub use self::buffered::STOP_LIMIT;
 pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
 pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Verify};
 pub use self::progress::{Clock, Phase, Progress};
@@ -67,12 +70,13 @@ pub fn copy_between(
 ) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
         job.check()?;
-        let cancel = ctx.cancel.clone();
+        let (cancel, buffered) = (ctx.cancel.clone(), Buffered::default());
+        let stopped = cancel.cancelled().then(|()| buffered.drain(STOP_LIMIT));
         // Everything that the copy spawns is in sets that abort on drop: leaving this select stops it.
         tokio::select! {
             biased;
-            () = cancel.cancelled() => Err(TransferError::Cancelled { op: "copy" }),
-            report = Box::pin(run(job, ctx, sources, target)) => report,
+            () = stopped => Err(TransferError::Cancelled { op: "copy" }),
+            report = Box::pin(run(job, ctx, sources, target, buffered.clone())) => report,
         }
     }
     .boxed()
@@ -83,6 +87,7 @@ async fn run(
     ctx: CopyContext,
     sources: Vec<crate::listing::OpenMount>,
     target: Arc<dyn StorageBackend>,
+    buffered: Buffered,
 ) -> Result<CopyReport, TransferError> {
     let _running = ctx.journal.lock(&job.id).lock_owned().await;
     let shown = job.target.redacted();
@@ -90,7 +95,7 @@ async fn run(
     if job.dry_run {
         let nothing_there = job.mode == Mode::Create && kept.is_none();
         job.id = kept.unwrap_or(job.id);
-        return pass::run(job, ctx, sources, target, nothing_there).await;
+        return pass::run(job, ctx, sources, target, buffered, nothing_there).await;
     }
     // Also waits for calls that an abandoned run of this process left behind.
     let state = target.target_state().await?;
@@ -103,7 +108,7 @@ async fn run(
         }
     }
     if job.mode.is_in_place() {
-        return pass::run(job, ctx, sources, target, false).await;
+        return pass::run(job, ctx, sources, target, buffered, false).await;
     }
     if (kept.is_some() || job.mode == Mode::Continue) && state == TargetState::Partial {
         if !ctx.journal.has_started(&job.id)? {
@@ -152,9 +157,10 @@ async fn run(
         (None, TargetState::Absent) => ctx.journal.start(&job.id, &shown, job.source_root)?,
         (Some(_), TargetState::Absent) => {
             ctx.journal.set_stage(&job.id, &Stage::Copying)?;
-            ctx.journal.forget(&job.id, true)?;
+            // A store lists nothing of unfinished uploads, so those may still be there.
+            ctx.journal.forget_written(&job.id)?;
         }
         (Some(_), TargetState::Partial) => {}
     }
-    pass::run(job, ctx, sources, target, nothing_there).await
+    pass::run(job, ctx, sources, target, buffered, nothing_there).await
 }

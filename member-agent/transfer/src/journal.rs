@@ -56,6 +56,7 @@ pub(crate) struct DoneFile {
 pub(crate) struct Upload {
     pub(crate) path: RelativePath,
     pub(crate) upload: String,
+    /// 0 while the id is a placeholder.
     pub(crate) part_size: u64,
     pub(crate) source_tag: Tag,
 }
@@ -196,6 +197,17 @@ impl Journal {
         })
     }
 
+    /// Forgets the files of a job whose target has none, but not its uploads.
+    pub(crate) fn forget_written(&self, job: &str) -> Result<(), TransferError> {
+        self.with("forget files", |connection| {
+            let transaction = connection.transaction()?;
+            for table in ["files", "intents"] {
+                transaction.execute(&format!("DELETE FROM {table} WHERE job = ?1"), [job])?;
+            }
+            transaction.commit()
+        })
+    }
+
     /// Drops the rows of a complete job, or keeps them in place of those of the previous job of its series.
     pub(crate) fn finish(&self, job: &str, series: Option<&str>) -> Result<(), TransferError> {
         let Some(series) = series else { return self.forget(job, true) };
@@ -251,7 +263,7 @@ impl Journal {
     pub fn has_progress(&self, job: &str) -> Result<bool, TransferError> {
         self.with("read progress", |connection| {
             let sql = "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 AND kind <> 1
-                       UNION ALL SELECT 1 FROM uploads WHERE job = ?1)";
+                       UNION ALL SELECT 1 FROM uploads WHERE job = ?1 AND part_size > 0)";
             connection.query_row(sql, [job], |row| row.get(0))
         })
     }

@@ -56,9 +56,9 @@ impl Location {
         match self.split()? {
             ("file", rest) => Ok(Arc::new(LocalBackend::open(self, rest)?)),
             ("s3" | "cos" | "obs", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
-            ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?.selecting(self)?)),
-            ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?.selecting(self)?)),
-            ("azblob" | "abfs" | "abfss", rest) => Ok(Arc::new(Objects::azblob(self, rest)?.selecting(self)?)),
+            ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
+            ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
+            ("azblob" | "abfs" | "abfss", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),
             ("sftp", rest) => Ok(Arc::new(Sftp::open(self, rest)?)),
             ("hf", rest) => Ok(Arc::new(ReadOnly(HuggingFace::new(self, rest)?))),
             ("webhdfs", rest) => Ok(Arc::new(ReadOnly(WebHdfs::new(self, rest)?))),

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::backend::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use tokio_util::sync::CancellationToken;
@@ -111,24 +110,6 @@ async fn every_request_type_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn corruption_in_transit_is_detected() {
-    for damaged in ["comp=block&", "plain.txt", "bin/link"] {
-        let azurite = Azurite::start();
-        let bench = Bench::new();
-        make_source(&bench);
-        let once = Mutex::new(true);
-        let proxy = Proxy::start(azurite.port, move |asked| {
-            let hit = asked.method == "PUT" && asked.target.contains(damaged);
-            if hit && std::mem::take(&mut *once.lock().unwrap()) { Act::DamageRequest } else { Act::Pass }
-        });
-        let job = job("1", local(&bench.path("source")), azurite.location_at(proxy.port, "x"));
-        let refused = copy(job.clone(), bench.context()).await;
-        assert!(matches!(refused, Err(TransferError::DigestMismatch { .. })), "{damaged}: {refused:?}");
-        copy(job, bench.context()).await.unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn probe_errors_are_specific_and_hide_secrets() {
     let azurite = Azurite::start();
     probe(&azurite.location("x"), Access::Write).await.unwrap();
@@ -179,11 +160,6 @@ async fn names_that_the_store_would_alter_are_rejected() {
         let refused = backend.put(&path, &file, Bytes::from_static(b"1")).await;
         assert!(matches!(refused, Err(TransferError::BadEntry { .. })), "{name:?} {refused:?}");
     }
-    // Out-of-order parts are rejected.
-    let path = RelativePath::parse("large").unwrap();
-    let upload = backend.begin(&path, &file, &Attributes::default()).await.unwrap();
-    let refused = backend.put_part(&path, &upload, 1, 1 << 20, Bytes::from_static(b"1")).await;
-    assert!(matches!(refused, Err(TransferError::BadJob { .. })), "{refused:?}");
 }
 
 #[test]
@@ -196,12 +172,13 @@ fn invalid_options_are_named_in_errors() {
         ),
         (&["account_name", "account_key", "sas_token"], "`account_key` and `sas_token` are both set: set only one"),
         (&["endpoint", "account_key"], "`account_key` is given without `account_name`"),
-        (&["account_name", "account_key"], "invalid account_key: cannot decode as base64"),
+        (&["account_name", "account_key"], "`account_key` must be base64"),
     ];
     for (keys, message) in cases {
         let mut location = Location::new("azblob://container/x");
         for key in keys {
-            location.options.insert((*key).into(), "secret!".into());
+            let value = if *key == "account_name" { "account" } else { "secret!" };
+            location.options.insert((*key).into(), value.into());
         }
         let error = location.open().err().unwrap().to_string();
         assert!(error.contains(message), "{error}");

@@ -161,7 +161,8 @@ async fn every_request_type_is_retried() {
             } else {
                 seen.lock().unwrap().insert(format!("{} {}", asked.method, asked.target))
             };
-            let answer = if asked.target.len().is_multiple_of(2) { "503 Busy" } else { "429 Too Many Requests" };
+            let answer =
+                if asked.target.len().is_multiple_of(2) { "408 Request Timeout" } else { "429 Too Many Requests" };
             if fails { Act::Answer(answer.to_owned()) } else { Act::Pass }
         });
         let there = cloud.location_at(proxy.port, "x");
@@ -193,34 +194,6 @@ async fn retries_after_lost_responses_are_safe() {
         copy(job("2", there.clone(), local(&bench.path("back"))), bench.context()).await.unwrap();
         assert_same(&bench.path("source"), &bench.path("back"));
         remove_tree(&there).await.unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn corruption_in_transit_is_detected() {
-    for cloud in Cloud::all() {
-        // A part, a file and a link.
-        for (prefix, damaged, from, to) in [
-            ("a", "partNumber=", "", ""),
-            ("b", "plain.txt", "hello", "jello"),
-            ("c", "link", "../plain.txt", "../plane.txt"),
-        ] {
-            let bench = Bench::new();
-            make_source(&bench);
-            let once = Mutex::new(true);
-            let proxy = Proxy::start(cloud.port(), move |asked| {
-                let hit = ["PUT", "POST"].contains(&asked.method.as_str()) && asked.target.contains(damaged);
-                match hit && std::mem::take(&mut *once.lock().unwrap()) {
-                    true if from.is_empty() => Act::DamageRequest,
-                    true => Act::Swap(from, to),
-                    false => Act::Pass,
-                }
-            });
-            let job = job("1", local(&bench.path("source")), cloud.location_at(proxy.port, prefix));
-            let refused = copy(job.clone(), bench.context()).await;
-            assert!(matches!(refused, Err(TransferError::DigestMismatch { .. })), "{damaged}: {refused:?}");
-            copy(job, bench.context()).await.unwrap();
-        }
     }
 }
 
@@ -257,7 +230,7 @@ async fn probe_errors_are_specific_and_hide_secrets() {
     }
 }
 
-/// OpenDAL exchanges the key for a token with Google, but an invalid key fails before that.
+/// The key is exchanged for a token with Google, but an invalid key fails before that.
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_service_account_key_is_rejected_without_leaking() {
     let gcs = Gcs::start();

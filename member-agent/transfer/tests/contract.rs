@@ -64,16 +64,14 @@ async fn holds_behind(
         let tag = backend.put(&path(name), &file(data.len() as u64), data).await.unwrap();
         tags.insert(path(name), tag);
     }
-    // A multipart file, with parts out of order and one repeated, unless the backend requires order.
-    let in_order = backend.part_limits().in_order;
+    // A multipart file, with parts out of order and one repeated.
     let part = backend.part_limits().smallest.max(64 << 10) as usize;
     let data = Bytes::from(bytes(5, 2 * part + 3));
     let large = path("large");
     let upload = backend.begin(&large, &file(data.len() as u64), &Attributes::default()).await.unwrap();
-    assert_eq!(backend.can_continue(&large, &upload).await.unwrap(), !in_order);
+    assert!(backend.can_continue(&large, &upload).await.unwrap());
     let mut receipts = vec![String::new(); 3];
-    for number in if in_order { &[0, 1, 2][..] } else { &[2, 0, 1, 0] } {
-        let number = *number;
+    for number in [2, 0, 1, 0] {
         let offset = number * part;
         let slice = data.slice(offset..data.len().min(offset + part));
         receipts[number] = backend.put_part(&large, &upload, number as u32, offset as u64, slice).await.unwrap();

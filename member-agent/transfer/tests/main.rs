@@ -22,4 +22,6 @@ mod selection;
 mod server_side_copy;
 mod sftp;
 mod sources;
+mod store_features;
 mod support;
+mod uploads;

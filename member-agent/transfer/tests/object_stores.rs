@@ -33,8 +33,8 @@ fn labelled(with_tags: bool) -> Attributes {
     }
 }
 
-/// Runs the contract on the store at `port`. Reading a file without tags takes `requests` requests.
-async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool, requests: usize) {
+/// Runs the contract on the store at `port`.
+async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let proxy = Proxy::start(port, |_| Act::Pass);
     let backend = at(proxy.port, "x").open_in_place().unwrap();
     let (given, kept, small) = (labelled(true), labelled(has_tags), path("small +%"));
@@ -52,9 +52,10 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool, re
     assert_eq!(backend.attributes(&large).await.unwrap(), kept);
 
     let plain = backend.put(&path("plain"), &file(3), "xyz".into()).await.unwrap();
+    listed(&*backend, Detail::Tags).await;
     let before = proxy.count("");
     assert_eq!(backend.read_listed(&path("plain"), &plain, 3).await.unwrap().1, Attributes::default());
-    assert_eq!(proxy.count("") - before, requests);
+    assert_eq!(proxy.count("") - before, 1, "requests for a small file");
     let twin = backend.put(&path("twin"), &file(3), "xyz".into()).await.unwrap();
     assert_eq!(backend.tag_identifies_contents(&plain), plain == twin);
 
@@ -153,7 +154,7 @@ fn archive(port: u16, class: &'static str) -> Proxy {
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_meets_the_contract() {
     let minio = Minio::start();
-    holds(minio.port, |port, prefix| minio.location_at(port, prefix), true, 1).await;
+    holds(minio.port, |port, prefix| minio.location_at(port, prefix), true).await;
     assert_archived(&*minio.location_at(archive(minio.port, "DEEP_ARCHIVE").port, "x").open().unwrap()).await;
 }
 
@@ -169,13 +170,13 @@ async fn azure_meets_the_contract() {
     let set_tier = reqwest::Client::new().put(url).header("x-ms-access-tier", "Archive");
     set_tier.send().await.unwrap().error_for_status().unwrap();
     assert_archived(&*backend).await;
-    holds(azurite.port, |port, prefix| azurite.location_at(port, prefix), true, 2).await;
+    holds(azurite.port, |port, prefix| azurite.location_at(port, prefix), true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oss_meets_the_contract() {
     for oss in [None, Some("cn-hangzhou")].map(Oss::start) {
-        holds(oss.port, |port, prefix| oss.location_at(port, prefix), true, 2).await;
+        holds(oss.port, |port, prefix| oss.location_at(port, prefix), true).await;
         assert_archived(&*oss.location_at(archive(oss.port, "ColdArchive").port, "x").open().unwrap()).await;
     }
 }
@@ -183,7 +184,7 @@ async fn oss_meets_the_contract() {
 #[tokio::test(flavor = "multi_thread")]
 async fn gcs_meets_the_contract() {
     let gcs = Gcs::start();
-    holds(gcs.port, |port, prefix| gcs.location_at(port, prefix), false, 2).await;
+    holds(gcs.port, |port, prefix| gcs.location_at(port, prefix), false).await;
 }
 
 #[test]

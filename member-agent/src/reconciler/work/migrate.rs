@@ -107,9 +107,12 @@ impl WorkContext {
         let copy = async {
             // An estimate is a listing, and must not wait for copies to end.
             let permits = if job.dry_run { &self.scans } else { &self.copies };
-            let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            let sources =
-                if job.dry_run || sources.is_empty() { sources } else { self.limited(&work.operation, sources).await };
+            let admitted = cancel.run_until_cancelled(async {
+                let permit = permits.acquire().await.ok()?;
+                let is_free = job.dry_run || sources.is_empty();
+                Some((permit, if is_free { sources } else { self.limited(&work.operation, sources).await }))
+            });
+            let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
             copy_between(job, context, sources, to).await.map_err(|error| self.copy_error(work, error))
         };
         let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
@@ -214,7 +217,9 @@ impl WorkContext {
                         let now = changes.borrow_and_update();
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
                         let skipped = Problem { reason: "Skipping".to_owned(), message: now.skipped.clone(), retrying: true };
-                        MigrateReport::unfinished(phase, progress, Some(skipped).filter(|it| !it.message.is_empty()))
+                        let unreachable = |message| Problem { reason: Problem::UNREACHABLE.to_owned(), message, retrying: true };
+                        let problem = now.outage.clone().map_or(skipped, unreachable);
+                        MigrateReport::unfinished(phase, progress, Some(problem).filter(|it| !it.message.is_empty()))
                     };
                     self.publish(id, generation, reported(report)).await?;
                 }

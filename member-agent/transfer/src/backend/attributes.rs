@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The content types that stores report for an object without one. The first is written.
 const UNTYPED: [&str; 2] = ["application/octet-stream", "binary/octet-stream"];
@@ -24,7 +24,8 @@ const MAX_TAG_KEY: usize = 128;
 const MAX_TAG_VALUE: usize = 256;
 
 /// An object's content headers, user metadata and tags.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Attributes {
     /// `Content-Type`; `None` also for the stores' defaults, such as `application/octet-stream`.
     pub content_type: Option<String>,

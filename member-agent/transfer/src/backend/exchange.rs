@@ -13,6 +13,8 @@ use crate::TransferError;
 
 /// Maximum buffer preallocation, since the announced length is untrusted.
 const MAX_RESERVED: u64 = 64 << 20;
+/// Bytes that may sit in socket buffers, where their progress cannot be observed.
+pub(super) const MAX_BUFFERED: u64 = 2 << 20;
 /// The longest error response.
 const MAX_ERROR: u64 = 16 << 20;
 
@@ -41,6 +43,11 @@ impl Reply {
         let time = jiff::fmt::rfc2822::parse(self.header("last-modified")?).ok()?;
         time.timestamp().as_second().checked_mul(1_000_000_000)
     }
+}
+
+/// The text of the first element of this name.
+pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
 }
 
 /// A transport-level failure.

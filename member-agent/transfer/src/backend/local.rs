@@ -321,7 +321,7 @@ impl StorageBackend for LocalBackend {
     }
 
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1024, most: u64::MAX, in_order: false }
+        PartLimits { smallest: 1024, most: u64::MAX }
     }
 
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {

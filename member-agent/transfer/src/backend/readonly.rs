@@ -153,7 +153,7 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
     }
 
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1, most: u64::MAX, in_order: false }
+        PartLimits { smallest: 1, most: u64::MAX }
     }
 
     async fn put(&self, path: &RelativePath, _: &File, _: Bytes) -> Result<Tag, TransferError> {

@@ -17,7 +17,6 @@ mod copy;
 mod list;
 pub mod live;
 mod options;
-mod probe;
 mod response;
 mod send;
 
@@ -37,12 +36,14 @@ use self::checksum::{Header, Receipts, Sum};
 use self::client::{Client, Reply};
 use super::StorageBackend;
 use super::attributes::{AttributeSupport, Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
+use super::checksum_probe::remembered;
 use super::local::blocking;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
     Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_present, is_probe,
 };
+use super::uploads::{abort_unrecorded, is_placeholder};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
@@ -194,6 +195,12 @@ impl S3Backend {
             return Err(TransferError::DigestMismatch { backend: self.name.clone(), path: path.to_string() });
         }
         self.compares.get_or_try_init(|| self.probe_checksums()).await.copied()
+    }
+
+    /// Whether the store rejects an upload whose checksum is wrong.
+    async fn probe_checksums(&self) -> Result<bool, TransferError> {
+        let location = format!("{}{}", self.client.sender.bucket().base_url(), self.prefix);
+        remembered(location, self.client.refuses_wrong_sums(&self.probe_key())).await
     }
 
     /// Writes the marker object of a directory, with its mode.
@@ -477,7 +484,7 @@ impl StorageBackend for S3Backend {
     }
 
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 5 << 20, most: 10_000, in_order: false }
+        PartLimits { smallest: 5 << 20, most: 10_000 }
     }
 
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
@@ -587,6 +594,9 @@ impl StorageBackend for S3Backend {
     }
 
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
+        if is_placeholder(upload) {
+            return abort_unrecorded(&*self.client, &self.key(path), upload, None).await;
+        }
         match self.client.abort(&self.key(path), path.as_str(), upload).await {
             Err(TransferError::NotFound { .. }) => Ok(()),
             result => result,

@@ -174,7 +174,7 @@ impl StorageBackend for Sftp {
     }
 
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1024, most: u64::MAX, in_order: false }
+        PartLimits { smallest: 1024, most: u64::MAX }
     }
 
     fn as_any(&self) -> Option<&dyn Any> {

@@ -47,8 +47,6 @@ pub struct PartLimits {
     pub smallest: u64,
     /// Largest number of parts.
     pub most: u64,
-    /// Parts must be written sequentially, once each.
-    pub in_order: bool,
 }
 
 /// The state of a copy target.

@@ -83,6 +83,10 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
 pub async fn abort_uploads(job: &str, target: &dyn StorageBackend, journal: &Journal) -> Result<(), TransferError> {
     let Ok(_idle) = journal.lock(job).try_lock_owned() else { return Ok(()) };
     remove_listings(journal, job);
+    if !target.capabilities().has_directories() {
+        // Waits for requests that the last run left behind, one of which may begin an upload.
+        target.target_state().await?;
+    }
     for upload in journal.uploads(job)? {
         target.abort(&upload.path, &upload.upload).await?;
         journal.forget_upload(job, &upload.path)?;

@@ -11,6 +11,7 @@ use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Digest, Entry, File};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::buffered::deliver;
 use super::job::Mode;
 use super::reuse::Candidates;
 use super::shared::{FileError, Shared, hash};
@@ -38,6 +39,7 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
         if !matches!(outcome, Err(FileError::Changed)) || shared.job.source_root.is_some() {
             break;
         }
+        shared.give_up_any(&row.path).await?;
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * attempt).await;
         outcome = Box::pin(shared.attempt_current(&mut row, &candidates)).await;
         if outcome.is_ok() && shared.detail(&row) == Detail::Full {
@@ -46,6 +48,7 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
         }
     }
     if matches!(outcome, Err(FileError::Changed)) && row.size() > listed_size && shared.detail(&row) == Detail::Full {
+        shared.give_up_any(&row.path).await?;
         outcome = Box::pin(shared.attempt_appended(&mut row, &candidates)).await;
     }
     match outcome {
@@ -64,9 +67,7 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
         }
         Err(_) => shared.report(&row.path, Reason::Changing, "it changed during every attempt to read it")?,
     }
-    if let Some(upload) = shared.journal.upload(&shared.job.id, &row.path)? {
-        shared.give_up(&row.path, &upload.upload).await?;
-    }
+    shared.give_up_any(&row.path).await?;
     if shared.job.mode.is_in_place() {
         shared.steps.keep_old_name(&row.path)?;
     }
@@ -107,7 +108,8 @@ impl Shared {
         let memory = self.memory(listed.size).await?;
         let (backend, path) = self.source(row);
         let (entry, attributes, data) = if backend.source_detail() == Detail::Tags {
-            backend.read_listed(&path, &row.tag, listed.size).await.map_err(|error| self.source_error(error))?
+            let read = backend.read_listed(&path, &row.tag, listed.size);
+            self.buffered.read(read).await.map_err(|error| self.source_error(error))?
         } else {
             (row.entry.clone(), Attributes::default(), self.read(row, 0, listed.size).await?)
         };
@@ -195,6 +197,7 @@ impl Shared {
             self.meter.less(row.size());
             return self.link(row, entry).await;
         };
+        let _held = self.buffered.hold();
         let digest = hash(data.clone(), Digest::of).await?;
         if file.digest.is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
@@ -205,7 +208,9 @@ impl Shared {
         }
         self.set_aside(&row.path, file.digest, Method::Link).await?;
         self.meter.copied(file.size);
-        let Written { tag, checked } = self.target.put_checked(&row.path, &file, attributes, data).await?;
+        let put = || self.target.put_checked(&row.path, &file, attributes, data.clone());
+        let Written { tag, checked } = deliver(&self.meter, put).await?;
+        drop(data);
         if !self.trusts(checked) && !self.reads_back(&row.path, &tag, &file).await? {
             return Err(self.mismatch(&row.path).into());
         }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
+use super::buffered::deliver;
 use super::shared::{FileError, Shared, hash, part_length};
 use crate::TransferError;
+use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use crate::backend::{Attributes, Tag, Written};
 use crate::digest::{merge, part_value};
 use crate::journal::{Done, DonePart, Upload};
@@ -22,8 +24,11 @@ impl Shared {
         attributes: &Attributes,
     ) -> Result<(), FileError> {
         match self.in_parts(row, file, attributes).await {
-            // A late part from an earlier run overwrote ours. Retry with a fresh upload id.
-            Err(FileError::Other(error)) if error.lost_part() => self.in_parts(row, file, attributes).await,
+            // The store dropped the upload, or a late part from an earlier run overwrote ours.
+            Err(FileError::Other(error)) if error.lost_part() => {
+                self.give_up_any(&row.path).await?;
+                self.in_parts(row, file, attributes).await
+            }
             done => done,
         }
     }
@@ -43,20 +48,22 @@ impl Shared {
             }
         }
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
-        // Copy sequentially if the target requires parts in order.
-        let together = if self.target.part_limits().in_order { 1 } else { count };
-        for numbers in missing.chunks(together) {
-            let copied = self
-                .for_parts(numbers.to_vec(), |shared, number| {
-                    let (row, upload) = (row.clone(), upload.clone());
-                    let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
-                    async move { shared.copy_part(&row, &upload, number, offset, length).await }
-                })
-                .await?;
-            for part in copied {
-                let number = part.number as usize;
-                parts[number] = Some(part);
-            }
+        let copied = self
+            .for_parts(missing, |shared, number| {
+                let (row, upload) = (row.clone(), upload.clone());
+                let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
+                async move {
+                    let copied = shared.copy_part(&row, &upload, number, offset, length).await;
+                    if let Err(FileError::Other(error)) = &copied {
+                        shared.buffered.before_failing(Some(error)).await;
+                    }
+                    copied
+                }
+            })
+            .await?;
+        for part in copied {
+            let number = part.number as usize;
+            parts[number] = Some(part);
         }
         let parts: Vec<DonePart> = parts.into_iter().flatten().collect();
         let values: Arc<Vec<ChainingValue>> = Arc::new(parts.iter().map(|part| part.value).collect());
@@ -98,8 +105,44 @@ impl Shared {
         self.journal.forget_upload(&self.job.id, path)
     }
 
-    /// Resumes an upload, returning its finished parts, or starts a new one. The last value is the ETag of a file that
-    /// was completed but not journaled, which is then verified by read-back.
+    pub(super) async fn give_up_any(&self, path: &RelativePath) -> Result<(), TransferError> {
+        match self.journal.upload(&self.job.id, path)? {
+            Some(known) => self.give_up(path, &known.upload).await,
+            None => Ok(()),
+        }
+    }
+
+    fn target_is_store(&self) -> bool {
+        !self.target.capabilities().has_directories()
+    }
+
+    /// Records that a store is about to begin an upload. Whoever finds the placeholder aborts it.
+    fn announce(&self, path: &RelativePath, placeholder: &str) -> Result<(), TransferError> {
+        let (path, upload) = (path.clone(), placeholder.to_owned());
+        self.journal.begin(&self.job.id, &Upload { path, upload, part_size: 0, source_tag: Tag(String::new()) })
+    }
+
+    /// Runs a copy inside the store, which may use an upload of its own. An unfinished upload is resumed instead.
+    pub(super) async fn inside_store(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        copy: impl Future<Output = Result<Option<Written>, TransferError>>,
+    ) -> Result<Option<Written>, TransferError> {
+        if file.size > self.part_size(file.size) && self.journal.upload(&self.job.id, path)?.is_some() {
+            return Ok(None);
+        }
+        if file.size <= MAX_COPY_WITHOUT_PARTS || !self.target_is_store() {
+            return copy.await;
+        }
+        self.announce(path, UNRECORDED_COPY)?;
+        let written = copy.await?;
+        self.journal.forget_upload(&self.job.id, path)?;
+        Ok(written)
+    }
+
+    /// Resumes an upload, returning its finished parts, or starts a new one. The last value is the tag of a file in a
+    /// directory that was completed but not journaled, which is then verified by read-back.
     async fn open_upload(
         &self,
         row: &Listed,
@@ -112,7 +155,9 @@ impl Shared {
         if let Some(known) = known {
             let parts = self.journal.parts(&self.job.id, &row.path)?;
             if known.source_tag == row.tag && known.part_size == part_size {
-                if self.target.can_continue(&row.path, &known.upload).await? {
+                // A store recognizes an upload that it has completed already, by its checksum.
+                let only_completes = parts.len() == count && self.target_is_store();
+                if only_completes || self.target.can_continue(&row.path, &known.upload).await? {
                     return Ok((known.upload, parts, None));
                 }
                 // In a mirror, a file of this size may be the one that the upload was to replace.
@@ -123,6 +168,9 @@ impl Shared {
                 }
             }
             self.target.abort(&row.path, &known.upload).await?;
+        }
+        if self.target_is_store() {
+            self.announce(&row.path, UNRECORDED_UPLOAD)?;
         }
         let upload = self.target.begin(&row.path, file, attributes).await?;
         let (path, source_tag) = (row.path.clone(), row.tag.clone());
@@ -141,12 +189,14 @@ impl Shared {
     ) -> Result<DonePart, FileError> {
         let _memory = self.memory(length).await?;
         let data = self.read(row, offset, length).await?;
+        let _held = self.buffered.hold();
         let value = hash(data.clone(), move |data| part_value(offset, data)).await?;
         self.meter.copied(length);
         let number = u32::try_from(number).map_err(|_| TransferError::BadJob {
             what: format!("{:?} has too many parts; use a larger part size", row.path.as_str()),
         })?;
-        let receipt = self.target.put_part(&row.path, upload, number, offset, data).await?;
+        let receipt =
+            deliver(&self.meter, || self.target.put_part(&row.path, upload, number, offset, data.clone())).await?;
         let part = DonePart { path: row.path.clone(), number, value, receipt };
         self.recorder.record(Done::Part(part.clone())).await?;
         Ok(part)

@@ -11,6 +11,7 @@ use fluvial_base::transfer::{Changes, Limit};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::buffered::Buffered;
 use super::file::copy_entry;
 use super::job::{CopyContext, CopyJob, CopyReport, Mode};
 use super::listings::{listing_file, remove_listings};
@@ -37,6 +38,7 @@ pub(super) async fn run(
     ctx: CopyContext,
     sources: Vec<OpenMount>,
     target: Arc<dyn StorageBackend>,
+    buffered: Buffered,
     nothing_there: bool,
 ) -> Result<CopyReport, TransferError> {
     let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
@@ -67,6 +69,7 @@ pub(super) async fn run(
         target,
         recorder,
         meter,
+        buffered,
         listing,
         at_target,
     });
@@ -228,14 +231,21 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
         let Some(last) = page.last() else { break };
         after = Some(last.path.clone());
         let (folders, files): (Vec<_>, Vec<_>) = page.into_iter().partition(|row| row.entry.is_directory());
-        directories::create(shared, folders).await?;
+        let created = directories::create(shared, folders).await;
+        shared.buffered.before_failing(created.as_ref().err()).await;
+        created?;
         for row in files {
             if set.len() >= job.streams * FILES_PER_STREAM
                 && let Some(joined) = set.join_next().await
             {
                 settle(joined)?;
             }
-            set.spawn(copy_entry(shared.clone(), row));
+            let shared = shared.clone();
+            set.spawn(async move {
+                let copied = copy_entry(shared.clone(), row).await;
+                shared.buffered.before_failing(copied.as_ref().err()).await;
+                copied
+            });
         }
     }
     while let Some(joined) = set.join_next().await {

@@ -48,6 +48,8 @@ pub struct Progress {
     pub eta_seconds: Option<f64>,
     /// The files that the plan has to leave out, in a line; empty if there are none.
     pub skipped: String,
+    /// The error of the target, while the copy waits for it to come back.
+    pub outage: Option<String>,
 }
 
 /// The counters of one copy.
@@ -86,6 +88,10 @@ impl Meter {
 
     pub(super) fn found(&self, skipped: String) {
         self.sender.send_modify(|progress| progress.skipped = skipped);
+    }
+
+    pub(super) fn outage(&self, error: Option<String>) {
+        self.sender.send_modify(|progress| progress.outage = error);
     }
 
     /// Resets the counters for a pass.

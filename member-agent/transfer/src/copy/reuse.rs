@@ -218,8 +218,8 @@ impl Shared {
         if equal.is_none() {
             self.set_aside(&from.path, None, Method::Copy).await?;
         }
-        let renamed = self.target.rename(&from.path, &from.tag, &row.path, file, attributes).await;
-        let Some(written) = optional(renamed)? else { return Ok(false) };
+        let renamed = self.target.rename(&from.path, &from.tag, &row.path, file, attributes);
+        let Some(written) = optional(self.inside_store(&row.path, file, renamed).await)? else { return Ok(false) };
         let is_verified = if holds_memory {
             self.trusts(written.checked) || self.reads_back(&row.path, &written.tag, file).await?
         } else {
@@ -289,8 +289,8 @@ impl Shared {
         let Some((previous, DoneFile { entry: Entry::File(file), target_tag, .. })) = previous.zip(old) else {
             return Ok(false);
         };
-        let copied = self.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag).await;
-        let Some(written) = optional(copied)? else { return Ok(false) };
+        let copied = self.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag);
+        let Some(written) = optional(self.inside_store(&row.path, file, copied).await)? else { return Ok(false) };
         if !self.is_verified(row, file, &written).await? {
             return Ok(false);
         }
@@ -307,7 +307,8 @@ impl Shared {
         if file.digest.is_none() || backend.source_detail() == Detail::Full || self.job.mode.is_in_place() {
             return Ok(false);
         }
-        let copied = self.target.copy_server_side(&row.path, file, &**backend, &path, &row.tag).await;
+        let copy = self.target.copy_server_side(&row.path, file, &**backend, &path, &row.tag);
+        let copied = self.inside_store(&row.path, file, copy).await;
         let Some(written) = copied.map_err(|error| self.source_error(error))? else { return Ok(false) };
         if !self.is_verified(row, file, &written).await? {
             return Err(self.mismatch(&row.path).into());

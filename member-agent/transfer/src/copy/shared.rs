@@ -11,6 +11,7 @@ use fluvial_base::transfer::Changes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
+use super::buffered::Buffered;
 use super::job::{CopyJob, Verify};
 use super::progress::Meter;
 use super::record::Recorder;
@@ -58,6 +59,7 @@ pub(super) struct Shared {
     pub(super) blocks: BlockStore,
     pub(super) recorder: Recorder,
     pub(super) meter: Meter,
+    pub(super) buffered: Buffered,
     pub(super) streams: Arc<Semaphore>,
     pub(super) memory: Arc<Semaphore>,
     pub(super) memory_units: u32,
@@ -148,8 +150,8 @@ impl Shared {
 
     pub(super) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Bytes, FileError> {
         let (backend, path) = self.source(row);
-        let data =
-            backend.read(&path, version(&row.tag), offset, length).await.map_err(|error| self.source_error(error))?;
+        let read = backend.read(&path, version(&row.tag), offset, length);
+        let data = self.buffered.read(read).await.map_err(|error| self.source_error(error))?;
         if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
     }
 

@@ -27,6 +27,10 @@ pub struct Azurite {
 
 impl Azurite {
     pub fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    pub fn start_with(arguments: &[&str]) -> Self {
         let data = tempfile::tempdir().unwrap();
         let (port, _reservation) = reserve_port();
         let log = fs::File::create(data.path().join("log")).unwrap();
@@ -34,6 +38,7 @@ impl Azurite {
             .args(["--blobHost", "127.0.0.1", "--blobPort", &port.to_string(), "--location"])
             .arg(data.path())
             .args(["--silent", "--disableTelemetry", "--skipApiVersionCheck"])
+            .args(arguments)
             .stdout(log)
             .stderr(Stdio::null())
             .spawn()

@@ -1,12 +1,14 @@
 //! A fake Google Cloud Storage, following the JSON API reference and, for multipart uploads, the XML API reference.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use fluvial_transfer::Location;
 use serde_json::{Value, json};
 
 use super::recorded::{
-    Answer, BUCKET, CONTENT_HEADERS, Contents, Metadata, MultipartDialect, Object, Request, lock, serve,
+    Answer, BUCKET, CONTENT_HEADERS, Contents, Metadata, MultipartDialect, Object, Request, is_wrong_md5, lock, serve,
 };
 
 /// The accepted bearer token.
@@ -14,6 +16,7 @@ pub const TOKEN: &str = "ya29.hidden-token";
 const IN_PARTS: MultipartDialect = MultipartDialect {
     metadata: "x-goog-meta-",
     smallest: 5 << 20,
+    wrong_md5: "BadDigest",
     error: xml_error,
     // The ETag here is not the one of the JSON API.
     completed: |object| {
@@ -24,11 +27,19 @@ const IN_PARTS: MultipartDialect = MultipartDialect {
 /// A server with one bucket, until the process ends.
 pub struct Gcs {
     pub port: u16,
+    pub contents: Arc<Mutex<Contents>>,
 }
 
 impl Gcs {
     pub fn start() -> Self {
-        Self { port: serve(Mutex::new(Contents::default()), answer) }
+        Self::accepting(|token| token == TOKEN)
+    }
+
+    /// A server for the bearer tokens that are `valid`.
+    pub fn accepting(valid: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        let contents = Arc::<Mutex<Contents>>::default();
+        let port = serve((contents.clone(), valid), |(contents, valid), request| answer(contents, valid, request));
+        Self { port, contents }
     }
 
     pub fn location_at(&self, port: u16, prefix: &str) -> Location {
@@ -67,7 +78,7 @@ fn resource(key: &str, object: &Object) -> Value {
         "generation": object.generation.to_string(),
         "metageneration": "1",
         "etag": format!("CJ{}=", object.generation),
-        "md5Hash": "",
+        "crc32c": BASE64_STANDARD.encode(crc_fast::crc32_iscsi(&object.data).to_be_bytes()),
         "contentType": "application/octet-stream",
         "updated": "2023-11-14T22:13:20.123Z",
         "metadata": object.metadata.user,
@@ -80,13 +91,12 @@ fn resource(key: &str, object: &Object) -> Value {
     resource
 }
 
-fn metadata_of(resource: &[u8]) -> Metadata {
-    let resource: Value = serde_json::from_slice(resource).unwrap();
+fn metadata_of(resource: &Value, request: &Request) -> Metadata {
     let user = resource["metadata"].as_object().into_iter().flatten();
     let user = user.map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned()));
     let content =
         CONTENT_HEADERS.iter().filter_map(|(name, field)| Some((*name, resource[field].as_str()?.to_owned())));
-    Metadata { user: user.collect(), content: content.collect(), ..Metadata::default() }
+    Metadata { user: user.collect(), content: content.collect(), ..request.metadata("") }
 }
 
 fn rewrite(contents: &mut Contents, from: &str, to: &str, request: &Request) -> Answer {
@@ -94,15 +104,22 @@ fn rewrite(contents: &mut Contents, from: &str, to: &str, request: &Request) -> 
     if request.parameter("ifSourceGenerationMatch").is_some_and(|wanted| wanted != source.generation.to_string()) {
         return json_error("412 Precondition Failed", "conditionNotMet", "The source has another generation.");
     }
-    let metadata = if request.body.is_empty() { source.metadata } else { metadata_of(&request.body) };
+    if request.header("x-goog-copy-source-encryption-key-sha256") != source.metadata.key_sha256 {
+        return wrong_key();
+    }
+    // Like a copy between locations, a large one takes more than one call.
+    if source.data.len() > 1 << 20 && request.parameter("rewriteToken") != Some("half/way") {
+        return Answer::new("200 OK", json!({ "done": false, "rewriteToken": "half/way" }).to_string());
+    }
+    let metadata = serde_json::from_slice(&request.body).map_or(source.metadata, |new| metadata_of(&new, request));
     let new = resource(to, contents.put(to, source.data, metadata));
     Answer::new("200 OK", json!({ "done": true, "totalBytesRewritten": new["size"], "resource": new }).to_string())
 }
 
-fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
+fn answer(contents: &Mutex<Contents>, valid: &dyn Fn(&str) -> bool, request: &Request) -> Answer {
     let path = &request.raw_path;
     let json_api = path.starts_with("/storage/v1/") || path.starts_with("/upload/storage/v1/");
-    if request.header("authorization") != format!("Bearer {TOKEN}") {
+    if !request.header("authorization").strip_prefix("Bearer ").is_some_and(valid) {
         return if json_api {
             json_error("401 Unauthorized", "authError", "Invalid Credentials")
         } else {
@@ -112,6 +129,9 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
     let mut contents = lock(contents);
     if !json_api {
         return in_parts(&mut contents, request);
+    }
+    if let Some(name) = path.strip_prefix(&format!("/storage/v1/b/{BUCKET}/folders")) {
+        return folder(&mut contents, &super::recorded::decoded(name.trim_start_matches('/')), request);
     }
     let (bucket, key) = path.split_once("/b/").unwrap().1.split_once("/o").unwrap();
     if bucket != BUCKET {
@@ -136,6 +156,28 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
     }
 }
 
+/// "Folders: list" and "Folders: delete".
+fn folder(contents: &mut Contents, name: &str, request: &Request) -> Answer {
+    let Some(folders) = &mut contents.folders else {
+        return json_error("409 Conflict", "conflict", "The bucket does not support hierarchical namespace.");
+    };
+    if request.method == "GET" {
+        let below = folders.iter().filter(|name| name.starts_with(request.parameter("prefix").unwrap_or_default()));
+        let items: Vec<_> = below.map(|name| json!({ "name": name })).collect();
+        return Answer::new("200 OK", json!({ "items": items }).to_string());
+    }
+    if folders.iter().chain(contents.objects.keys()).any(|other| other != name && other.starts_with(name)) {
+        return json_error("409 Conflict", "conflict", "The folder you tried to delete is not empty.");
+    }
+    folders.remove(name);
+    Answer::new("204 No Content", "")
+}
+
+/// "Customer-supplied encryption keys".
+fn wrong_key() -> Answer {
+    json_error("400 Bad Request", "resourceIsEncryptedWithCustomerEncryptionKey", "The object has another key.")
+}
+
 fn no_object(key: &str) -> Answer {
     json_error("404 Not Found", "notFound", &format!("No such object: {BUCKET}/{key}"))
 }
@@ -148,6 +190,9 @@ fn get(key: &str, object: &Object, request: &Request) -> Answer {
     }
     if request.parameter("alt") != Some("media") {
         return Answer::new("200 OK", resource(key, object).to_string());
+    }
+    if request.header("x-goog-encryption-key-sha256") != object.metadata.key_sha256 {
+        return wrong_key();
     }
     // Every object is treated as if it had been uploaded with `Content-Encoding: gzip`.
     if request.header("accept-encoding") != "gzip" {
@@ -166,17 +211,20 @@ fn insert(contents: &mut Contents, request: &Request) -> Answer {
     if key.len() > 1024 || key.contains(['\r', '\n']) {
         return json_error("400 Bad Request", "invalid", "The name is not allowed.");
     }
-    let (metadata, data) = match request.parameter("uploadType") {
-        Some("media") => (Metadata::default(), request.body.clone()),
+    let (described, data) = match request.parameter("uploadType") {
+        Some("media") => (Value::Null, request.body.clone()),
         Some("multipart") => related(request),
         _ => return json_error("501 Not Implemented", "notImplemented", "not known here"),
     };
-    let object = contents.put(&key, data, metadata);
+    if is_wrong_md5(described["md5Hash"].as_str().unwrap_or_default(), &data) {
+        return json_error("400 Bad Request", "invalid", "Provided MD5 hash doesn't match calculated MD5 hash.");
+    }
+    let object = contents.put(&key, data, metadata_of(&described, request));
     Answer::new("200 OK", resource(&key, object).to_string())
 }
 
 /// The two parts of a body of `multipart/related`: a description and the data.
-fn related(request: &Request) -> (Metadata, Vec<u8>) {
+fn related(request: &Request) -> (Value, Vec<u8>) {
     let kind = request.header("content-type");
     assert!(kind.starts_with("multipart/related"), "{kind}");
     let boundary = format!("--{}", kind.split_once("boundary=").unwrap().1.trim_matches('"'));
@@ -190,7 +238,7 @@ fn related(request: &Request) -> (Metadata, Vec<u8>) {
     let end = request.body.len() - format!("\r\n{boundary}--\r\n").len();
     assert!(request.body[end..].starts_with(format!("\r\n{boundary}--").as_bytes()));
     let data = data.min(end);
-    (metadata_of(&request.body[description..second - 2]), request.body[data..end].to_vec())
+    (serde_json::from_slice(&request.body[description..second - 2]).unwrap(), request.body[data..end].to_vec())
 }
 
 fn list(contents: &Contents, request: &Request) -> Answer {

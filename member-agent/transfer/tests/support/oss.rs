@@ -1,6 +1,6 @@
 //! A fake Alibaba Cloud OSS, following its API reference. Verifies V1 and V4 signatures.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -19,11 +19,12 @@ const METADATA: &str = "x-oss-meta-";
 const IN_PARTS: MultipartDialect = MultipartDialect {
     metadata: METADATA,
     smallest: 100 << 10,
+    wrong_md5: "InvalidDigest",
     error,
     completed: |object| {
         let body =
             format!("<CompleteMultipartUploadResult><ETag>\"{}\"</ETag></CompleteMultipartUploadResult>", object.etag);
-        Answer::new("200 OK", body)
+        with_crc(object, Answer::new("200 OK", body))
     },
 };
 /// The query parameters in use that Signature V1 covers.
@@ -34,13 +35,15 @@ const IN_PATHS: &AsciiSet = &UNRESERVED.remove(b'/');
 /// A server with one bucket, until the process ends.
 pub struct Oss {
     pub port: u16,
+    pub contents: Arc<Mutex<Contents>>,
     /// If set, requests use Signature V4.
     region: Option<&'static str>,
 }
 
 impl Oss {
     pub fn start(region: Option<&'static str>) -> Self {
-        Self { port: serve(Mutex::new(Contents::default()), answer), region }
+        let contents = Arc::<Mutex<Contents>>::default();
+        Self { port: serve(contents.clone(), |contents, request| answer(contents, request)), contents, region }
     }
 
     pub fn location_at(&self, port: u16, prefix: &str) -> Location {
@@ -165,7 +168,13 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// "Check data integrity by using CRC-64".
+fn with_crc(object: &Object, answer: Answer) -> Answer {
+    answer.with("x-oss-hash-crc64ecma", crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, &object.data).to_string())
+}
+
 fn with_object_headers(object: &Object, answer: Answer) -> Answer {
+    let answer = with_crc(object, answer);
     let answer =
         answer.with("etag", format!("\"{}\"", object.etag)).with("last-modified", "Tue, 14 Nov 2023 22:13:20 GMT");
     let answer = object.metadata.content.iter().fold(answer, |answer, (name, value)| answer.with(name, value));
@@ -198,7 +207,7 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
         ("PUT", None, None) if request.headers.contains_key("x-oss-copy-source") => copy(&mut contents, key, request),
         ("PUT", None, None) => {
             let object = contents.put(key, request.body.clone(), request.metadata(METADATA));
-            Answer::new("200 OK", "").with("etag", format!("\"{}\"", object.etag))
+            with_crc(object, Answer::new("200 OK", "")).with("etag", format!("\"{}\"", object.etag))
         }
         ("DELETE", None, None) => {
             contents.objects.remove(key);
@@ -240,8 +249,9 @@ fn copy(contents: &mut Contents, key: &str, request: &Request) -> Answer {
     if request.header("x-oss-tagging-directive") == "Replace" {
         metadata.tags = given.tags;
     }
-    let etag = &contents.put(key, source.data, metadata).etag;
-    Answer::new("200 OK", format!("<CopyObjectResult><ETag>\"{etag}\"</ETag></CopyObjectResult>"))
+    let object = contents.put(key, source.data, metadata);
+    let body = format!("<CopyObjectResult><ETag>\"{}\"</ETag></CopyObjectResult>", object.etag);
+    with_crc(object, Answer::new("200 OK", body))
 }
 
 fn list(contents: &Contents, request: &Request) -> Answer {

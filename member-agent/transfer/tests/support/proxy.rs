@@ -21,6 +21,19 @@ impl ProxiedRequest {
         self.target.split('?').next().unwrap().trim_matches('/').contains('/')
     }
 
+    /// Whether it uploads a part or a block with data of a file.
+    pub fn is_part(&self) -> bool {
+        let is_block =
+            self.target.contains("blockid=") && self.value("content-length").is_some_and(|bytes| bytes != "1");
+        is_block || self.target.contains("partNumber=")
+    }
+
+    /// Whether it reads the contents of an object.
+    pub fn is_download(&self) -> bool {
+        let is_plain = !self.target.contains('?') && !self.target.starts_with("/storage/v1/");
+        self.method == "GET" && self.object() && (is_plain || self.target.contains("alt=media"))
+    }
+
     pub fn has(&self, header: &str) -> bool {
         self.head.to_ascii_lowercase().lines().any(|line| line.starts_with(&format!("{header}:")))
     }

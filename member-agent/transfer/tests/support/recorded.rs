@@ -3,11 +3,15 @@
 //! It is a fake that follows their API references, including the documented errors. Unknown requests get 501, so none
 //! goes unnoticed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use md5::{Digest as _, Md5};
 
 /// The only bucket.
 pub const BUCKET: &str = "bucket-1";
@@ -49,6 +53,7 @@ impl Request {
             user: named.map(|(name, value)| (name.to_owned(), value.clone())).collect(),
             content: content.collect(),
             tags: url::form_urlencoded::parse(self.header("x-oss-tagging").as_bytes()).into_owned().collect(),
+            key_sha256: self.header("x-goog-encryption-key-sha256").to_owned(),
         }
     }
 
@@ -104,6 +109,8 @@ pub struct Metadata {
     pub user: BTreeMap<String, String>,
     pub content: BTreeMap<&'static str, String>,
     pub tags: BTreeMap<String, String>,
+    /// The hash of the customer's key that encrypts the object; empty without one.
+    pub key_sha256: String,
 }
 
 #[derive(Clone)]
@@ -125,6 +132,8 @@ struct Upload {
 #[derive(Default)]
 pub struct Contents {
     pub objects: BTreeMap<String, Object>,
+    /// The folders of a bucket with a hierarchical namespace, each with a final slash.
+    pub folders: Option<BTreeSet<String>>,
     uploads: BTreeMap<String, Upload>,
     /// A write counter, for generations and upload ids.
     written: u64,
@@ -145,6 +154,8 @@ pub struct MultipartDialect {
     pub metadata: &'static str,
     /// Minimum size of all parts but the last.
     pub smallest: usize,
+    /// The error code for a body that does not match its `Content-MD5`.
+    pub wrong_md5: &'static str,
     pub error: fn(&str, &str) -> Answer,
     /// Builds the completion response.
     pub completed: fn(&Object) -> Answer,
@@ -159,7 +170,16 @@ pub fn etag(data: &[u8]) -> String {
     blake3::hash(data).to_hex()[..32].to_uppercase()
 }
 
+/// Whether a checksum was given, in base64, and is not the MD5 of the data.
+pub fn is_wrong_md5(given: &str, data: &[u8]) -> bool {
+    !given.is_empty() && given != BASE64_STANDARD.encode(Md5::digest(data))
+}
+
 impl Contents {
+    pub fn unfinished_uploads(&self) -> usize {
+        self.uploads.len()
+    }
+
     pub fn put(&mut self, key: &str, data: Vec<u8>, metadata: Metadata) -> &Object {
         let etag = etag(&data);
         self.store(key, data, metadata, etag)
@@ -168,6 +188,9 @@ impl Contents {
     fn store(&mut self, key: &str, data: Vec<u8>, metadata: Metadata, etag: String) -> &Object {
         self.written += 1;
         let object = Object { data, metadata, etag, generation: 1_700_000_000_000_000 + self.written };
+        if let Some(folders) = &mut self.folders {
+            folders.extend(key.match_indices('/').map(|(at, _)| key[..=at].to_owned()));
+        }
         self.objects.insert(key.to_owned(), object);
         &self.objects[key]
     }
@@ -216,11 +239,34 @@ impl Contents {
         Ok(self.store(key, data, upload.metadata, tag))
     }
 
-    /// Handles a multipart request, or returns `None` for any other.
+    /// Handles a multipart request or one with a wrong checksum, and returns `None` for any other.
     pub fn in_parts(&mut self, store: &MultipartDialect, key: &str, request: &Request) -> Option<Answer> {
         let no_upload = || (store.error)("404 Not Found", "NoSuchUpload");
         let (upload, number) = (request.parameter("uploadId"), request.parameter("partNumber"));
+        let known = upload.and_then(|id| self.uploads.get(id));
+        let key_sha256 = request.header("x-goog-encryption-key-sha256");
         let answer = match (request.method.as_str(), upload, number) {
+            _ if is_wrong_md5(request.header("content-md5"), &request.body) => {
+                (store.error)("400 Bad Request", store.wrong_md5)
+            }
+            ("PUT", ..) if known.is_some_and(|upload| upload.metadata.key_sha256 != key_sha256) => {
+                (store.error)("400 Bad Request", "CustomerEncryptionKeyIsIncorrect")
+            }
+            ("GET", None, None) if key.is_empty() && request.parameter("uploads").is_some() => {
+                let prefix = request.parameter("prefix").unwrap_or_default();
+                let uploads = self.uploads.iter().filter(|(_, upload)| upload.key.starts_with(prefix));
+                let uploads: String = uploads
+                    .map(|(id, it)| {
+                        format!("<Upload><Key>{}</Key><UploadId>{id}</UploadId></Upload>", escaped(&it.key))
+                    })
+                    .collect();
+                Answer::new("200 OK", format!("<ListMultipartUploadsResult>{uploads}</ListMultipartUploadsResult>"))
+            }
+            ("GET", Some(_), None) => known.map_or_else(no_upload, |upload| {
+                let part = |number| format!("<Part><PartNumber>{number}</PartNumber></Part>");
+                let parts: String = upload.parts.keys().map(part).collect();
+                Answer::new("200 OK", format!("<ListPartsResult>{parts}</ListPartsResult>"))
+            }),
             ("POST", None, None) if request.parameter("uploads").is_some() => {
                 let id = self.begin(key, request.metadata(store.metadata));
                 let body = format!(

@@ -1,86 +1,363 @@
-//! Azure Blob Storage: `azblob://CONTAINER/PREFIX`. Azure discards uncommitted blocks after a week.
+//! The requests of Azure Blob Storage, with or without a hierarchical namespace.
+//!
+//! Azure has no uploads, only a blob's uncommitted blocks, which it drops after a week or when the blob is written. An
+//! upload here begins with a block of one byte that is never committed: as long as that one exists, so do the others.
+//! A block's id is made of its number and its MD5, so a block list can only commit the bytes that were meant.
 
-use opendal::{Operator, services};
-use reqsign_azure_storage::{RequestSigner, StaticCredentialProvider};
-use reqsign_core::{Context, Signer};
-use reqwest::redirect::Policy;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::Objects;
-use super::capabilities::{StoreCapabilities, Version};
-use super::open::{Opened, endpoint_of, known_options, split};
-use super::transport::{Provider, Transport};
+use async_trait::async_trait;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use fluvial_base::backends;
+use http::Method;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::checksum::{Payload, Receipt};
+use super::client::{Client, Request, encoded_path};
+use super::names::refused_by_azure;
+use super::service::{Created, Dialect, Object, Page, Service, nanoseconds, unquoted};
 use crate::TransferError;
-use crate::backend::attributes::{HeaderNames, Limits};
-use crate::backend::dal::transport;
-use crate::backend::types::PartLimits;
-use crate::location::Location;
+use crate::backend::attributes::{Attributes, HeaderNames, Limits};
+use crate::backend::exchange::Reply;
+use crate::backend::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
+use crate::backend::types::{PartLimits, if_possible, if_present};
 
-/// The options that are known.
-const OPTIONS: [&str; 4] = ["endpoint", "account_name", "account_key", "sas_token"];
+const API_VERSION: &str = "2022-11-02";
+/// Metadata: `true` on an empty blob that stands for a directory.
+const IS_FOLDER: &str = "hdi_isfolder";
+/// The kind of the empty blob that replaces the blocks of an aborted upload, until it is deleted.
+const ABORTED: &str = "aborted";
+
 /// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
-const CAPABILITIES: StoreCapabilities = StoreCapabilities {
-    version: Version::ETag,
-    md5_etags: false,
+pub(super) static DIALECT: Dialect = Dialect {
+    capabilities: backends::AZBLOB.capabilities,
+    crc: None,
     mode: "fluvial_mode",
     kind: "fluvial_kind",
-    directory: Some("hdi_isfolder"),
-    parts: PartLimits { smallest: 1 << 20, most: 50_000, in_order: true },
+    limits: Limits {
+        headers: HeaderNames { content: "x-ms-blob-", metadata: "x-ms-meta-", tags: "x-ms-tags" },
+        name_punctuation: "_",
+        names_begin_with_digits: false,
+        metadata_bytes: 8192,
+        tag_punctuation: Some(" +-=._:/"),
+        unicode: false,
+    },
+    parts: PartLimits { smallest: 1 << 20, most: 50_000 },
     page: 5000,
-    refuses,
-};
-const LIMITS: Limits = Limits {
-    headers: HeaderNames { content: "x-ms-blob-", metadata: "x-ms-meta-", tags: "x-ms-tags" },
-    name_punctuation: "_",
-    names_begin_with_digits: false,
-    metadata_bytes: 8192,
-    tag_punctuation: Some(" +-=._:/"),
-    unicode: false,
+    refuses: refused_by_azure,
 };
 
-/// Azure treats `\` as `/` and strips trailing dots from names.
-fn refuses(key: &str) -> Option<&'static str> {
-    if key.encode_utf16().count() > 1024 {
-        return Some("with its prefix it is longer than the 1,024 characters that Azure allows for a name");
-    }
-    let other = key.split('/').any(|part| part.contains('\\') || part.ends_with('.'));
-    other.then_some("Azure does not allow a name that contains a backslash or ends with a dot")
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Listing {
+    blobs: Blobs,
+    next_marker: String,
 }
 
-impl Objects {
-    /// A prefix of a container of Azure: `azblob://CONTAINER/PREFIX`. Options are OpenDAL's: `account_name`, `endpoint` (else
-    /// that of the account in the public cloud) and, among the secrets, `account_key` or `sas_token`; without either,
-    /// requests are not signed.
-    ///
-    /// # Errors
-    /// When the URI or an option cannot be used.
-    pub(crate) fn azblob(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
-        let Opened { bucket, prefix } = split(location, rest, "azblob://container/prefix")?;
-        known_options(location, &OPTIONS)?;
-        let (account, key, token) =
-            (location.option("account_name"), location.option("account_key"), location.option("sas_token"));
-        let public = account.map(|account| format!("https://{account}.blob.core.windows.net"));
-        let endpoint = endpoint_of(location, public)?
-            .ok_or_else(|| bad("option `account_name` or `endpoint` is needed".to_owned()))?;
-        let builder = services::Azblob::default().root("/").container(bucket).endpoint(&endpoint);
-        let token = token.map(|token| token.trim_start_matches('?'));
-        let (builder, keys) = match (key, token) {
-            (Some(_), Some(_)) => {
-                return Err(bad("`account_key` and `sas_token` are both set: set only one".to_owned()));
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Blobs {
+    blob: Vec<Blob>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Blob {
+    name: String,
+    properties: Properties,
+    metadata: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Properties {
+    etag: String,
+    #[serde(rename = "Content-Length")]
+    size: u64,
+    #[serde(rename = "Last-Modified")]
+    modified: String,
+    access_tier: String,
+    resource_type: String,
+}
+
+impl From<Blob> for Object {
+    fn from(Blob { name, properties, metadata }: Blob) -> Self {
+        let is_marked = metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
+        Self {
+            key: name,
+            version: unquoted(&properties.etag),
+            size: properties.size,
+            modified_ns: nanoseconds(&properties.modified),
+            is_directory: (is_marked && properties.size == 0) || properties.resource_type == "directory",
+            is_archived: properties.access_tier == "Archive",
+            ..Self::default()
+        }
+    }
+}
+
+/// What an upload id holds, as JSON.
+#[derive(Serialize, Deserialize)]
+struct Upload {
+    /// The id of the block that is never committed.
+    marker: String,
+    /// Azure takes them only with the block list.
+    attributes: Attributes,
+}
+
+fn object(key: &str, reply: &Reply) -> Object {
+    let object = Object::from_headers(key, reply, &DIALECT);
+    let is_marked = reply.header("x-ms-meta-hdi_isfolder") == Some("true") && object.size == 0;
+    Object {
+        is_directory: is_marked || reply.header("x-ms-resource-type") == Some("directory"),
+        has_tags: reply.header("x-ms-tag-count").is_some_and(|count| count != "0"),
+        ..object
+    }
+}
+
+fn created(reply: &Reply) -> Created {
+    Created { version: unquoted(&reply.etag()), crc: None }
+}
+
+fn has_code<T>(result: &Result<T, TransferError>, wanted: &str) -> bool {
+    matches!(result, Err(TransferError::Server { code, .. }) if code == wanted)
+}
+
+pub(super) struct Azure {
+    client: Arc<Client>,
+    /// Set once the account has shown that it has a hierarchical namespace, where no name ends with a slash.
+    is_hierarchical: AtomicBool,
+}
+
+impl Azure {
+    pub(super) fn new(client: Arc<Client>) -> Self {
+        Self { client, is_hierarchical: AtomicBool::new(false) }
+    }
+
+    fn request<'a>(&'a self, op: &'static str, method: Method, key: &'a str) -> Request<'a> {
+        self.client.request(op, method, key).header("x-ms-version", API_VERSION)
+    }
+
+    /// A request for contents or metadata, which a customer's key protects.
+    fn encrypted<'a>(&'a self, op: &'static str, method: Method, key: &'a str) -> Request<'a> {
+        self.request(op, method, key).encrypted("x-ms-", &self.client)
+    }
+
+    /// Sends a request about a name that ends with a slash. Returns false if the account has no such names.
+    async fn send_if_flat(&self, request: Request<'_>) -> Result<bool, TransferError> {
+        if self.is_hierarchical.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let sent = request.send().await;
+        if has_code(&sent, "InvalidUri") {
+            self.is_hierarchical.store(true, Ordering::Relaxed);
+            return Ok(false);
+        }
+        sent.map(|_| true)
+    }
+
+    fn directory<'a>(&'a self, key: &'a str) -> Request<'a> {
+        let request = self.request("make directory", Method::PUT, key).header("x-ms-blob-type", "BlockBlob");
+        request.header(format!("x-ms-meta-{IS_FOLDER}"), "true").payload(&Payload::of(Bytes::new(), None))
+    }
+
+    async fn put_block(&self, key: &str, id: &str, payload: &Payload) -> Result<(), TransferError> {
+        let request = self.encrypted("write", Method::PUT, key).flag("comp=block").query("blockid", id);
+        request.payload(payload).send().await.map(drop)
+    }
+
+    /// `Latest` also finds committed blocks, so the request can be repeated.
+    fn block_list<'a>(&'a self, op: &'static str, key: &'a str, parts: &[Receipt]) -> Request<'a> {
+        let blocks: String = parts.iter().flat_map(|part| ["<Latest>", &part.name, "</Latest>"]).collect();
+        let list = format!("<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>{blocks}</BlockList>");
+        let request = self.encrypted(op, Method::PUT, key).flag("comp=blocklist");
+        request.payload(&Payload::of(list.into(), None)).waiting(COMPLETE_LIMIT)
+    }
+
+    /// Whether the list of uncommitted blocks has this text. Without the right to ask, it may.
+    async fn has_uncommitted(&self, key: &str, text: &str) -> Result<bool, TransferError> {
+        let request = self.request("list parts", Method::GET, key).flag("comp=blocklist&blocklisttype=uncommitted");
+        match if_present(request.send().await) {
+            Err(TransferError::Denied { .. } | TransferError::Server { status: 501, .. }) => Ok(true),
+            listed => Ok(listed?.is_some_and(|reply| reply.text().contains(text))),
+        }
+    }
+
+    /// Waits for a copy as long as it makes progress, and returns the new blob if it succeeds.
+    async fn copied(&self, key: &str, id: &str) -> Result<Option<Object>, TransferError> {
+        let (mut pause, mut progress, mut since) = (FIRST_PAUSE, None, Instant::now());
+        while since.elapsed() < COMPLETE_LIMIT {
+            let reply = self.request("copy", Method::HEAD, key).send().await?;
+            match reply.header("x-ms-copy-status") {
+                _ if reply.header("x-ms-copy-id").is_some_and(|other| other != id) => return Ok(None),
+                Some("success") => return Ok(Some(object(key, &reply))),
+                Some("pending") => {}
+                _ => return Ok(None),
             }
-            (Some(key), None) => {
-                let account = account.ok_or_else(|| bad("`account_key` is given without `account_name`".to_owned()))?;
-                // OpenDAL checks the form of the key.
-                (builder.account_key(key), Some(StaticCredentialProvider::new_shared_key(account, key)))
+            let now = reply.header("x-ms-copy-progress").map(str::to_owned);
+            if now != progress {
+                (progress, since) = (now, Instant::now());
             }
-            (None, Some(token)) => (builder, Some(StaticCredentialProvider::new_sas_token(token))),
-            (None, None) => (builder, None),
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+        let abort = self.request("copy", Method::PUT, key).flag("comp=copy").query("copyid", id);
+        abort.header("x-ms-copy-action", "abort").send().await.map(|_| None)
+    }
+}
+
+#[async_trait]
+impl Service for Azure {
+    async fn list(&self, token: &str, most: usize) -> Result<Page, TransferError> {
+        let request = (self.request("list", Method::GET, "").at(self.client.url.clone()))
+            .flag("restype=container&comp=list&include=metadata")
+            .query("prefix", &self.client.prefix)
+            .query("maxresults", &most.to_string())
+            .query("marker", token);
+        let Listing { blobs, next_marker } = request.xml("EnumerationResults").await?;
+        if blobs.blob.iter().any(|blob| blob.properties.resource_type == "directory") {
+            self.is_hierarchical.store(true, Ordering::Relaxed);
+        }
+        Ok(Page { objects: blobs.blob.into_iter().map(Object::from).collect(), next: next_marker })
+    }
+
+    async fn stat(&self, key: &str) -> Result<Object, TransferError> {
+        Ok(object(key, &self.encrypted("stat", Method::HEAD, key).send().await?))
+    }
+
+    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        self.encrypted("read", Method::GET, key).if_match(version).range(offset, length).await
+    }
+
+    async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
+        let reply = self.encrypted("read", Method::GET, key).if_match(version).expecting(most).send().await?;
+        Ok((object(key, &reply), reply.body))
+    }
+
+    async fn tags(&self, key: &str) -> Result<Bytes, TransferError> {
+        Ok(self.request("stat", Method::GET, key).flag("comp=tags").send().await?.body)
+    }
+
+    async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
+        let request = self.encrypted("write", Method::PUT, key).header("x-ms-blob-type", "BlockBlob");
+        Ok(created(&request.payload(payload).create(attributes).await?.0))
+    }
+
+    /// Copy Blob may finish after its response, keeps the source's content headers, and takes no customer's key.
+    async fn copy(
+        &self,
+        from: &Client,
+        source: &Object,
+        key: &str,
+        attributes: &Attributes,
+    ) -> Result<Option<Created>, TransferError> {
+        if from.customer_key.is_some() || self.client.customer_key.is_some() {
+            return Ok(None);
+        }
+        let token = from.account.signer.sas_token().map(|token| format!("?{token}")).unwrap_or_default();
+        let request = (self.request("copy", Method::PUT, key).waiting(COMPLETE_LIMIT))
+            .header("x-ms-copy-source", format!("{}/{}{token}", from.url, encoded_path(&source.key)))
+            .header("x-ms-source-if-match", format!("\"{}\"", source.version));
+        let (accepted, _) = request.create(attributes).await?;
+        let copy = self.copied(key, accepted.header("x-ms-copy-id").unwrap_or_default()).await?;
+        let Some(copy) = copy.filter(|copy| copy.size == source.size) else { return Ok(None) };
+        if copy.attributes.content_headers() == attributes.content_headers() {
+            return Ok(Some(Created { version: copy.version, crc: None }));
+        }
+        let mut request = self.request("copy", Method::PUT, key).flag("comp=properties").if_match(Some(&copy.version));
+        for (name, value) in attributes.content_headers() {
+            request = request.header(format!("x-ms-blob-{name}"), value);
+        }
+        Ok(Some(created(&request.send().await?)))
+    }
+
+    async fn begin(&self, key: &str, attributes: &Attributes) -> Result<String, TransferError> {
+        let (marker, byte) = (BASE64_STANDARD.encode(rand::random::<[u8; 16]>()), Payload::of("0".into(), None));
+        let mut staged = self.put_block(key, &marker, &byte).await;
+        if has_code(&staged, "InvalidBlobOrBlock") {
+            // Another tool left blocks whose ids have another length.
+            self.abort(key, "").await?;
+            staged = self.put_block(key, &marker, &byte).await;
+        }
+        staged.map(|()| serde_json::json!(Upload { marker, attributes: attributes.clone() }).to_string())
+    }
+
+    async fn has_upload(&self, key: &str, upload: &str) -> Result<bool, TransferError> {
+        let Ok(Upload { marker, .. }) = serde_json::from_str(upload) else { return Ok(false) };
+        self.has_uncommitted(key, &marker).await
+    }
+
+    async fn put_part(&self, key: &str, _: &str, number: u32, payload: &Payload) -> Result<String, TransferError> {
+        let id = BASE64_STANDARD.encode([&number.to_be_bytes(), &payload.md5[..12]].concat());
+        self.put_block(key, &id, payload).await.map(|()| id)
+    }
+
+    async fn complete(&self, key: &str, upload: &str, parts: &[Receipt]) -> Result<Created, TransferError> {
+        let Upload { attributes, .. } = serde_json::from_str(upload).map_err(|_| self.client.lost_upload(key))?;
+        let committed = self.block_list("complete", key, parts).create(&attributes).await;
+        if has_code(&committed, "InvalidBlockList") {
+            return Err(self.client.lost_upload(key));
+        }
+        Ok(created(&committed?.0))
+    }
+
+    /// Only a write drops blocks, so those beside an existing blob are left to expire. The conditions spare a blob that
+    /// somebody writes meanwhile.
+    async fn abort(&self, key: &str, _: &str) -> Result<(), TransferError> {
+        if self.has_uncommitted(key, "<Block>").await? && if_possible(self.stat(key).await)?.is_none() {
+            let empty = self.block_list("give up", key, &[]).header(format!("x-ms-meta-{}", DIALECT.kind), ABORTED);
+            match empty.header("if-none-match", "*").send().await {
+                Ok(_) | Err(TransferError::Changed { .. } | TransferError::Server { status: 409, .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let empty = if_possible(self.stat(key).await)?.filter(|blob| blob.kind.as_deref() == Some(ABORTED));
+        let Some(empty) = empty else { return Ok(()) };
+        match self.request("give up", Method::DELETE, key).if_match(Some(&empty.version)).send().await {
+            Err(TransferError::NotFound { .. } | TransferError::Changed { .. }) => Ok(()),
+            done => done.map(drop),
+        }
+    }
+
+    /// A directory that has entries stays, as it does in a flat namespace.
+    async fn delete(&self, key: &str) -> Result<(), TransferError> {
+        let request = self.request("remove", Method::DELETE, key);
+        if key.ends_with('/') {
+            return if_present(self.send_if_flat(request).await).map(drop);
+        }
+        let deleted = if_present(request.send().await);
+        if has_code(&deleted, "DirectoryIsNotEmpty") { Ok(()) } else { deleted.map(drop) }
+    }
+
+    async fn make_directory(&self, name: &str) -> Result<(), TransferError> {
+        let made = match self.send_if_flat(self.directory(&format!("{name}/"))).await {
+            Ok(false) => self.directory(name).header("if-none-match", "*").send().await.map(drop),
+            made => made.map(drop),
         };
-        // The transport signs. OpenDAL would also look for credentials in the agent's environment.
-        let operator = Operator::new(builder.skip_signature()).map_err(|error| bad(error.message().to_owned()))?;
-        let inner = transport(Policy::none(), &location.redacted()).map_err(bad)?;
-        let signer = keys.map(|keys| Signer::new(Context::new(), keys, RequestSigner::new()));
-        let transport = Transport::new(inner, Provider::Azure { signer, sas_token: token.map(Into::into) }, &LIMITS);
-        Ok(Self::new(operator, transport, location.redacted(), format!("{endpoint}/{bucket}"), prefix, CAPABILITIES))
+        let exists = matches!(made, Err(TransferError::Changed { .. } | TransferError::Server { status: 409, .. }));
+        if exists && object(name, &self.request("stat", Method::HEAD, name).send().await?).is_directory {
+            return Ok(());
+        }
+        made
+    }
+
+    async fn has_top_directory(&self) -> Result<bool, TransferError> {
+        let name = self.client.prefix.trim_end_matches('/');
+        match self.request("stat", Method::HEAD, name).send().await {
+            Err(error) if error.is_transient() => Err(error),
+            // A grant for the prefix need not cover this name.
+            found => Ok(found.is_ok_and(|reply| object(name, &reply).is_directory)),
+        }
+    }
+
+    async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
+        if self.has_top_directory().await? {
+            if_possible(self.delete(self.client.prefix.trim_end_matches('/')).await)?;
+        }
+        Ok(())
     }
 }

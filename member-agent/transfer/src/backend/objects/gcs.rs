@@ -1,120 +1,248 @@
-//! Google Cloud Storage: `gs://BUCKET/PREFIX`, using the JSON API, and the XML API for multipart uploads.
+//! The requests of Google Cloud Storage: the JSON API, and the XML API for multipart uploads.
 //!
 //! The version is the object's generation, because the two APIs' ETags differ. Content writes change the generation;
 //! later metadata updates do not.
 
+use std::sync::Arc;
+
+use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use opendal::{Operator, services};
-use reqwest::redirect::Policy;
-use rustls::pki_types::PrivatePkcs8KeyDer;
-use rustls::pki_types::pem::PemObject as _;
-use serde_json::Value;
+use bytes::Bytes;
+use fluvial_base::backends;
+use http::Method;
+use serde::Deserialize;
 
-use super::Objects;
-use super::capabilities::{StoreCapabilities, Version};
-use super::open::{Opened, endpoint_of, known_options, refuses, split};
-use super::transport::{Provider, Transport};
+use super::checksum::{Crc, Payload, Receipt};
+use super::client::{Client, Request, encoded};
+use super::multipart;
+use super::names::refused_by_oss_and_gcs;
+use super::resource::{Resource, ResourceCache, describing};
+use super::service::{Created, Dialect, MTIME, Object, Page, Service, deepest_first, nanoseconds};
 use crate::TransferError;
-use crate::backend::attributes::{HEADER_PUNCTUATION, HeaderNames, Limits};
-use crate::backend::dal::transport;
-use crate::backend::types::PartLimits;
-use crate::location::Location;
+use crate::backend::attributes::{Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
+use crate::backend::http::COMPLETE_LIMIT;
+use crate::backend::local::blocking;
+use crate::backend::types::{PartLimits, if_present};
 
-/// The options that are known.
-const OPTIONS: [&str; 3] = ["endpoint", "credential", "token"];
-/// The default endpoint.
-const ENDPOINT: &str = "https://storage.googleapis.com";
-const CAPABILITIES: StoreCapabilities = StoreCapabilities {
-    version: Version::Generation,
-    md5_etags: false,
+pub(super) static DIALECT: Dialect = Dialect {
+    capabilities: backends::GS.capabilities,
+    crc: Some(Crc::Crc32Iscsi),
     mode: "fluvial-mode",
     kind: "fluvial-kind",
-    directory: None,
-    parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: true },
+    limits: Limits {
+        headers: HeaderNames { content: "", metadata: "x-goog-meta-", tags: "" },
+        name_punctuation: HEADER_PUNCTUATION,
+        names_begin_with_digits: true,
+        metadata_bytes: 8192,
+        tag_punctuation: None,
+        unicode: false,
+    },
+    parts: PartLimits { smallest: 5 << 20, most: 10_000 },
     page: 1000,
-    refuses,
-};
-const LIMITS: Limits = Limits {
-    headers: HeaderNames { content: "", metadata: "x-goog-meta-", tags: "" },
-    name_punctuation: HEADER_PUNCTUATION,
-    names_begin_with_digits: true,
-    metadata_bytes: 8192,
-    tag_punctuation: None,
-    unicode: false,
+    refuses: refused_by_oss_and_gcs,
 };
 
-impl Objects {
-    /// A prefix of a bucket of Google Cloud Storage: `gs://BUCKET/PREFIX`. Options are OpenDAL's: `endpoint` and, among the
-    /// secrets, `credential` (the key of a service account, as JSON or that in base64) or `token` (an OAuth 2 token);
-    /// without either, requests are not signed.
-    ///
-    /// # Errors
-    /// When the URI or an option cannot be used.
-    pub(crate) fn gcs(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
-        let Opened { bucket, prefix } = split(location, rest, "gs://bucket/prefix")?;
-        known_options(location, &OPTIONS)?;
-        let endpoint = endpoint_of(location, None)?.unwrap_or_else(|| ENDPOINT.to_owned());
-        // Never use credentials from the agent's environment or VM metadata.
-        let builder = services::Gcs::default().root("/").bucket(bucket).endpoint(&endpoint);
-        let builder = builder.disable_config_load().disable_vm_metadata();
-        let builder = match (location.option("credential"), location.option("token")) {
-            (Some(_), Some(_)) => return Err(bad("`credential` and `token` are both set: set only one".to_owned())),
-            (Some(key), None) => builder.credential(&service_account(key).map_err(|why| bad(why.to_owned()))?),
-            (None, Some(token)) => builder.token(token.to_owned()),
-            (None, None) => builder.skip_signature(),
+/// A page of objects or of folders.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Listing {
+    items: Vec<Resource>,
+    next_page_token: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Rewrite {
+    done: bool,
+    rewrite_token: String,
+    resource: Resource,
+}
+
+fn crc_of(base64: &str) -> Option<u64> {
+    Some(u32::from_be_bytes(BASE64_STANDARD.decode(base64).ok()?.try_into().ok()?).into())
+}
+
+fn created(resource: Resource) -> Created {
+    Created { crc: resource.crc32c.as_deref().and_then(crc_of), version: resource.generation }
+}
+
+/// The JSON API's URL of something in a bucket.
+fn json_url(client: &Client, below: &str) -> String {
+    format!("{}/storage/v1/b/{}/{below}", client.account.endpoint, client.bucket)
+}
+
+pub(super) struct Gcs {
+    client: Arc<Client>,
+    listed: ResourceCache,
+}
+
+impl Gcs {
+    pub(super) fn new(client: Arc<Client>) -> Self {
+        Self { client, listed: ResourceCache::default() }
+    }
+
+    fn request<'a>(&'a self, op: &'static str, method: Method, key: &'a str) -> Request<'a> {
+        self.client.request(op, method, key).at(json_url(&self.client, &format!("o/{}", encoded(key))))
+    }
+
+    fn listing(&self, collection: &str, token: &str) -> Request<'_> {
+        let request = self.client.request("list", Method::GET, "").at(json_url(&self.client, collection));
+        request.query("prefix", &self.client.prefix).query("pageToken", token)
+    }
+
+    fn download<'a>(&'a self, key: &'a str, generation: Option<&str>) -> Request<'a> {
+        let request = self.request("read", Method::GET, key).flag("alt=media").encrypted("x-goog-", &self.client);
+        // GCS would otherwise decompress objects with `Content-Encoding: gzip`, ignoring the range and the listed size.
+        request.query("ifGenerationMatch", generation.unwrap_or_default()).header("accept-encoding", "gzip")
+    }
+
+    fn object(&self, resource: &Resource) -> Result<Object, TransferError> {
+        let own = |key: &str| {
+            let found = resource.metadata.iter().flatten().find(|(name, _)| name.eq_ignore_ascii_case(key));
+            found.map(|(_, value)| value.clone())
         };
-        let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        let inner = transport(Policy::none(), &location.redacted()).map_err(bad)?;
-        let transport = Transport::new(inner, Provider::Gcs, &LIMITS);
-        Ok(Self::new(operator, transport, location.redacted(), format!("{endpoint}/{bucket}"), prefix, CAPABILITIES))
+        let no_size = |_| self.client.server_error("stat", &resource.name, 200, "with no size");
+        Ok(Object {
+            key: resource.name.clone(),
+            version: resource.generation.clone(),
+            size: resource.size.parse().map_err(no_size)?,
+            modified_ns: nanoseconds(&resource.updated),
+            crc: resource.crc32c.as_deref().and_then(crc_of),
+            mtime: own(MTIME),
+            mode: own(DIALECT.mode),
+            kind: own(DIALECT.kind),
+            attributes: resource.attributes(),
+            ..Object::default()
+        })
     }
 }
 
-/// Validates a service account key and returns it in base64. Other credential types are rejected, because they
-/// reference files, URLs and programs on the agent's host.
-fn service_account(text: &str) -> Result<String, &'static str> {
-    const WRONG: &str = "`credential` must be the JSON key of a service account, as it is or in base64";
-    let text = text.trim();
-    let json = if text.starts_with('{') {
-        text.as_bytes().to_vec()
-    } else {
-        BASE64_STANDARD.decode(text).map_err(|_| WRONG)?
-    };
-    let key: Value = serde_json::from_slice(&json).map_err(|_| WRONG)?;
-    if key["type"] != "service_account" {
-        return Err(WRONG);
-    }
-    if key["client_email"].as_str().is_none_or(str::is_empty) {
-        return Err("`credential` has no `client_email`");
-    }
-    let private = key["private_key"].as_str().unwrap_or_default();
-    PrivatePkcs8KeyDer::from_pem_slice(private.as_bytes())
-        .map_err(|_| "`credential` has a `private_key` that is not PKCS #8 in PEM")?;
-    Ok(BASE64_STANDARD.encode(json))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_service_account_keys_are_accepted() {
-        let pem = r"-----BEGIN PRIVATE KEY-----\nMAAA\n-----END PRIVATE KEY-----\n";
-        let key = &format!(r#"{{"type":"service_account","private_key":"{pem}","client_email":"e@x"}}"#);
-        assert_eq!(service_account(key), service_account(&BASE64_STANDARD.encode(key)));
-        assert!(service_account(key).is_ok());
-        for wrong in [
-            "",
-            "k",
-            "{}",
-            r#"{"type":"external_account","credential_source":{"executable":{"command":"id"}}}"#,
-            r#"{"type":"service_account","private_key":"","client_email":"e@x"}"#,
-            r#"{"type":"service_account","private_key":"k","client_email":"e@x"}"#,
-            &key.replace("client_email", "email"),
-        ] {
-            assert!(service_account(wrong).is_err(), "{wrong}");
+#[async_trait]
+impl Service for Gcs {
+    async fn list(&self, token: &str, most: usize) -> Result<Page, TransferError> {
+        let request = self.listing("o", token).query("maxResults", &most.to_string());
+        let Listing { items, next_page_token } = request.json().await?;
+        let objects = items.iter().map(|item| self.object(item)).collect::<Result<_, _>>()?;
+        let listed = self.listed.clone();
+        if let Err(error) = blocking(move || Ok(listed.keep(&items))).await? {
+            tracing::debug!(%error, "cannot keep the metadata of a listing");
         }
+        Ok(Page { objects, next: next_page_token.unwrap_or_default() })
+    }
+
+    async fn stat(&self, key: &str) -> Result<Object, TransferError> {
+        self.object(&self.request("stat", Method::GET, key).encrypted("x-goog-", &self.client).json().await?)
+    }
+
+    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        self.download(key, version).range(offset, length).await
+    }
+
+    async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
+        let object = match version.and_then(|version| self.listed.get(key, version)) {
+            Some(resource) => self.object(&resource)?,
+            None => self.stat(key).await?,
+        };
+        let reply = self.download(key, version.or(Some(&object.version))).expecting(most).send().await?;
+        Ok((object, reply.body))
+    }
+
+    async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
+        let (client, mut resource) = (&*self.client, describing(attributes));
+        resource["md5Hash"] = payload.content_md5().into();
+        let boundary = format!("{:032x}", rand::random::<u128>());
+        let kind = resource["contentType"].as_str().unwrap_or_default();
+        let before = format!(
+            "--{boundary}\r\nContent-Type: application/json; charset=UTF-8\r\n\r\n{resource}\r\n\
+             --{boundary}\r\nContent-Type: {kind}\r\n\r\n"
+        );
+        let request = client
+            .request("write", Method::POST, key)
+            .at(format!("{}/upload/storage/v1/b/{}/o?uploadType=multipart", client.account.endpoint, client.bucket))
+            .query("name", key)
+            .encrypted("x-goog-", client)
+            .header("content-type", format!("multipart/related; boundary={boundary}"))
+            .body([before.as_bytes(), &payload.data, format!("\r\n--{boundary}--\r\n").as_bytes()].concat());
+        request.probing(payload.is_probe).json().await.map(created)
+    }
+
+    /// Between locations, storage classes or keys, a rewrite takes several calls.
+    async fn copy(
+        &self,
+        from: &Client,
+        source: &Object,
+        key: &str,
+        attributes: &Attributes,
+    ) -> Result<Option<Created>, TransferError> {
+        let path = format!("o/{}/rewriteTo/b/{}/o/{}", encoded(&source.key), self.client.bucket, encoded(key));
+        let request = (self.client.request("copy", Method::POST, key).at(json_url(from, &path)))
+            .query("ifSourceGenerationMatch", &source.version)
+            .encrypted("x-goog-", &self.client)
+            .encrypted("x-goog-copy-source-", from)
+            .header("content-type", "application/json")
+            .body(describing(attributes).to_string())
+            .waiting(COMPLETE_LIMIT);
+        let mut token = String::new();
+        // A call copies a multiple of 1 MiB, so a store that needs many more is making no progress.
+        for _ in 0..(source.size >> 20) + 16 {
+            let rewrite: Rewrite = request.clone().query("rewriteToken", &token).json().await?;
+            if rewrite.done {
+                return Ok(Some(created(rewrite.resource)));
+            }
+            token = rewrite.rewrite_token;
+        }
+        Ok(None)
+    }
+
+    async fn begin(&self, key: &str, attributes: &Attributes) -> Result<String, TransferError> {
+        multipart::begin(&self.client, key, attributes).await
+    }
+
+    async fn has_upload(&self, key: &str, upload: &str) -> Result<bool, TransferError> {
+        multipart::exists(&self.client, key, upload).await
+    }
+
+    async fn put_part(&self, key: &str, upload: &str, number: u32, payload: &Payload) -> Result<String, TransferError> {
+        multipart::put_part(&self.client, key, upload, number, payload).await
+    }
+
+    async fn complete(&self, key: &str, upload: &str, parts: &[Receipt]) -> Result<Created, TransferError> {
+        let etags = parts.iter().map(|part| part.name.as_str()).collect();
+        let reply = multipart::complete(&self.client, key, upload, etags).await?;
+        let hashes = reply.headers.get_all("x-goog-hash").iter().filter_map(|value| value.to_str().ok());
+        let crc =
+            hashes.flat_map(|value| value.split(',')).find_map(|hash| crc_of(hash.trim().strip_prefix("crc32c=")?));
+        Ok(Created { version: reply.header("x-goog-generation").unwrap_or_default().to_owned(), crc })
+    }
+
+    async fn abort(&self, key: &str, upload: &str) -> Result<(), TransferError> {
+        multipart::abort(&self.client, key, upload).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), TransferError> {
+        if_present(self.request("remove", Method::DELETE, key).send().await).map(drop)
+    }
+
+    /// The folders of a hierarchical namespace outlast their objects. GCS deletes only empty ones.
+    async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
+        // Other buckets, and emulators, refuse the question in various ways. Empty folders hold no data.
+        let first = self.listing("folders", "").send_once().await.ok();
+        let mut page: Listing = first.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default();
+        let mut folders = Vec::new();
+        loop {
+            folders.extend(page.items.into_iter().map(|folder| folder.name));
+            let Some(token) = page.next_page_token.filter(|token| !token.is_empty()) else { break };
+            page = self.listing("folders", &token).json().await?;
+        }
+        folders.retain(|name| name.starts_with(&self.client.prefix));
+        deepest_first(folders, |name| async move {
+            let url = json_url(&self.client, &format!("folders/{}", encoded(&name)));
+            match self.client.request("remove", Method::DELETE, &name).at(url).send().await {
+                Err(TransferError::NotFound { .. } | TransferError::Denied { .. }) => Ok(()),
+                done => done.map(drop),
+            }
+        })
+        .await
     }
 }

@@ -1,72 +1,148 @@
-//! Shared location parsing: bucket, prefix, endpoint and option validation.
+//! Opens the locations of Azure, GCS and OSS. Endpoints and credentials are the business of [`Account`].
+
+use std::sync::Arc;
 
 use fluvial_base::manifest::RelativePath;
-use url::Url;
+use tokio::sync::OnceCell;
 
+use super::Objects;
+use super::azblob::{self, Azure};
+use super::client::{Client, CustomerKey};
+use super::gcs::{self, Gcs};
+use super::oss::{self, Oss};
+use super::service::{Dialect, Service};
 use crate::TransferError;
+use crate::backend::attributes::AttributeSupport;
+use crate::backend::exchange::Connection;
+use crate::backend::selector::Selector;
+use crate::backend::skipped::SkipLog;
+use crate::credentials::{Account, Cloud};
 use crate::location::Location;
 
-/// The longest key of OSS, in bytes.
-const MAX_KEY: usize = 1023;
+/// The domains of Azure's clouds, the public one first.
+const AZURE_DOMAINS: [&str; 3] = ["core.windows.net", "core.chinacloudapi.cn", "core.usgovcloudapi.net"];
 
-/// A location's two parts.
-pub(super) struct Opened<'a> {
-    pub(super) bucket: &'a str,
-    /// Empty, or with a `/` at its end.
-    pub(super) prefix: String,
+impl Objects {
+    /// Opens `gs://` followed by `rest`.
+    pub(crate) fn gcs(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let client = Arc::new(client(location, rest, "gs://bucket/prefix", Cloud::Google, &gcs::DIALECT)?);
+        Self::new(location, Box::new(Gcs::new(client.clone())), client, &gcs::DIALECT)
+    }
+
+    /// Opens `oss://` followed by `rest`.
+    pub(crate) fn oss(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let mut client = client(location, rest, "oss://bucket/prefix", Cloud::Alibaba, &oss::DIALECT)?;
+        match location.option("addressing_style").unwrap_or("virtual") {
+            "virtual" => client.url = client.account.endpoint.replacen("://", &format!("://{}.", client.bucket), 1),
+            "path" => {}
+            _ => return Err(location.bad("option `addressing_style` must be `virtual` or `path`")),
+        }
+        let client = Arc::new(client);
+        Self::new(location, Box::new(Oss(client.clone())), client, &oss::DIALECT)
+    }
+
+    /// Opens `azblob://`, `abfs://` or `abfss://` followed by `rest`.
+    pub(crate) fn azblob(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (location, rest) = match authority.split_once('@').filter(|_| location.uri.starts_with("abfs")) {
+            Some((container, host)) => (with_account(location, host)?, format!("{container}/{path}")),
+            None => (location.clone(), rest.to_owned()),
+        };
+        let client = Arc::new(client(&location, &rest, "azblob://container/prefix", Cloud::Azure, &azblob::DIALECT)?);
+        Self::new(&location, Box::new(Azure::new(client.clone())), client, &azblob::DIALECT)
+    }
+
+    fn new(
+        location: &Location,
+        service: Box<dyn Service>,
+        client: Arc<Client>,
+        dialect: &'static Dialect,
+    ) -> Result<Self, TransferError> {
+        let selector = Selector::of(location)?;
+        Ok(Self { client, service, dialect, compares_md5: OnceCell::new(), skipped: SkipLog::default(), selector })
+    }
 }
 
-fn bad(location: &Location, why: impl Into<String>) -> TransferError {
-    TransferError::BadLocation { uri: location.redacted(), why: why.into() }
+/// The location with the options that the host of an ABFS URI implies. Requests go to the account's Blob endpoint, which
+/// serves the same data.
+fn with_account(location: &Location, host: &str) -> Result<Location, TransferError> {
+    let (account, domain) = host.split_once('.').unwrap_or((host, ""));
+    let domain = domain.strip_prefix("dfs.").or_else(|| domain.strip_prefix("blob.")).unwrap_or_default();
+    let has_endpoint = location.option("endpoint").or(location.option("connection_string")).is_some();
+    let is_name = !account.is_empty() && account.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if !is_name || !(has_endpoint || AZURE_DOMAINS.contains(&domain)) {
+        return Err(location.bad(
+            "it must be `abfss://container@account.dfs.core.windows.net/path`; another server needs the option `endpoint`",
+        ));
+    }
+    if location.option("account_name").is_some_and(|given| given != account) {
+        return Err(location.bad(format!("option `account_name` differs from the URI's account {account:?}")));
+    }
+    let mut location = location.clone();
+    location.options.insert("account_name".to_owned(), account.to_owned());
+    if !has_endpoint && domain != AZURE_DOMAINS[0] {
+        location.options.insert("endpoint".to_owned(), format!("https://{account}.blob.{domain}"));
+    }
+    Ok(location)
 }
 
-/// Splits the URI after the scheme into bucket and prefix. `example` appears in error messages.
-pub(super) fn split<'a>(location: &Location, rest: &'a str, example: &str) -> Result<Opened<'a>, TransferError> {
+/// The client for `BUCKET/PREFIX`. `example` appears in error messages.
+fn client(
+    location: &Location,
+    rest: &str,
+    example: &str,
+    cloud: Cloud,
+    dialect: &'static Dialect,
+) -> Result<Client, TransferError> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    if bucket.is_empty() || bucket.contains(['@', '?', '#', ':']) {
-        return Err(bad(location, format!("it must be `{example}`")));
+    // The name may become part of a host name.
+    if bucket.is_empty() || !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-_.$".contains(c)) {
+        return Err(location.bad(format!("it must be `{example}`")));
     }
     let prefix = prefix.trim_end_matches('/');
     if !prefix.is_empty() {
-        RelativePath::parse(prefix).map_err(|error| bad(location, error.to_string()))?;
+        RelativePath::parse(prefix).map_err(|error| location.bad(error.to_string()))?;
     }
     if prefix.trim_start() != prefix {
-        return Err(bad(location, "the prefix must not begin with white space"));
+        return Err(location.bad("the prefix must not begin with white space"));
     }
-    Ok(Opened { bucket, prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") } })
+    let wrong_key = || location.bad("option `sse_customer_key` must be 32 bytes in base64");
+    let customer_key = location.option("sse_customer_key").map(|key| CustomerKey::parse(key).ok_or_else(wrong_key));
+    let (account, name) = (Account::open(location, cloud, bucket)?, location.redacted());
+    Ok(Client {
+        url: format!("{}/{bucket}", account.endpoint),
+        bucket: bucket.to_owned(),
+        prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
+        customer_key: customer_key.transpose()?,
+        support: AttributeSupport::new(&dialect.limits),
+        connection: Connection::new(account.http.clone(), name.clone()),
+        account,
+        name,
+    })
 }
 
-/// Refuses options that the store does not have.
-pub(super) fn known_options(location: &Location, known: &[&str]) -> Result<(), TransferError> {
-    match location.option_keys().find(|key| !known.contains(key)) {
-        Some(unknown) => {
-            Err(bad(location, format!("option `{unknown}` is unknown; valid options are {}", known.join(", "))))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn abfs_uris_name_the_blob_endpoint_of_their_account() {
+        let url = |rest: &str| {
+            Objects::azblob(&Location::new(format!("abfss://{rest}")), rest).ok().map(|it| it.client.url.clone())
+        };
+        assert_eq!(url("c@acme.dfs.core.windows.net/a@b").unwrap(), "https://acme.blob.core.windows.net/c");
+        assert_eq!(url("c@acme.dfs.core.chinacloudapi.cn").unwrap(), "https://acme.blob.core.chinacloudapi.cn/c");
+        for wrong in ["c@acme.dfs.example.org/x", "c@a#b.dfs.core.windows.net", "@acme.dfs.core.windows.net"] {
+            assert_eq!(url(wrong), None, "{wrong}");
         }
-        None => Ok(()),
     }
-}
 
-/// The store's URL: the `endpoint` option (HTTPS if it has no scheme), defaulting to `otherwise`.
-pub(super) fn endpoint_of(location: &Location, otherwise: Option<String>) -> Result<Option<String>, TransferError> {
-    let endpoint = match location.option("endpoint") {
-        Some(endpoint) if endpoint.contains("://") => Some(endpoint.to_owned()),
-        Some(endpoint) => Some(format!("https://{endpoint}")),
-        None => otherwise,
-    };
-    if let Some(endpoint) = &endpoint {
-        Url::parse(endpoint).map_err(|error| bad(location, format!("option `endpoint` is not a URL: {error}")))?;
+    #[test]
+    fn an_oss_bucket_is_in_the_host() {
+        let mut location = Location::new("oss://bucket/x");
+        location.options.insert("endpoint".into(), "oss-cn-hangzhou-internal.aliyuncs.com/".into());
+        let client = Objects::oss(&location, "bucket/x").unwrap().client;
+        assert_eq!(client.url, "https://bucket.oss-cn-hangzhou-internal.aliyuncs.com");
+        assert_eq!(client.account.region.as_deref(), Some("cn-hangzhou"));
     }
-    Ok(endpoint.map(|endpoint| endpoint.trim_end_matches('/').to_owned()))
-}
-
-/// Returns why a key is invalid for OSS and GCS, which limit its length and either list keys as XML or forbid line
-/// breaks. Allows for a directory's trailing slash.
-pub(super) fn refuses(key: &str) -> Option<&'static str> {
-    if key.len() >= MAX_KEY {
-        return Some("with its prefix it is longer than the 1,022 bytes that this kind of store allows for a name");
-    }
-    if key.contains(char::is_control) {
-        return Some("this kind of store does not allow a name that contains a control character");
-    }
-    key.starts_with('\\').then_some("this kind of store does not allow a name that begins with a backslash")
 }

@@ -1,156 +1,204 @@
-//! Alibaba Cloud OSS: `oss://BUCKET/PREFIX`.
-//!
-//! Requests are signed below OpenDAL, for two reasons. OpenDAL omits metadata when initiating a multipart upload,
-//! which is where OSS expects it, so files would lose their mode and mtime. It also supports only Signature V1, which
-//! OSS no longer offers for new buckets; given a region, this module uses V4 (see "Guide to upgrading from Signature V1
-//! to Signature V4" in the OSS developer reference).
+//! The requests of Alibaba Cloud OSS.
 //!
 //! ETags depend only on content, so rewriting the same bytes with other metadata keeps the version.
 
-use opendal::{HttpTransporter, Operator, services};
-use reqsign_aliyun_oss::{Credential, RequestSigner, SigningVersion, StaticCredentialProvider};
-use reqsign_core::{Context, Signer};
-use reqwest::redirect::Policy;
+use std::sync::Arc;
 
-use super::Objects;
-use super::capabilities::{StoreCapabilities, Version};
-use super::open::{Opened, endpoint_of, known_options, refuses, split};
-use super::transport::{Provider, Transport};
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_base::backends;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
+use serde::Deserialize;
+
+use super::checksum::{Crc, Payload, Receipt};
+use super::client::{Client, Request, encoded_path};
+use super::multipart;
+use super::names::refused_by_oss_and_gcs;
+use super::service::{Created, Dialect, Object, Page, Service, nanoseconds, unquoted};
 use crate::TransferError;
-use crate::backend::attributes::{HeaderNames, Limits};
-use crate::backend::dal::transport;
-use crate::backend::types::PartLimits;
-use crate::location::Location;
+use crate::backend::attributes::{Attributes, HeaderNames, Limits};
+use crate::backend::exchange::{Reply, element};
+use crate::backend::http::COMPLETE_LIMIT;
+use crate::backend::types::{PartLimits, if_present};
+use crate::backend::uploads::MAX_COPY_WITHOUT_PARTS;
 
-/// The options that are known.
-const OPTIONS: [&str; 6] =
-    ["endpoint", "region", "addressing_style", "access_key_id", "access_key_secret", "security_token"];
-/// Metadata of OSS have letters, digits and `-` in their names.
-const CAPABILITIES: StoreCapabilities = StoreCapabilities {
-    version: Version::ETag,
-    md5_etags: true,
+/// The parts of a copy inside the store, and how many are copied together.
+const COPY_PART: u64 = 256 << 20;
+const CONCURRENT_COPIES: usize = 8;
+
+pub(super) static DIALECT: Dialect = Dialect {
+    capabilities: backends::OSS.capabilities,
+    crc: Some(Crc::Crc64Xz),
     mode: "fluvial-mode",
     kind: "fluvial-kind",
-    directory: None,
-    parts: PartLimits { smallest: 1 << 20, most: 10_000, in_order: true },
+    limits: Limits {
+        headers: HeaderNames { content: "", metadata: "x-oss-meta-", tags: "x-oss-tagging" },
+        name_punctuation: "-",
+        names_begin_with_digits: true,
+        metadata_bytes: 8192,
+        tag_punctuation: Some(" +-=._:/"),
+        unicode: false,
+    },
+    parts: PartLimits { smallest: 1 << 20, most: 10_000 },
     page: 1000,
-    refuses,
-};
-const LIMITS: Limits = Limits {
-    headers: HeaderNames { content: "", metadata: "x-oss-meta-", tags: "x-oss-tagging" },
-    name_punctuation: "-",
-    names_begin_with_digits: true,
-    metadata_bytes: 8192,
-    tag_punctuation: Some(" +-=._:/"),
-    unicode: false,
+    refuses: refused_by_oss_and_gcs,
 };
 
-impl Objects {
-    /// A prefix of a bucket of OSS: `oss://BUCKET/PREFIX`. Options are OpenDAL's: `endpoint` (else the public one of the
-    /// region), `addressing_style` (`virtual` or `path`) and, among the secrets, `access_key_id`, `access_key_secret` and
-    /// `security_token`; without keys, requests are not signed. With `region` (`cn-hangzhou`) they are signed by version 4.
-    ///
-    /// # Errors
-    /// When the URI or an option cannot be used.
-    pub(crate) fn oss(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let transport = transport(Policy::none(), &location.redacted());
-        let transport = transport.map_err(|why| TransferError::BadLocation { uri: location.redacted(), why })?;
-        Self::oss_with_transport(location, rest, transport)
-    }
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Listing {
+    contents: Vec<Listed>,
+    is_truncated: bool,
+    next_continuation_token: String,
+}
 
-    fn oss_with_transport(location: &Location, rest: &str, inner: HttpTransporter) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
-        let Opened { bucket, prefix } = split(location, rest, "oss://bucket/prefix")?;
-        known_options(location, &OPTIONS)?;
-        let region = location.option("region");
-        let public = region.map(|region| format!("https://oss-{region}.aliyuncs.com"));
-        let endpoint =
-            endpoint_of(location, public)?.ok_or_else(|| bad("option `region` or `endpoint` is needed".to_owned()))?;
-        let style = location.option("addressing_style").unwrap_or("virtual");
-        if !["virtual", "path"].contains(&style) {
-            return Err(bad("option `addressing_style` must be `virtual` or `path`".to_owned()));
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Listed {
+    key: String,
+    e_tag: String,
+    size: u64,
+    last_modified: String,
+    storage_class: String,
+    restore_info: String,
+}
+
+impl From<Listed> for Object {
+    fn from(listed: Listed) -> Self {
+        let is_restored = listed.restore_info.contains("ongoing-request=\"false\"");
+        Self {
+            key: listed.key,
+            version: unquoted(&listed.e_tag),
+            size: listed.size,
+            modified_ns: nanoseconds(&listed.last_modified),
+            is_archived: listed.storage_class.ends_with("Archive") && !is_restored,
+            ..Self::default()
         }
-        let signer = signer(location, bucket, region).map_err(|why| bad(why.to_owned()))?;
-        // Disable OpenDAL's signing, which would also look for credentials in the agent's environment.
-        let builder = services::Oss::default().root("/").bucket(bucket).endpoint(&endpoint);
-        let builder = builder.addressing_style(style).skip_signature();
-        let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        let transport = Transport::new(inner, Provider::Oss { signer }, &LIMITS);
-        Ok(Self::new(operator, transport, location.redacted(), format!("{endpoint}/{bucket}"), prefix, CAPABILITIES))
     }
 }
 
-/// Builds a signer from the location's credentials, or `None` if it has none.
-fn signer(location: &Location, bucket: &str, region: Option<&str>) -> Result<Option<Signer<Credential>>, &'static str> {
-    let token = location.option("security_token");
-    let keys = match (location.option("access_key_id"), location.option("access_key_secret")) {
-        (Some(id), Some(secret)) => StaticCredentialProvider::new(id, secret),
-        (None, None) if token.is_some() => return Err("`security_token` is given without keys"),
-        (None, None) => return Ok(None),
-        _ => return Err("`access_key_id` and `access_key_secret` must be given together"),
-    };
-    let keys = match token {
-        Some(token) => keys.with_security_token(token),
-        None => keys,
-    };
-    let by = RequestSigner::new(bucket);
-    let by = match region {
-        Some(region) => by.with_signing_version(SigningVersion::V4).with_region(region),
-        None => by,
-    };
-    Ok(Some(Signer::new(Context::new(), keys, by)))
+fn crc_of(reply: &Reply) -> Option<u64> {
+    reply.header("x-oss-hash-crc64ecma")?.parse().ok()
 }
 
-#[cfg(test)]
-mod tests {
-    use std::sync::{Arc, Mutex};
+fn object(key: &str, reply: &Reply) -> Object {
+    let has_tags = reply.header("x-oss-tagging-count").is_some_and(|count| count != "0");
+    Object { crc: crc_of(reply), has_tags, ..Object::from_headers(key, reply, &DIALECT) }
+}
 
-    use fluvial_base::manifest::RelativePath;
-    use http::request::Parts;
-    use http::{Request, Response};
-    use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport};
+fn created(reply: &Reply) -> Created {
+    Created { version: unquoted(element(&reply.text(), "ETag").unwrap_or(&reply.etag())), crc: crc_of(reply) }
+}
 
-    use super::*;
-    use crate::backend::StorageBackend as _;
+fn copying<'a>(request: Request<'a>, from: &Client, source: &Object) -> Request<'a> {
+    request
+        .header("x-oss-copy-source", format!("/{}/{}", from.bucket, encoded_path(&source.key)))
+        .header("x-oss-copy-source-if-match", format!("\"{}\"", source.version))
+        .waiting(COMPLETE_LIMIT)
+}
 
-    /// Records request headers and fails every request.
-    #[derive(Clone, Default)]
-    struct CapturedRequests(Arc<Mutex<Vec<Parts>>>);
+pub(super) struct Oss(pub(super) Arc<Client>);
 
-    impl HttpTransport for CapturedRequests {
-        async fn fetch(&self, request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
-            self.0.lock().unwrap().push(request.into_parts().0);
-            Err(Error::new(ErrorKind::Unexpected, "no answer"))
+impl Oss {
+    async fn copy_parts(
+        &self,
+        from: &Client,
+        source: &Object,
+        key: &str,
+        upload: &str,
+    ) -> Result<Reply, TransferError> {
+        let size = COPY_PART.max(source.size.div_ceil(DIALECT.parts.most));
+        let copy = |(number, at): (u32, u64)| async move {
+            let range = format!("bytes={}-{}", at * size, source.size.min((at + 1) * size) - 1);
+            let request = copying(multipart::part(&self.0, key, upload, number), from, source);
+            let reply = request.header("x-oss-copy-source-range", range).send().await?;
+            Ok::<_, TransferError>(format!("\"{}\"", created(&reply).version))
+        };
+        let copies = stream::iter((0..).zip(0..source.size.div_ceil(size))).map(copy);
+        let etags: Vec<String> = copies.buffered(CONCURRENT_COPIES).try_collect().await?;
+        multipart::complete(&self.0, key, upload, etags.iter().map(String::as_str).collect()).await
+    }
+}
+
+#[async_trait]
+impl Service for Oss {
+    async fn list(&self, token: &str, most: usize) -> Result<Page, TransferError> {
+        let request = self.0.request("list", Method::GET, "").flag("list-type=2").query("prefix", &self.0.prefix);
+        let request = request.query("max-keys", &most.to_string()).query("continuation-token", token);
+        let Listing { contents, is_truncated, next_continuation_token: next } = request.xml("ListBucketResult").await?;
+        if is_truncated && next.is_empty() {
+            return Err(self.0.server_error("list", "", 200, "with a truncated list and no token"));
         }
+        Ok(Page { objects: contents.into_iter().map(Object::from).collect(), next })
     }
 
-    /// The URI, signature and token sent to stat the file `a` with these options.
-    async fn sent(options: &[(&str, &str)]) -> (String, String, String) {
-        let mut location = Location::new("oss://bucket/x");
-        for (key, value) in options {
-            location.options.insert((*key).into(), (*value).into());
-        }
-        let captured = CapturedRequests::default();
-        let backend =
-            Objects::oss_with_transport(&location, "bucket/x", HttpTransporter::new(captured.clone())).unwrap();
-        backend.stat(&RelativePath::parse("a").unwrap()).await.unwrap_err();
-        let heads = captured.0.lock().unwrap();
-        let header = |name: &str| heads[0].headers.get(name).map_or("", |value| value.to_str().unwrap()).to_owned();
-        (heads[0].uri.to_string(), header("authorization"), header("x-oss-security-token"))
+    async fn stat(&self, key: &str) -> Result<Object, TransferError> {
+        Ok(object(key, &self.0.request("stat", Method::HEAD, key).send().await?))
     }
 
-    #[tokio::test]
-    async fn bucket_is_in_the_host_and_region_in_the_signature() {
-        let keys = [("access_key_id", "id"), ("access_key_secret", "secret")];
-        let (uri, signature, _) = sent(&[keys[0], keys[1], ("region", "cn-hangzhou")]).await;
-        assert_eq!(uri, "https://bucket.oss-cn-hangzhou.aliyuncs.com/x/a");
-        assert!(signature.starts_with("OSS4-HMAC-SHA256 Credential=id/"), "{signature}");
-        assert!(signature.contains("/cn-hangzhou/oss/aliyun_v4_request,"), "{signature}");
-        let endpoint = ("endpoint", "oss.example.org:8080/");
-        let (uri, signature, token) = sent(&[keys[0], keys[1], endpoint, ("security_token", "t")]).await;
-        assert_eq!((uri.as_str(), token.as_str()), ("https://bucket.oss.example.org:8080/x/a", "t"));
-        assert!(signature.starts_with("OSS id:"), "{signature}");
-        let (uri, signature, _) = sent(&[endpoint, ("addressing_style", "path")]).await;
-        assert_eq!((uri.as_str(), signature.as_str()), ("https://oss.example.org:8080/bucket/x/a", ""));
+    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        // OSS would otherwise answer a range beyond the end with the whole object.
+        let request = self.0.request("read", Method::GET, key).header("x-oss-range-behavior", "standard");
+        request.if_match(version).range(offset, length).await
+    }
+
+    async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
+        let reply = self.0.request("read", Method::GET, key).if_match(version).expecting(most).send().await?;
+        Ok((object(key, &reply), reply.body))
+    }
+
+    async fn tags(&self, key: &str) -> Result<Bytes, TransferError> {
+        Ok(self.0.request("stat", Method::GET, key).flag("tagging").send().await?.body)
+    }
+
+    async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
+        Ok(created(&self.0.request("write", Method::PUT, key).payload(payload).create(attributes).await?.0))
+    }
+
+    async fn copy(
+        &self,
+        from: &Client,
+        source: &Object,
+        key: &str,
+        attributes: &Attributes,
+    ) -> Result<Option<Created>, TransferError> {
+        if source.size <= MAX_COPY_WITHOUT_PARTS {
+            let request = copying(self.0.request("copy", Method::PUT, key), from, source)
+                .header("x-oss-metadata-directive", "REPLACE")
+                .header("x-oss-tagging-directive", "Replace");
+            return Ok(Some(created(&request.create(attributes).await?.0)));
+        }
+        let upload = self.begin(key, attributes).await?;
+        let copied = self.copy_parts(from, source, key, &upload).await;
+        if copied.is_err() {
+            self.abort(key, &upload).await?;
+        }
+        Ok(Some(created(&copied?)))
+    }
+
+    async fn begin(&self, key: &str, attributes: &Attributes) -> Result<String, TransferError> {
+        multipart::begin(&self.0, key, attributes).await
+    }
+
+    async fn has_upload(&self, key: &str, upload: &str) -> Result<bool, TransferError> {
+        multipart::exists(&self.0, key, upload).await
+    }
+
+    async fn put_part(&self, key: &str, upload: &str, number: u32, payload: &Payload) -> Result<String, TransferError> {
+        multipart::put_part(&self.0, key, upload, number, payload).await
+    }
+
+    async fn complete(&self, key: &str, upload: &str, parts: &[Receipt]) -> Result<Created, TransferError> {
+        let etags = parts.iter().map(|part| part.name.as_str()).collect();
+        Ok(created(&multipart::complete(&self.0, key, upload, etags).await?))
+    }
+
+    async fn abort(&self, key: &str, upload: &str) -> Result<(), TransferError> {
+        multipart::abort(&self.0, key, upload).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), TransferError> {
+        if_present(self.0.request("remove", Method::DELETE, key).send().await).map(drop)
     }
 }

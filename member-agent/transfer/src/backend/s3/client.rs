@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use http::Method;
 use percent_encoding::{AsciiSet, utf8_percent_encode};
@@ -17,6 +18,7 @@ use super::send::{ESCAPED, Request, Sender};
 use crate::TransferError;
 pub(super) use crate::backend::exchange::Reply;
 use crate::backend::http::{COMPLETE_LIMIT, retried};
+use crate::backend::uploads::{UNRECORDED_UPLOAD, Uploads, abort_unrecorded};
 use crate::credentials::{Account, Cloud};
 use crate::location::Location;
 
@@ -254,11 +256,19 @@ impl Client {
         path: &str,
         headers: &[(&str, String)],
     ) -> Result<String, TransferError> {
-        let request = self.creating("write", path, Method::POST, key).query("uploads", "");
-        let reply = self.sender.send(request.headers(headers)).await?;
+        let request = self.creating("write", path, Method::POST, key).query("uploads", "").headers(headers);
+        let mut attempts = 0;
+        let reply = retried(|| {
+            attempts += 1;
+            Box::pin(self.sender.send_once(&request))
+        })
+        .await?;
         let created =
             CreateMultipartUpload::parse_response(&in_s3_namespace(&reply.text(), "InitiateMultipartUploadResult"))
                 .map_err(|_| self.malformed("write", path, "no upload id"))?;
+        if attempts > 1 {
+            abort_unrecorded(self, key, UNRECORDED_UPLOAD, Some(created.upload_id())).await?;
+        }
         Ok(created.upload_id().to_owned())
     }
 
@@ -302,5 +312,22 @@ impl Client {
 
     pub(super) async fn abort(&self, key: &str, path: &str, upload: &str) -> Result<(), TransferError> {
         self.sender.send(Request::new("abort", path, Method::DELETE, key).query("uploadId", upload)).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl Uploads for Client {
+    async fn list_uploads(&self, key: &str) -> Result<String, TransferError> {
+        let request = Request::new("list uploads", key, Method::GET, "").query("uploads", "").query("prefix", key);
+        Ok(self.sender.send(request).await?.text().into_owned())
+    }
+
+    async fn list_parts(&self, key: &str, upload: &str) -> Result<String, TransferError> {
+        let request = self.contents("list parts", key, Method::GET, key).query("uploadId", upload);
+        Ok(self.sender.send(request).await?.text().into_owned())
+    }
+
+    async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), TransferError> {
+        self.abort(key, key, upload).await
     }
 }

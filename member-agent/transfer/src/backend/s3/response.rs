@@ -1,11 +1,7 @@
 //! Reading the XML of S3 responses, which compatible stores write in their own ways.
 
 use crate::backend::advice::{ARCHIVED, ARCHIVED_CODE, CLOCK, KMS, REGION, VIRTUAL_HOST};
-
-/// The text of the first element of this name.
-pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
-}
+pub(super) use crate::backend::exchange::element;
 
 /// The document with its `root` element in Amazon's namespace, which the parser requires. Other stores use their own, or none.
 pub(super) fn in_s3_namespace(xml: &str, root: &str) -> String {

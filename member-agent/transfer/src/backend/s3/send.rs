@@ -13,13 +13,11 @@ use super::response::{advice, element, expected_region, wants_virtual_host};
 use super::{checksum, options};
 use crate::TransferError;
 use crate::backend::advice::POLICY;
-use crate::backend::exchange::{Connection, Reply};
+use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply};
 use crate::backend::http::{REQUEST_LIMIT, body_limit, retried};
 use crate::credentials::{Account, Signer, s3_endpoints};
 use crate::location::Location;
 
-/// Bytes that may sit in socket buffers, where their progress cannot be observed.
-const MAX_BUFFERED: u64 = 2 << 20;
 /// The longest XML: a page of 1,000 keys of 1,024 bytes, each byte escaped, takes about 4 MiB.
 const MAX_XML: u64 = 16 << 20;
 /// How often one attempt changes its route: for the region, and for the style of the address.

@@ -1,0 +1,79 @@
+//! The object resources of GCS's JSON API, and a cache of those that a listing brought.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rusqlite::Connection;
+use serde::{Deserialize, Serialize};
+
+use crate::backend::attributes::Attributes;
+
+/// The fields that are used. The API writes 64-bit numbers as strings.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Resource {
+    pub(super) name: String,
+    pub(super) generation: String,
+    pub(super) size: String,
+    pub(super) updated: String,
+    pub(super) crc32c: Option<String>,
+    pub(super) metadata: Option<BTreeMap<String, String>>,
+    content_type: Option<String>,
+    content_encoding: Option<String>,
+    cache_control: Option<String>,
+    content_disposition: Option<String>,
+    content_language: Option<String>,
+}
+
+impl Resource {
+    pub(super) fn attributes(&self) -> Attributes {
+        let header = |name: &str| match name {
+            "content-type" => self.content_type.clone(),
+            "content-encoding" => self.content_encoding.clone(),
+            "cache-control" => self.cache_control.clone(),
+            "content-disposition" => self.content_disposition.clone(),
+            "content-language" => self.content_language.clone(),
+            _ => None,
+        };
+        Attributes::collect(header, self.metadata.clone().into_iter().flatten())
+    }
+}
+
+/// The resource of a new object.
+pub(super) fn describing(attributes: &Attributes) -> serde_json::Value {
+    let mut resource = serde_json::json!({ "metadata": attributes.metadata });
+    for (header, value) in attributes.content_headers() {
+        if let Some((first, second)) = header.split_once('-') {
+            resource[format!("{first}{}{}", second[..1].to_ascii_uppercase(), &second[1..])] = value.into();
+        }
+    }
+    resource
+}
+
+/// A download from GCS does not tell the object's own content headers and metadata, but a listing does. They are kept in
+/// a temporary database, which moves to disk beyond 2 MiB. Whatever it fails to keep only costs a request.
+#[derive(Clone, Default)]
+pub(super) struct ResourceCache(Arc<Mutex<Option<Connection>>>);
+
+impl ResourceCache {
+    /// Blocks the thread.
+    pub(super) fn keep(&self, resources: &[Resource]) -> rusqlite::Result<()> {
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let connection = slot.take().map_or_else(|| Connection::open(""), Ok)?;
+        let transaction = slot.insert(connection).transaction()?;
+        transaction
+            .execute_batch("CREATE TABLE IF NOT EXISTS objects (name TEXT PRIMARY KEY, json TEXT) WITHOUT ROWID")?;
+        for resource in resources {
+            let row = (&resource.name, serde_json::to_string(resource).ok());
+            transaction.prepare_cached("REPLACE INTO objects VALUES (?1, ?2)")?.execute(row)?;
+        }
+        transaction.commit()
+    }
+
+    pub(super) fn get(&self, name: &str, generation: &str) -> Option<Resource> {
+        let slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut select = slot.as_ref()?.prepare_cached("SELECT json FROM objects WHERE name = ?1").ok()?;
+        let json: String = select.query_row([name], |row| row.get(0)).ok()?;
+        serde_json::from_str::<Resource>(&json).ok().filter(|resource| resource.generation == generation)
+    }
+}

@@ -1,0 +1,88 @@
+//! Data that has been read from the source and is not yet in the journal.
+//!
+//! Reading it again would cost egress, so it outlasts an outage of the target, and a pass that fails or is paused first
+//! delivers it.
+
+use std::time::Duration;
+
+use fluvial_base::causes::chain;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::progress::Meter;
+use crate::TransferError;
+
+/// How long a cancelled or paused copy goes on writing what it has read.
+pub const STOP_LIMIT: Duration = Duration::from_secs(5);
+/// How long data waits in memory for the target. The pass then fails, and frees its slot for other copies.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(120);
+/// The pause between rounds of attempts, each of which has the backend's own back-off.
+const PAUSE: Duration = Duration::from_secs(1);
+
+fn is_outage(error: &TransferError) -> bool {
+    matches!(error, TransferError::Unreachable { .. } | TransferError::Server { .. })
+        && error.is_transient()
+        && !error.lost_part()
+}
+
+/// The buffers of one run. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Buffered {
+    held: TaskTracker,
+    ending: CancellationToken,
+}
+
+impl Buffered {
+    /// Runs a read of the source. Once the run is ending, this waits to be dropped with it.
+    pub(super) async fn read<T>(&self, read: impl Future<Output = T>) -> T {
+        match self.ending.run_until_cancelled(read).await {
+            Some(done) => done,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Counts a buffer until the result is dropped.
+    pub(super) fn hold(&self) -> TaskTrackerToken {
+        self.held.token()
+    }
+
+    /// Ends all reads, and waits up to `limit` for the buffers to be written. The run must end afterwards.
+    pub(super) async fn drain(&self, limit: Duration) {
+        self.ending.cancel();
+        self.held.close();
+        if timeout(limit, self.held.wait()).await.is_err() {
+            tracing::debug!(buffers = self.held.len(), "dropping data that the target has not taken");
+        }
+    }
+
+    /// Precedes the return of an error that ends the run. The caller holds no buffer.
+    pub(super) async fn before_failing(&self, error: Option<&TransferError>) {
+        if error.is_some_and(is_outage) {
+            self.drain(OUTAGE_LIMIT).await;
+        }
+    }
+}
+
+/// Repeats a write through an outage, which the progress shows meanwhile.
+pub(super) async fn deliver<T, F>(meter: &Meter, write: impl Fn() -> F) -> Result<T, TransferError>
+where
+    F: Future<Output = Result<T, TransferError>>,
+{
+    let mut since = None;
+    loop {
+        match write().await {
+            Err(error) if is_outage(&error) && since.get_or_insert_with(Instant::now).elapsed() < OUTAGE_LIMIT => {
+                meter.outage(Some(chain(&error)));
+                sleep(PAUSE).await;
+            }
+            done => {
+                if since.is_some() && done.is_ok() {
+                    meter.outage(None);
+                }
+                return done;
+            }
+        }
+    }
+}
