@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The emulator's well-known account.
 const ACCOUNT: &str = "devstoreaccount1";
 /// An account SAS with full permissions until 2099, signed with [`Azurite::KEY`].
-const TOKEN: &str = "sv=2018-11-09&ss=b&srt=sco&sp=rwdlac&se=2099-01-01T00%3A00%3A00Z&\
+pub const TOKEN: &str = "sv=2018-11-09&ss=b&srt=sco&sp=rwdlac&se=2099-01-01T00%3A00%3A00Z&\
                      sig=CPoOux8rQhR0b5pwICKRhVPCypVOv2XSgLfWcXpc32c%3D";
 
 /// A running Azurite.
@@ -58,13 +58,21 @@ impl Azurite {
         server
     }
 
-    /// The names of all blobs, sorted: up to five thousand.
+    /// The names of all blobs, including unfinished ones, sorted: up to five thousand.
     #[track_caller]
     pub fn names(&self) -> Vec<String> {
-        let url = format!("{}/container?restype=container&comp=list&{TOKEN}", self.endpoint);
+        let url = format!("{}/container?restype=container&comp=list&include=uncommittedblobs&{TOKEN}", self.endpoint);
         let mut answer = self.agent.get(&url).call().unwrap_or_else(|e| panic!("listing failed: {e}"));
         let text = answer.body_mut().read_to_string().unwrap_or_else(|e| panic!("listing failed: {e}"));
         text.split("<Name>").skip(1).filter_map(|rest| Some(rest.split_once("</Name>")?.0.to_owned())).collect()
+    }
+
+    /// The contents of a blob.
+    #[track_caller]
+    pub fn blob(&self, name: &str) -> Vec<u8> {
+        let answer = self.agent.get(format!("{}/container/{name}?{TOKEN}", self.endpoint)).call();
+        let read = answer.and_then(|mut answer| answer.body_mut().with_config().read_to_vec());
+        read.unwrap_or_else(|e| panic!("reading {name} failed: {e}"))
     }
 
     /// The CLI arguments for connecting with this account key.

@@ -63,6 +63,8 @@ mod schedules;
 mod source_filters;
 mod sources;
 mod sql_clients;
+mod stand_ins;
 mod sync;
+mod three_clouds;
 mod usage;
 mod volumes;
