@@ -16,6 +16,7 @@ use url::Url;
 
 use crate::TransferError;
 use crate::location::Location;
+use crate::metadata_services::Resolver;
 
 /// How long connecting may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
@@ -71,6 +72,7 @@ impl Trust {
         let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .connect_timeout(CONNECT_LIMIT)
+            .dns_resolver(Resolver { allows_services: false })
             .pool_idle_timeout(Duration::from_secs(20))
             .redirect(Policy::none())
             // Objects are read as stored, whichever features other crates enable.

@@ -22,6 +22,7 @@ pub mod journal;
 pub mod kept;
 pub mod listing;
 pub mod location;
+mod metadata_services;
 mod open;
 pub mod remove;
 pub mod scan;

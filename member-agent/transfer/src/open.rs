@@ -53,6 +53,8 @@ impl Location {
     /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
     pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         self.check_options().map_err(|why| self.bad(why))?;
+        let mut servers = self.option("endpoint").into_iter().chain([self.uri.as_str()]);
+        servers.try_for_each(crate::metadata_services::check).map_err(|why| self.bad(why))?;
         match self.split()? {
             ("file", rest) => Ok(Arc::new(LocalBackend::open(self, rest)?)),
             ("s3" | "cos" | "obs", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),

@@ -86,6 +86,8 @@ impl Connection {
         limit: Duration,
         most: u64,
     ) -> Result<Reply, TransferError> {
+        crate::metadata_services::check(request.uri().host().unwrap_or_default())
+            .map_err(|why| TransferError::BadLocation { uri: self.backend.clone(), why: why.to_owned() })?;
         let (lasts, watchdog) = (changes(request.method(), request.uri().query()), Watchdog::default());
         if [Method::PUT, Method::POST].contains(request.method()) {
             let length = request.body().len();

@@ -14,7 +14,6 @@ use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, stream};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{self, HeaderMap};
-use reqwest::redirect::Policy;
 use reqwest::{Method, Response, StatusCode};
 use tokio::sync::{OnceCell, mpsc};
 use url::Url;
@@ -106,7 +105,7 @@ impl Web {
             }
             (None, None) => None,
         };
-        let http = client_of(location, Policy::limited(MAX_REDIRECTS))?;
+        let http = client_of(location, crate::metadata_services::redirects(MAX_REDIRECTS))?;
         Ok(Self {
             http,
             url,

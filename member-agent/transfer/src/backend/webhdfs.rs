@@ -12,7 +12,6 @@ use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::TryStreamExt;
 use opendal::{Metadata, Operator, services};
-use reqwest::redirect::Policy;
 use tokio::sync::mpsc;
 
 use super::dal::{Dal, mtime_of};
@@ -67,7 +66,7 @@ impl WebHdfs {
             }
             let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
             // The name node redirects reads to a data node.
-            Dal::new(operator, Policy::limited(MAX_REDIRECTS), location.redacted()).map_err(bad)
+            Dal::new(operator, crate::metadata_services::redirects(MAX_REDIRECTS), location.redacted()).map_err(bad)
         };
         let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
         let mut endpoints = endpoints.split(',');

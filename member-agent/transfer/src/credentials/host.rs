@@ -19,6 +19,7 @@ use url::Url;
 use super::credential::{Credential, Failure, Kind};
 use crate::connect::{Trust, innermost, read_small_file};
 use crate::environment::Environment;
+use crate::metadata_services::Resolver;
 
 /// How long one request to a token service may take.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
@@ -129,6 +130,7 @@ impl Host {
         let is_direct = request.url().scheme() == "http";
         let client = self.trust.client(|builder| {
             let builder = if is_direct { builder.no_proxy() } else { builder }.timeout(REQUEST_LIMIT);
+            let builder = builder.dns_resolver(Resolver { allows_services: self.is_this_machine() });
             if is_metadata { builder.connect_timeout(METADATA_CONNECT_LIMIT) } else { builder }
         });
         let unanswered = |error: reqwest::Error| {
