@@ -107,3 +107,6 @@ pub fn refusal(
 ) -> Option<String> {
     refusal_in(clusters.get(cluster)?, endpoints, access)
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,6 +8,7 @@ mod backups;
 mod bad_input;
 mod bed;
 mod catalog;
+mod cloud_accounts;
 mod crashes;
 mod datasets;
 mod docs;

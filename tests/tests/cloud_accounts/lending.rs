@@ -1,0 +1,224 @@
+//! Who gets an agent's identity, on which clusters, and for how long.
+
+use std::fs;
+use std::net::TcpListener;
+
+use fluvial_tests::federation::{Api, DEADLINE, Federation};
+use fluvial_tests::mount::Mounted;
+use fluvial_tests::promise::promised;
+use fluvial_tests::wait::wait_for;
+use serde_json::{Value, json};
+
+use super::fixture::{Account, documented, editor, refused, run, try_run};
+
+const AGENT: &str = "--option credentials=agent";
+const ADVICE: &str = "an administrator can run: fluvial ";
+
+fn create(api: &Api, kind: &str, name: &str, spec: &Value) -> Result<String, String> {
+    let group = if ["Dataset", "DataMigrate"].contains(&kind) { "data.fluid.io" } else { "fluvial.io" };
+    let object =
+        json!({ "apiVersion": format!("{group}/v1alpha1"), "kind": kind, "metadata": { "name": name }, "spec": spec });
+    api.apply(&object.to_string())
+}
+
+fn from_secret(option: &str) -> Value {
+    json!([{ "name": option, "valueFrom": { "secretKeyRef": { "name": "mine", "key": "value" } } }])
+}
+
+fn until_not_lent(api: &Api, kind: &str, name: &str) {
+    api.wait_until(kind, name, "/status", |status| status.to_string().contains("IdentityNotLent"));
+}
+
+#[test]
+fn a_laptop_syncs_two_buckets_in_four_commands() {
+    let account = Account::new();
+    let (up, commands) = (account.up(&["local", "other"]), documented("sh"));
+    assert_eq!((commands.lines().count(), commands.lines().next()), (4, Some("fluvial up --detach")));
+    for command in commands.lines().skip(1) {
+        run(&up.api, command.strip_prefix("fluvial").unwrap());
+    }
+    assert_eq!(account.minio.get_object("archive", "fluvial/photos/b"), b"photos/b");
+    assert!(!run(&up.api, "get secrets -o json").contains("options"));
+
+    let options = format!("{AGENT} --option endpoint={}", account.minio.endpoint);
+    run(&up.api, &format!("dataset create payroll --mount s3://raw/payroll {options} --wait"));
+    let (dataset, outside) = (
+        json!({ "name": "payroll", "namespace": "default" }),
+        json!({ "uri": "s3://archive/out", "options": { "credentials": "agent" } }),
+    );
+    create(
+        &up.api,
+        "DataMigrate",
+        "out",
+        &json!({ "from": { "dataset": dataset }, "to": { "externalStorage": outside } }),
+    )
+    .unwrap();
+    run(&up.api, "op wait out");
+    let into = json!({ "name": "payroll", "namespace": "default", "path": "/again" });
+    create(&up.api, "DataMigrate", "in", &json!({ "from": { "externalStorage": outside }, "to": { "dataset": into } }))
+        .unwrap();
+    run(&up.api, "op wait in");
+    assert_eq!(account.minio.get_object("raw", "payroll/again/a"), b"payroll/a");
+
+    let password = up.folder().join("password");
+    fs::write(&password, "a password").unwrap();
+    run(
+        &up.api,
+        &format!("repository create safe --uri s3://archive/safe {AGENT} --password file:{}", password.display()),
+    );
+    for line in [
+        "backup photos --repository safe --wait",
+        "catalog export --to archive",
+        "storage check archive",
+        "cutover photos --to archive",
+        "dataset rescan photos --wait",
+        "delete dataset payroll",
+    ] {
+        run(&up.api, line);
+    }
+    assert_eq!(run(&up.api, "grant list").matches("dataset-").count(), 1);
+}
+
+#[test]
+fn an_editor_gets_neither_the_identity_nor_a_signature() {
+    promised("security/lent-identity");
+    let account = Account::new();
+    let up = account.up(&["a"]);
+    let (admin, user) = (&up.api, &editor(&up.api, up.folder()));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let theirs = format!("http://{}", listener.local_addr().unwrap());
+    run(admin, &format!("dataset create photos --mount s3://raw/photos {AGENT} --wait"));
+    run(admin, &format!("storage create archive --cluster a --uri s3://archive/fluvial {AGENT}"));
+
+    for uri in ["s3://raw/payroll", "s3://raw/photos", "s3://archive/fluvial"] {
+        refused(try_run(user, &format!("dataset create mine --mount {uri} {AGENT}")), ADVICE);
+        let outside = json!({ "externalStorage": { "uri": uri, "options": { "credentials": "agent" } } });
+        let inside = json!({ "dataset": { "name": "photos", "namespace": "default" } });
+        for spec in [json!({ "from": inside, "to": outside }), json!({ "from": outside, "to": inside })] {
+            refused(create(user, "DataMigrate", "mine", &spec), ADVICE);
+            let flow = json!({ "steps": [{ "name": "copy", "kind": "DataMigrate", "spec": spec }] });
+            refused(create(user, "DataFlow", "mine", &flow), ADVICE);
+        }
+    }
+    for (spec, expected) in [
+        (json!({ "sharedOptions": { "endpoint": theirs } }), ADVICE),
+        (json!({ "sharedOptions": { "fs.s3a.endpoint": theirs } }), ADVICE),
+        (json!({ "sharedOptions": { "profile": "production" } }), ADVICE),
+        (json!({ "accessModes": ["ReadWriteMany"] }), "--write"),
+        (json!({ "sharedEncryptOptions": from_secret("endpoint_url") }), "cannot come from a Secret"),
+    ] {
+        refused(
+            user.kubectl(&["patch", "dataset", "photos", "--type=merge", "-p", &json!({ "spec": spec }).to_string()]),
+            expected,
+        );
+    }
+    refused(try_run(user, "grant create mine --cluster a -n default --uri s3://raw"), "forbidden");
+    refused(try_run(user, &format!("storage create mine --cluster a --uri s3://raw {AGENT}")), "forbidden");
+    refused(try_run(user, "sync photos --to archive --path ../out --wait"), "..");
+    // The editor could change that Secret.
+    let spec = json!({ "uri": "s3://raw", "cluster": "a", "options": { "credentials": "agent" }, "encryptOptions": from_secret("endpoint") });
+    refused(create(admin, "Storage", "loose", &spec), "cannot come from a Secret");
+
+    user.kubectl(&["create", "secret", "generic", "mine", "--from-literal=value=agent"]).unwrap();
+    let mount = json!({ "mountPoint": "s3://raw", "name": "m", "options": { "endpoint": theirs }, "encryptOptions": from_secret("credentials") });
+    create(user, "Dataset", "hidden", &json!({ "mounts": [mount] })).unwrap();
+    until_not_lent(user, "dataset", "hidden");
+
+    run(user, "sync photos --to archive --wait");
+    listener.set_nonblocking(true).unwrap();
+    listener.accept().expect_err("an agent has connected to the user's server");
+}
+
+#[test]
+fn a_directory_does_not_expose_the_files_of_the_identity() {
+    promised("security/identity-files");
+    let account = Account::new();
+    let (up, home) = (account.up(&["a"]), account.home.path().display());
+    refused(try_run(&up.api, &format!("dataset create keys --mount {home}/.aws --wait")), "cloud identity");
+    fs::create_dir(format!("{home}/work")).unwrap();
+    fs::write(format!("{home}/work/notes"), "notes").unwrap();
+    std::os::unix::fs::symlink("../.aws/credentials", format!("{home}/work/link")).unwrap();
+    run(&up.api, &format!("dataset create linked --mount {home}/work --follow-links --wait"));
+    assert_eq!(try_run(&up.api, "dataset cat linked:link").unwrap_or_default(), "");
+
+    let mounts = json!([{ "mountPoint": format!("file://{home}"), "name": "m", "path": "/" }]);
+    create(&up.api, "Dataset", "home", &json!({ "mounts": mounts, "accessModes": ["ReadWriteMany"] })).unwrap();
+    up.api.wait_until("dataset", "home", "/status/phase", |phase| phase == "Bound");
+    assert_eq!(run(&up.api, "dataset cat home:work/notes"), "notes");
+    try_run(&up.api, "dataset cat home:.aws/credentials").unwrap_err();
+    refused(try_run(&up.api, &format!("dataset cp {home}/work/notes home:.aws/config")), "cloud identity");
+}
+
+#[test]
+fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
+    promised("security/withdrawal");
+    let (account, mut fleet) = (Account::new(), Federation::start(1, &[]));
+    fleet.agent_environment = account.environment();
+    fleet.member_arguments = vec!["--listen=127.0.0.1:0".to_owned()];
+    fleet.add_member("a");
+    fleet.add_member("b");
+    let (admin, user) = (&fleet.api, &editor(&fleet.api, fleet.folder()));
+    let register = format!("dataset create photos --mount s3://raw/photos {AGENT} --wait");
+    let advice = refused(try_run(admin, &register), ADVICE);
+    let grant =
+        advice.split_once(ADVICE).unwrap().1.lines().next().unwrap().replace("NAME", "photos").replace("CLUSTER", "b");
+    run(admin, &grant);
+    run(user, &register);
+    assert_eq!(admin.get("dataset", "photos").unwrap()["status"]["sourceCluster"], "b");
+    assert_eq!(run(user, "dataset cat photos:a"), "photos/a");
+
+    let placement = json!({ "datasets": { "names": ["photos"] }, "clusters": { "count": 1 }, "onDemand": true });
+    create(user, "Placement", "one", &placement).unwrap();
+    admin.wait_until("placement", "one", "/status/clusters", |clusters| *clusters == json!(["b"]));
+    let mounted = Mounted::by(admin, "photos", "b", fleet.folder().join("mount"));
+    let read = |name: &str| fs::read(fleet.folder().join("mount").join(name));
+    assert_eq!(read("a").unwrap(), b"photos/a");
+
+    run(admin, "grant delete photos");
+    refused(try_run(user, "dataset cat photos:b"), ADVICE);
+    refused(try_run(user, "dataset rescan photos --wait"), ADVICE);
+    until_not_lent(admin, "cachelocation", "photos.b");
+    wait_for(DEADLINE, "the mount to stop", || read("a").err().ok_or("it is readable"));
+    run(admin, &grant);
+    wait_for(DEADLINE, "the mount to return", || read("b"));
+    mounted.end(admin);
+
+    // Neither agent may open both ends.
+    run(admin, &format!("storage create archive --cluster a --uri s3://archive/fluvial {AGENT}"));
+    run(user, "sync photos --to archive --name relayed --wait");
+    let plan = &admin.get("datamigrate", "relayed").unwrap()["status"]["plan"];
+    assert!(
+        plan["route"] == "relay" && plan["reasons"].to_string().contains("--cluster b --storage archive"),
+        "{plan}"
+    );
+    refused(try_run(admin, "storage check archive --cluster b"), ADVICE);
+    run(admin, "grant create archive --cluster b --storage archive");
+    let checked: Value = serde_json::from_str(&run(admin, "storage check archive -o json")).unwrap();
+    assert_eq!(checked["clusters"][1]["cluster"], "b");
+}
+
+#[test]
+fn writing_needs_a_grant_to_write() {
+    let account = Account::new();
+    let up = account.up(&["a", "b"]);
+    let user = &editor(&up.api, up.folder());
+    run(&up.api, "grant create read --cluster * -n default --uri s3://raw");
+    run(&up.api, "grant create write --cluster b -n default --uri s3://raw/photos --write");
+    let mounts =
+        json!([{ "mountPoint": "s3://raw/photos", "name": "m", "path": "/", "options": { "credentials": "agent" } }]);
+    create(user, "Dataset", "photos", &json!({ "mounts": mounts, "accessModes": ["ReadWriteMany"] })).unwrap();
+    user.wait_until("dataset", "photos", "/status/phase", |phase| phase == "Bound");
+    let (file, directory) = (up.folder().join("file"), up.folder().join("mount"));
+    fs::write(&file, "c").unwrap();
+    let upload = format!("dataset cp {} photos:c", file.display());
+    run(user, &upload);
+    let mounted = Mounted::by(&up.api, "photos", "b", directory.clone());
+    fs::write(directory.join("d"), "d").unwrap();
+    assert_eq!(["photos/c", "photos/d"].map(|key| account.minio.get_object("raw", key)), [b"c", b"d"]);
+
+    run(&up.api, "grant delete write");
+    refused(try_run(user, &upload), "--write");
+    wait_for(DEADLINE, "writes to fail", || fs::write(directory.join("e"), "e").err().ok_or("it is writable"));
+    assert_eq!(run(user, "dataset cat photos:a"), "photos/a");
+    mounted.end(&up.api);
+}
