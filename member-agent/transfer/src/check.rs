@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::calls::{CALLS, Call};
 use crate::TransferError;
+use crate::backend::uploads::UNRECORDED_UPLOAD;
 use crate::backend::{Attributes, StorageBackend, Tag};
 use crate::location::{Access, Location};
 
@@ -45,6 +46,11 @@ pub fn check(location: &Location) -> BoxFuture<'_, Result<CheckReport, TransferE
             uploads: Vec::new(),
         };
         check.run().await;
+        if ["s3", "cos", "obs", "gs", "oss"].contains(&scheme) {
+            check.find_upload().await;
+        } else {
+            check.supports(Call::FindUploads, false);
+        }
         let base = location.redacted();
         let left_behind =
             check.clean_up().await.iter().map(|it| format!("{}/{it}", base.trim_end_matches('/'))).collect();
@@ -207,6 +213,21 @@ impl Check<'_> {
             self.attempt(Call::UploadParts, Some(&path), backend.complete(&path, &id, &file, &[receipt])).await?;
         }
         self.uploads.pop().map(drop)
+    }
+
+    /// Aborts an upload without giving its id. A backend only logs that it may not search, so the upload's fate tells.
+    async fn find_upload(&mut self) -> Option<()> {
+        if [Call::ResumeUpload, Call::AbortUpload].map(|call| self.outcome(call).0) != [Outcome::Ok; 2] {
+            return None;
+        }
+        let (backend, file, path) = (self.backend, self.file, self.path("lost"));
+        let id = self.attempt(Call::FindUploads, None, backend.begin(&path, &file, &Attributes::default())).await?;
+        self.uploads.push((path.clone(), id.clone()));
+        self.attempt(Call::FindUploads, None, backend.abort(&path, UNRECORDED_UPLOAD)).await?;
+        if self.attempt(Call::FindUploads, None, backend.can_continue(&path, &id)).await? {
+            self.results.push((Call::FindUploads, Outcome::Denied, String::new()));
+        }
+        Some(())
     }
 
     /// Returns what is left.

@@ -74,7 +74,7 @@ fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
         (&["s3:DeleteObject", "s3:GetObject", "s3:PutObject"], false),
         (&["s3:GetObject"], false),
         (&["s3:DeleteObject"], false),
-        (&["s3:GetObjectTagging"], true),
+        (&["s3:GetObjectTagging", "s3:ListBucketMultipartUploads"], true),
     ];
     for (number, (without, passes)) in cases.into_iter().enumerate() {
         let name = format!("case{number}");

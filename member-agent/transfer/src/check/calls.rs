@@ -11,6 +11,7 @@ pub(super) enum Call {
     UploadParts,
     ResumeUpload,
     AbortUpload,
+    FindUploads,
     Checksums,
     CopyInStore,
     Metadata,
@@ -32,6 +33,7 @@ pub(super) const CALLS: &[(Call, &str, [&str; 4])] = &[
     (Call::UploadParts, "upload-parts", ["PutObject", "multipartUploads.create", "write", "PutObject"]),
     (Call::ResumeUpload, "resume-upload", ["ListMultipartUploadParts", "multipartUploads.listParts", "read", "ListParts"]),
     (Call::AbortUpload, "abort-upload", ["AbortMultipartUpload", "multipartUploads.abort", "delete", "AbortMultipartUpload"]),
+    (Call::FindUploads, "find-uploads", ["ListBucketMultipartUploads", "multipartUploads.list", "read", "ListMultipartUploads"]),
     (Call::Checksums, "checksums", ["PutObject", "objects.create", "write", "PutObject"]),
     (Call::CopyInStore, "copy-in-store", ["PutObject", "objects.create", "write", "PutObject"]),
     (Call::Metadata, "metadata", ["GetObject", "objects.get", "read", "GetObject"]),
@@ -43,6 +45,7 @@ impl Call {
     /// What happens without it; `None` if copies need it.
     pub(super) const fn fallback(self) -> Option<&'static str> {
         match self {
+            Self::FindUploads => Some("uploads are known only from the journal"),
             Self::Checksums => Some("copies are verified by reading them back"),
             Self::CopyInStore => Some("renamed files pass through the agent"),
             Self::Metadata => Some("content types and user metadata are not kept"),
