@@ -5,3 +5,4 @@
 mod check;
 mod fixture;
 mod lending;
+mod renewal;
