@@ -7,8 +7,9 @@ use opendal::{ErrorKind, HttpTransporter, Metadata, Operator};
 use opendal_http_transport_reqwest::ReqwestTransport;
 use reqwest::redirect::Policy;
 
-use super::http::{client, innermost};
+use super::http::{client_of, innermost};
 use crate::TransferError;
+use crate::location::Location;
 
 /// Maximum length of a server message quoted in an error.
 const MAX_QUOTED_MESSAGE: usize = 200;
@@ -27,10 +28,10 @@ impl Dal {
     ///
     /// # Errors
     /// If the HTTP client cannot be built.
-    pub(super) fn new(operator: Operator, redirect: Policy, name: String) -> Result<Self, String> {
-        let transport = HttpTransporter::new(ReqwestTransport::new(client(redirect)?));
+    pub(super) fn new(operator: Operator, redirect: Policy, location: &Location) -> Result<Self, TransferError> {
+        let transport = HttpTransporter::new(ReqwestTransport::new(client_of(location, redirect)?));
         let context = operator.base_context().clone().with_http_transport(transport);
-        Ok(Self { operator: operator.with_context(context), name })
+        Ok(Self { operator: operator.with_context(context), name: location.redacted() })
     }
 
     /// Converts a path to an object key. Rejects leading or trailing whitespace, which OpenDAL would silently trim.

@@ -29,15 +29,7 @@ pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 /// How long completing an object may take: servers join parts for minutes.
 pub(super) const COMPLETE_LIMIT: Duration = Duration::from_secs(300);
 
-/// A client with connections of its own.
-///
-/// # Errors
-/// Why it cannot be built.
-pub(super) fn client(redirect: Policy) -> Result<reqwest::Client, String> {
-    Trust::default().client(|builder| builder.redirect(redirect))
-}
-
-/// A client that also trusts the location's `ca_file` and `ca_cert`.
+/// A client with connections of its own, which also trusts the location's `ca_file` and `ca_cert`.
 ///
 /// # Errors
 /// If those options cannot be used.

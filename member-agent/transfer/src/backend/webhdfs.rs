@@ -66,7 +66,7 @@ impl WebHdfs {
             }
             let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
             // The name node redirects reads to a data node.
-            Dal::new(operator, crate::metadata_services::redirects(MAX_REDIRECTS), location.redacted()).map_err(bad)
+            Dal::new(operator, crate::metadata_services::redirects(MAX_REDIRECTS), location)
         };
         let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
         let mut endpoints = endpoints.split(',');
