@@ -4,8 +4,7 @@
 //! points out of the copy is replaced by what it points to.
 
 use std::fs::{self, Permissions};
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -44,6 +43,22 @@ struct Item {
 fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
     ensure!(!matches!(name, "" | "." | "..") && !name.contains('/'), "the hub listed an invalid name: {name:?}");
     Ok(directory.join(name))
+}
+
+/// Writes into a new file, and leaves holes where its blocks would hold only zeros.
+fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()> {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let to_boundary = usize::try_from(offset.next_multiple_of(ZEROS.len() as u64) - offset).unwrap_or_default();
+    let (head, rest) = data.split_at(to_boundary.min(data.len()));
+    let (mut start, mut end) = (0, 0);
+    for block in std::iter::once(head).chain(rest.chunks(ZEROS.len())) {
+        if ZEROS.starts_with(block) {
+            file.write_all_at(&data[start..end], offset + start as u64)?;
+            start = end + block.len();
+        }
+        end += block.len();
+    }
+    file.write_all_at(&data[start..], offset + start as u64)
 }
 
 fn parent(path: &str) -> &str {
@@ -200,15 +215,17 @@ impl<'a> Download<'a> {
             }
             return Ok(std::os::unix::fs::symlink(text(entry, "target"), target)?);
         }
-        let mut file =
-            tempfile::Builder::new().prefix(".fluvial-cp-").tempfile_in(target.parent().unwrap_or(target))?;
+        let file = tempfile::Builder::new().prefix(".fluvial-cp-").tempfile_in(target.parent().unwrap_or(target))?;
         let url =
             client::with_query(&format!("{}/file", self.dataset), [("path", source), ("root", self.root.as_str())]);
         let mut body = open(self.client, &url).await?;
+        let mut length = 0;
         while let Some(data) = chunk(&mut body, &url).await? {
-            file.write_all(&data)?;
+            write_sparse(file.as_file(), length, &data)?;
+            length += data.len() as u64;
         }
-        ensure!(entry["size"] == file.as_file().metadata()?.len(), "the hub's response ended early");
+        ensure!(entry["size"] == length, "the hub's response ended early");
+        file.as_file().set_len(length)?;
         file.as_file().set_permissions(Permissions::from_mode(mode.unwrap_or(0o644)))?;
         if let Ok(time) = text(entry, "mtime").parse::<jiff::Timestamp>()
             && let Ok(nanos) = u64::try_from(time.as_nanosecond())
