@@ -49,6 +49,13 @@ pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
     span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok().filter(jiff::SignedDuration::is_positive)
 }
 
+/// An amount of money: two decimals, or as many as a small one needs to differ from nothing.
+#[must_use]
+pub fn amount(value: f64) -> String {
+    let is_hidden = |decimals: &u8| value > 0.0 && value * 10f64.powi((*decimals).into()) < 10.0;
+    format!("{value:.*}", 2 + (2..12).take_while(is_hidden).count())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

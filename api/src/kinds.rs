@@ -29,6 +29,7 @@ pub mod placement;
 pub mod quota;
 pub mod rbac;
 pub mod runtime;
+pub mod site;
 pub mod source;
 pub mod sourcehook;
 pub mod storage;
@@ -72,6 +73,7 @@ pub use self::operation::{
 pub use self::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec, PlacementStatus};
 pub use self::quota::{Quota, QuotaSpec, QuotaStatus};
 pub use self::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+pub use self::site::Site;
 pub use self::source::{EncryptOption, EncryptOptionSource, Mount, SecretKeySelector};
 pub use self::sourcehook::{SourceHook, SourceHookSpec, SourceHookStatus};
 pub use self::storage::{Storage, StorageSpec, StorageStatus};

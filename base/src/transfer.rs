@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// The default number of parallel streams for migrations and restores.
 pub const DEFAULT_STREAMS: u32 = 16;
+/// The default size of a part of a file.
+pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
 
 /// How a copy differs from its source, in files and links: what a pass would do, or has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -38,6 +40,58 @@ impl Changes {
     pub const fn is_empty(&self) -> bool {
         self.added + self.changed + self.renamed + self.removed == 0
     }
+}
+
+/// Contents of files, and the requests that carry them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Payload {
+    pub bytes: u64,
+    pub requests: u64,
+}
+
+impl Payload {
+    /// One file. With several parts it takes two more requests: to describe it, or to begin and complete its upload.
+    #[must_use]
+    pub const fn of_file(bytes: u64, part_size: u64) -> Self {
+        Self { bytes, requests: if bytes > part_size { bytes.div_ceil(part_size) + 2 } else { 1 } }
+    }
+
+    /// Files of which only the totals are known, taken to be of one size.
+    #[must_use]
+    pub fn of_totals(bytes: u64, files: u64) -> Self {
+        Self { bytes, requests: files.saturating_mul(Self::of_file(bytes / files.max(1), DEFAULT_PART_SIZE).requests) }
+    }
+}
+
+impl std::ops::Add for Payload {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { bytes: self.bytes.saturating_add(other.bytes), requests: self.requests.saturating_add(other.requests) }
+    }
+}
+
+impl std::ops::AddAssign for Payload {
+    fn add_assign(&mut self, other: Self) {
+        *self = *self + other;
+    }
+}
+
+/// What a pass would move, without its listings and without reading back what it writes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Traffic {
+    /// From each source to the agent.
+    pub read: Vec<Payload>,
+    /// From the agent to the target.
+    pub written: Payload,
+    /// From the target to the agent, to compare files that are there already.
+    pub compared: Payload,
+    /// From the source to the target, by their store.
+    pub copied: Payload,
+    /// Inside the target's Storage: renamed, or taken from the previous copy.
+    pub reused: Payload,
 }
 
 /// A limit that stops a pass.

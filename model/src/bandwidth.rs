@@ -1,6 +1,6 @@
 //! ③ Link semantics: bandwidth allocation to transfers, and estimates of duration and cost.
 //!
-//! A transfer uses a Link if it reads in a cluster that matches `from` and writes in another that matches `to`. A cap
+//! A transfer uses a Link if one of its legs begins at a site that matches `from` and ends at another that matches `to`. A cap
 //! is divided equally among the Link's transfers; with several Links, the smallest allocation applies. Bandwidth that a
 //! transfer cannot use because of another Link is not redistributed, so allocations are stable and never add up to more
 //! than a cap.
@@ -13,22 +13,22 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use crate::kinds::link::{LinkCapacity, LinkEnd, MIN_BANDWIDTH};
-use crate::kinds::{Cluster, DataMigrate, Link, OperationPhase};
+use crate::kinds::datamigrate::{Leg, LegKind};
+use crate::kinds::link::{LinkCapacity, LinkEnd, LinkSpec, MIN_BANDWIDTH};
+use crate::kinds::{Cluster, DataMigrate, Link, OperationPhase, Site};
 
 /// The floor for a rate allocation whose lease has expired, in bytes per second.
 pub const FLOOR: u64 = 64 << 10;
 
-/// A data transfer from one cluster to another.
+/// A data transfer that is under way.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
     /// The uid of the operation.
     pub operation: String,
     /// The cluster whose agent moves the data and receives the rate allocation.
     pub executor: String,
-    /// Empty if the source belongs to no cluster.
-    pub from: String,
-    pub to: String,
+    /// The ends of its legs.
+    pub hops: Vec<(Site, Site)>,
 }
 
 impl Transfer {
@@ -36,40 +36,67 @@ impl Transfer {
     #[must_use]
     pub fn of(operation: &DataMigrate) -> Option<Self> {
         let status = operation.status.as_ref().filter(|status| status.operation.phase == OperationPhase::Executing)?;
-        let plan = status.plan.as_ref()?;
-        Some(Self {
-            operation: operation.metadata.uid.clone(),
-            executor: plan.executor.clone(),
-            from: plan.from_cluster.clone(),
-            to: plan.to_cluster.clone(),
-        })
+        let plan = status.plan.as_ref().filter(|_| !operation.fans_out())?;
+        Some(Self { operation: operation.metadata.uid.clone(), executor: plan.executor.clone(), hops: plan.hops() })
     }
 }
 
-/// The Links between two clusters, with their names. Transfers within a cluster use none.
-pub fn links_between<'a>(
-    links: &'a BTreeMap<String, Link>,
-    clusters: &'a BTreeMap<String, Cluster>,
-    from: &'a str,
-    to: &'a str,
-) -> impl Iterator<Item = (&'a str, &'a Link)> {
-    links.iter().filter_map(move |(name, link)| {
-        let here = LinkEnd::of(&link.spec.from).holds(from, clusters.get(from));
-        let there = LinkEnd::of(&link.spec.to).holds(to, clusters.get(to));
-        (from != to && here && there).then_some((name.as_str(), link))
-    })
+/// The ends of a leg as Links see them; `None` if they are one place.
+fn ends(clusters: &BTreeMap<String, Cluster>, from: &Site, to: &Site) -> Option<[Site; 2]> {
+    let mut ends = [from.labelled(clusters), to.labelled(clusters)];
+    let [from, to] = &ends;
+    if from.cluster.is_empty() || to.cluster.is_empty() {
+        return (!from.is_beside(to)).then_some(ends);
+    }
+    if from.cluster != to.cluster {
+        return Some(ends);
+    }
+    let in_two_regions = from.region != to.region && !from.region.is_empty() && !to.region.is_empty();
+    if (from.cloud == to.cloud || from.is_in(&to.cloud)) && !in_two_regions {
+        return None;
+    }
+    // A cluster that names no cloud may be a laptop, far from the buckets of its Storages.
+    ends.iter_mut().filter(|end| !end.cloud.is_empty()).for_each(|store| store.cluster.clear());
+    Some(ends)
 }
 
-/// The reason why transfers between two clusters are blocked at `now`, if a Link on the path is closed.
+/// Whether bytes between two sites are known to stay in one place.
+pub(crate) fn is_one_place(clusters: &BTreeMap<String, Cluster>, from: &Site, to: &Site) -> bool {
+    from.is_known() && to.is_known() && ends(clusters, from, to).is_none()
+}
+
+/// The Links between two sites, with their names.
+fn links_between<'a>(
+    links: &'a BTreeMap<String, Link>,
+    clusters: &BTreeMap<String, Cluster>,
+    from: &Site,
+    to: &Site,
+) -> Vec<(&'a str, &'a Link)> {
+    let Some([from, to]) = ends(clusters, from, to) else { return Vec::new() };
+    let matches = |link: &Link| {
+        LinkEnd::of(&link.spec.from).holds(&from, clusters) && LinkEnd::of(&link.spec.to).holds(&to, clusters)
+    };
+    links.iter().filter(|(_, link)| matches(link)).map(|(name, link)| (name.as_str(), link)).collect()
+}
+
+/// The Links of a route, each as often as it is crossed.
+pub fn links_on<'a>(
+    links: &'a BTreeMap<String, Link>,
+    clusters: &'a BTreeMap<String, Cluster>,
+    hops: &'a [(Site, Site)],
+) -> impl Iterator<Item = (&'a str, &'a Link)> {
+    hops.iter().flat_map(|(from, to)| links_between(links, clusters, from, to))
+}
+
+/// The reason why a route is blocked at `now`, if one of its Links is closed.
 #[must_use]
 pub fn closed(
     links: &BTreeMap<String, Link>,
     clusters: &BTreeMap<String, Cluster>,
-    from: &str,
-    to: &str,
+    hops: &[(Site, Site)],
     now: Timestamp,
 ) -> Option<String> {
-    links_between(links, clusters, from, to).find_map(|(name, link)| match link.spec.capacity_at(now) {
+    links_on(links, clusters, hops).find_map(|(name, link)| match link.spec.capacity_at(now) {
         LinkCapacity::Upto(_) => None,
         LinkCapacity::NothingUntil(Some(then)) => Some(format!("link {name} carries nothing until {then}")),
         LinkCapacity::NothingUntil(None) => Some(format!("link {name} carries nothing")),
@@ -90,7 +117,7 @@ pub fn shares(
         LinkCapacity::NothingUntil(_) => Some(MIN_BANDWIDTH),
     };
     let caps = |transfer: &Transfer| -> Vec<(String, u64)> {
-        links_between(links, clusters, &transfer.from, &transfer.to)
+        links_on(links, clusters, &transfer.hops)
             .filter_map(|(name, link)| Some((name.to_owned(), cap(link)?)))
             .collect()
     };
@@ -116,40 +143,77 @@ pub fn expired_rate(share: u64) -> u64 {
 pub struct Forecast {
     /// At the smallest cap; `None` without one.
     pub seconds: Option<f64>,
-    /// At the highest price; `None` without one.
-    pub cost: Option<f64>,
     /// The Links that the estimates are based on.
     pub reasons: Vec<String>,
 }
 
-/// Estimates the minimum duration and cost of transferring `bytes` from the Links' caps and prices. The highest price
-/// applies.
+/// Estimates the minimum duration of a route from the Links' caps.
 #[must_use]
 #[allow(clippy::cast_precision_loss, reason = "figures for people")]
-pub fn forecast(
-    links: &BTreeMap<String, Link>,
-    clusters: &BTreeMap<String, Cluster>,
-    from: &str,
-    to: &str,
-    bytes: u64,
-) -> Forecast {
-    let way = || links_between(links, clusters, from, to);
-    let caps = way().filter_map(|(name, link)| Some((link.spec.highest_cap()?, name)));
-    let prices = way().filter_map(|(name, link)| Some((link.spec.egress_price_per_gb?, name)));
+pub fn forecast(links: &BTreeMap<String, Link>, clusters: &BTreeMap<String, Cluster>, legs: &[Leg]) -> Forecast {
+    let mut loads = BTreeMap::new();
+    for leg in legs {
+        for (name, link) in links_between(links, clusters, &leg.from, &leg.to) {
+            loads.entry(name).or_insert((link, 0.0)).1 += leg.bytes as f64;
+        }
+    }
+    let times = loads
+        .iter()
+        .filter_map(|(name, (link, bytes))| link.spec.highest_cap().map(|cap| (bytes / cap as f64, name, cap)));
     let mut forecast = Forecast::default();
-    if let Some((cap, name)) = caps.min() {
-        forecast.seconds = Some(bytes as f64 / cap as f64);
+    if let Some((seconds, name, cap)) = times.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        forecast.seconds = Some(seconds);
         forecast
             .reasons
             .push(format!("link {name} carries at most {cap} bytes per second, for all transfers together"));
     }
-    if let Some((price, name)) = prices.max_by(|a, b| a.0.total_cmp(&b.0)) {
-        forecast.cost = Some(bytes as f64 / 1e9 * price);
-        forecast.reasons.push(format!("link {name} costs {price} per GB"));
-    }
-    let timed = way().filter(|(_, link)| !link.spec.windows.is_empty());
+    let prices: BTreeMap<_, _> = legs.iter().filter_map(|leg| leg.link.as_ref().zip(leg.price_per_gb)).collect();
+    forecast.reasons.extend(prices.iter().map(|(name, price)| format!("link {name} costs {price} per GB")));
+    let timed = loads.iter().filter(|(_, (link, _))| !link.spec.windows.is_empty());
     forecast.reasons.extend(timed.map(|(name, _)| format!("link {name} carries nothing outside of its windows")));
     forecast
+}
+
+/// The price per GB between two sites, and the Link that it comes from; `None` if it is unknown.
+fn price<'a>(
+    links: &'a BTreeMap<String, Link>,
+    clusters: &BTreeMap<String, Cluster>,
+    from: &Site,
+    to: &Site,
+) -> Option<(f64, Option<&'a str>)> {
+    let priced = |(name, link): (&'a str, &'a Link)| Some((link.spec.egress_price_per_gb?, name, &link.spec));
+    if !from.is_known() || !to.is_known() {
+        // Only the price of `*` applies to a store that may be anywhere, and only if no place has a higher one.
+        let may_hold = |end: &str, site: &Site| !site.is_known() || LinkEnd::of(end).holds(site, clusters);
+        let all = links.iter().filter_map(|(name, link)| priced((name, link)));
+        let possible = all.filter(|(.., link)| may_hold(&link.from, from) && may_hold(&link.to, to));
+        let is_certain = |link: &LinkSpec| (from.is_known() || link.from == "*") && (to.is_known() || link.to == "*");
+        let (price, name, link) =
+            possible.max_by(|a, b| a.0.total_cmp(&b.0).then(is_certain(a.2).cmp(&is_certain(b.2))))?;
+        return is_certain(link).then_some((price, Some(name)));
+    }
+    // A cloud charges less between its regions than for the way out, which `*` stands for.
+    let stays_inside = |link: &LinkSpec| from.is_in(&to.cloud) && link.from != "*" && link.to != "*";
+    let crossed = links_between(links, clusters, from, to).into_iter().filter_map(priced);
+    match crossed.max_by(|a, b| stays_inside(a.2).cmp(&stays_inside(b.2)).then(a.0.total_cmp(&b.0))) {
+        Some((price, name, _)) => Some((price, Some(name))),
+        None => (is_one_place(clusters, from, to) || from.is_beside(to)).then_some((0.0, None)),
+    }
+}
+
+/// A leg with its price and cost.
+#[allow(clippy::cast_precision_loss, reason = "an estimate")]
+pub(crate) fn leg(
+    links: &BTreeMap<String, Link>,
+    clusters: &BTreeMap<String, Cluster>,
+    kind: LegKind,
+    (from, to): (&Site, &Site),
+    bytes: u64,
+) -> Leg {
+    let [from, to] = ends(clusters, from, to).unwrap_or_else(|| [from.clone(), to.clone()]);
+    let (price_per_gb, link) = price(links, clusters, &from, &to).unzip();
+    let cost = price_per_gb.map(|price| bytes as f64 * price / 1e9);
+    Leg { kind, from, to, bytes, link: link.flatten().map(str::to_owned), price_per_gb, cost }
 }
 
 #[cfg(test)]
@@ -158,7 +222,6 @@ mod tests {
 
     use super::*;
     use crate::kinds::cluster::CLOUD_LABEL;
-    use crate::kinds::link::LinkSpec;
     use crate::kinds::{ClusterSpec, DataMigrateSpec, Window};
 
     const NOON: Timestamp = Timestamp::constant(1_800_014_400, 0);
@@ -192,7 +255,15 @@ mod tests {
     }
 
     fn transfer(from: &str, to: &str) -> Transfer {
-        Transfer { operation: String::new(), executor: to.to_owned(), from: from.to_owned(), to: to.to_owned() }
+        Transfer {
+            operation: String::new(),
+            executor: to.to_owned(),
+            hops: vec![(Site::of_cluster(from), Site::of_cluster(to))],
+        }
+    }
+
+    fn read(links: &BTreeMap<String, Link>, from: &str, to: &str, bytes: u64) -> [Leg; 1] {
+        [leg(links, &clusters(), LegKind::Read, (&Site::of_cluster(from), &Site::of_cluster(to)), bytes)]
     }
 
     #[test]
@@ -232,11 +303,11 @@ mod tests {
         assert_eq!(carried(&links, "2026-12-21T09:00:00Z"), Some(1 << 20));
         assert_eq!(carried(&links, "2026-12-21T03:00:00Z"), Some(8 << 20));
         assert_eq!(carried(&links, "2026-12-21T20:00:00Z"), Some(MIN_BANDWIDTH));
-        let closed = |text: &str| closed(&links, &clusters(), "a1", "b1", at(text));
+        let closed = |text: &str| closed(&links, &clusters(), &transfer("a1", "b1").hops, at(text));
         assert_eq!(closed("2026-12-21T09:00:00Z"), None);
         let why = closed("2026-12-21T20:00:00Z").unwrap();
         assert!(why.contains("link-0") && why.contains("2026-12-21T22:00:00Z"), "{why}");
-        let known = forecast(&links, &clusters(), "a1", "b1", 8 << 20);
+        let known = forecast(&links, &clusters(), &read(&links, "a1", "b1", 8 << 20));
         assert_eq!(known.seconds, Some(1.0), "in its fastest window");
     }
 
@@ -247,10 +318,11 @@ mod tests {
             ("*", "b1", Some(500), Some(0.09)),
             ("b1", "a1", Some(1), Some(9.0)),
         ]);
-        let known = forecast(&links, &clusters(), "a1", "b1", 2_000_000_000);
-        assert_eq!((known.seconds, known.cost), (Some(4_000_000.0), Some(0.18)));
+        let legs = read(&links, "a1", "b1", 2_000_000_000);
+        let known = forecast(&links, &clusters(), &legs);
+        assert_eq!((known.seconds, legs[0].cost), (Some(4_000_000.0), Some(0.18)));
         assert!(known.reasons.iter().all(|reason| reason.contains("link-1")), "{:?}", known.reasons);
-        assert_eq!(forecast(&links, &clusters(), "c1", "a2", 5), Forecast::default());
+        assert_eq!(forecast(&links, &clusters(), &read(&links, "c1", "a2", 5)), Forecast::default());
     }
 
     #[test]
@@ -293,7 +365,7 @@ mod tests {
             prop_assert_eq!(shares.len(), transfers.len());
             let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
             for (transfer, share) in transfers.iter().zip(&shares) {
-                let capped = links_between(&links, &clusters, &transfer.from, &transfer.to)
+                let capped = links_on(&links, &clusters, &transfer.hops)
                     .filter(|(_, link)| link.spec.bandwidth_bytes_per_second.is_some());
                 let capped: Vec<_> = capped.map(|(name, _)| name).collect();
                 prop_assert_eq!(share.is_some(), !capped.is_empty());
@@ -302,7 +374,7 @@ mod tests {
                     *sums.entry(name).or_default() += share.unwrap_or(0);
                 }
                 for (other, its) in transfers.iter().zip(&shares) {
-                    prop_assert!((&other.from, &other.to) != (&transfer.from, &transfer.to) || its == share);
+                    prop_assert!(other.hops != transfer.hops || its == share);
                 }
             }
             for (name, sum) in sums {

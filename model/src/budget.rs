@@ -1,9 +1,11 @@
 //! ③ Budgets: the monthly cost limit for a namespace's migrations, based on the Link prices in their plans.
 //!
-//! A migration is charged once, when it starts, regardless of its outcome.
+//! A pass is charged once, when it starts, regardless of its outcome. An unknown cost passes no limit.
 
 use jiff::Timestamp;
 
+use crate::display::amount;
+use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{OperationPhase, OperationStatus, Quota, QuotaStatus};
 
 /// The reason of an operation that would cost too much.
@@ -15,22 +17,44 @@ pub fn refuse(status: &mut OperationStatus, message: &str, now: Timestamp) {
     status.end(OperationPhase::Failed, OVER_BUDGET, message, now);
 }
 
+/// A cost, or what has to be declared for it to be known.
+pub type Cost = Result<f64, String>;
+
+/// The cost of a plan.
+///
+/// # Errors
+/// What has to be declared.
+pub fn cost_of(plan: &MigratePlan) -> Cost {
+    plan.cost.ok_or_else(|| plan.unpriced.join("; "))
+}
+
+/// Why a plan does not pass `maxCost`.
+pub(crate) fn over_limit(plan: &MigratePlan, max_cost: Option<f64>) -> Option<String> {
+    let max = max_cost?;
+    match cost_of(plan) {
+        Ok(cost) => {
+            (cost > max).then(|| format!("estimated cost {} exceeds the limit of {}", amount(cost), amount(max)))
+        }
+        Err(why) => Some(format!("the cost is unknown, so it may exceed the limit of {}: {why}", amount(max))),
+    }
+}
+
 /// The quota's status after charging `cost`; `None` if there is no cost limit or no cost.
 ///
 /// # Errors
-/// A user-facing message if the month's budget would be exceeded.
-pub fn charge(quota: &Quota, cost: f64, now: Timestamp) -> Result<Option<QuotaStatus>, String> {
-    let Some(max) = quota.spec.monthly_cost.filter(|_| cost > 0.0) else { return Ok(None) };
+/// A user-facing message if the month's budget would be exceeded, or the cost is unknown.
+pub fn charge(quota: &Quota, cost: &Cost, now: Timestamp) -> Result<Option<QuotaStatus>, String> {
+    let Some(max) = quota.spec.monthly_cost.filter(|_| *cost != Ok(0.0)) else { return Ok(None) };
+    let name = &quota.metadata.name;
+    let cost =
+        cost.clone().map_err(|why| format!("the cost is unknown, and quota \"{name}\" has a monthlyCost: {why}"))?;
     // For example, `2026-12` from `2026-12-31T…Z`.
     let month: String = now.to_string().chars().take(7).collect();
     let known = quota.status.clone().unwrap_or_default();
     let spent = if known.month == month { known.cost } else { 0.0 };
     if spent + cost > max {
-        return Err(format!(
-            "it would cost {cost:.2}, and quota \"{}\" has {:.2} left of {max:.2} for {month}",
-            quota.metadata.name,
-            (max - spent).max(0.0)
-        ));
+        let [cost, left, max] = [cost, (max - spent).max(0.0), max].map(amount);
+        return Err(format!("it would cost {cost}, and quota \"{name}\" has {left} left of {max} for {month}"));
     }
     Ok(Some(QuotaStatus { month, cost: spent + cost, ..known }))
 }
@@ -45,12 +69,12 @@ mod tests {
         let spec = QuotaSpec { monthly_cost: Some(10.0), ..QuotaSpec::default() };
         let mut quota = Quota::new("n", "q", spec);
         let at = |time: &str| time.parse::<Timestamp>().unwrap();
-        quota.status = charge(&quota, 7.5, at("2026-12-30T10:00:00Z")).unwrap();
+        quota.status = charge(&quota, &Ok(7.5), at("2026-12-30T10:00:00Z")).unwrap();
         assert_eq!(quota.status.as_ref().map(|status| status.cost), Some(7.5));
-        let refused = charge(&quota, 2.6, at("2026-12-31T23:59:59Z")).unwrap_err();
+        let refused = charge(&quota, &Ok(2.6), at("2026-12-31T23:59:59Z")).unwrap_err();
         assert!(refused.contains("2.50 left of 10.00 for 2026-12"), "{refused}");
-        assert_eq!(charge(&quota, 2.5, at("2026-12-31T23:59:59Z")).unwrap().unwrap().cost, 10.0);
-        assert_eq!(charge(&quota, 9.0, at("2027-01-01T00:00:00Z")).unwrap().unwrap().cost, 9.0);
-        assert_eq!(charge(&quota, 0.0, at("2026-12-31T00:00:00Z")), Ok(None), "free migrations are not counted");
+        assert_eq!(charge(&quota, &Ok(2.5), at("2026-12-31T23:59:59Z")).unwrap().unwrap().cost, 10.0);
+        assert_eq!(charge(&quota, &Ok(9.0), at("2027-01-01T00:00:00Z")).unwrap().unwrap().cost, 9.0);
+        assert_eq!(charge(&quota, &Ok(0.0), at("2026-12-31T00:00:00Z")), Ok(None), "free migrations are not counted");
     }
 }

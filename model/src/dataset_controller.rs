@@ -317,6 +317,7 @@ fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLo
         status.files = status.engines.iter().filter_map(|engine| engine.objects).sum();
         status.total_bytes = locations.iter().flat_map(|location| &location.status).map(|held| held.cached_bytes).sum();
     }
+    status.source_sites = crate::sites::of_sources(inputs.dataset, inputs.storages, inputs.clusters);
     status.operation_ref.clear();
     for (key, names) in [(MIGRATIONS, inputs.migrations), (SYNCS, inputs.syncs)] {
         if !names.is_empty() {

@@ -18,10 +18,12 @@ use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::{chosen_version, dependency};
 
+mod cheapest;
 mod check;
 mod context;
 mod cutover;
 pub mod external;
+pub mod fan_out;
 pub mod follow;
 mod home;
 mod location;

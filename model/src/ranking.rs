@@ -11,8 +11,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::kinds::{CacheLocation, Cluster, ClusterChoice, Dataset, Link, Storage};
+use crate::kinds::datamigrate::LegKind;
+use crate::kinds::{CacheLocation, Cluster, ClusterChoice, Dataset, Link, Site, Storage};
 use crate::route::Source;
+use crate::sites::Sites;
 use crate::{bandwidth, placement, route};
 
 /// The inputs for ranking.
@@ -118,8 +120,15 @@ fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mu
         "" => format!("reads the rest from {}", source.what),
         from => format!("reads the rest from {} of {from}", source.what),
     });
-    let forecast = bandwidth::forecast(inputs.links, inputs.clusters, from, &name, candidate.missing_bytes);
-    (candidate.seconds, candidate.cost) = (forecast.seconds, forecast.cost);
+    let sites = Sites::new(inputs.dataset, inputs.storages, inputs.clusters);
+    let (agent, bytes) = (sites.of_agent(&name), candidate.missing_bytes);
+    // For a comparison of clusters, a guess at a store's place is better than none.
+    let read = |site| {
+        bandwidth::leg(inputs.links, inputs.clusters, LegKind::Read, (&Site { assumed: false, ..site }, &agent), bytes)
+    };
+    let dearest = sites.of_source(source).into_iter().map(read).reduce(|a, b| if b.cost > a.cost { b } else { a });
+    let forecast = bandwidth::forecast(inputs.links, inputs.clusters, dearest.as_slice());
+    (candidate.seconds, candidate.cost) = (forecast.seconds, dearest.and_then(|leg| leg.link.and(leg.cost)));
     candidate.reasons.extend(forecast.reasons);
     if candidate.room_bytes < candidate.missing_bytes {
         candidate.reasons.push("its cache has no room for the whole dataset".to_owned());

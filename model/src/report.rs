@@ -13,7 +13,7 @@ use crate::engines::{self, EngineReport};
 use crate::file_report::Summary;
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
-use crate::transfer::{Changes, Limit};
+use crate::transfer::{Changes, Limit, Traffic};
 
 /// The key prefix of all reports.
 pub const REPORTS: &str = "/reports/";
@@ -261,6 +261,9 @@ pub struct MigrateReport {
 #[serde(default)]
 pub struct PassResult {
     pub changes: Changes,
+    /// For an estimate: what the pass would move. Older agents leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
     pub files: Summary,
     pub stopped_by: Option<Limit>,
     /// The root that a scan of the same files finds. Its blocks are not stored.

@@ -8,7 +8,7 @@
 //! If no agent reaches both ends, the target's agent reads through the source's (`relay`). One of the two must listen;
 //! the other dials.
 //!
-//! Deliberately absent: prices, relaying through a hub, and checking that an address is reachable. The agents find that
+//! Deliberately absent: prices (see `pricing`), relaying through a hub, and checking that an address is reachable. The agents find that
 //! out, and can use the other direction if both listen.
 
 use std::borrow::Cow;
@@ -220,22 +220,20 @@ pub fn refreshed_sources(
     Some(known.iter().zip(found).map(|(old, new)| Endpoint { version: old.version.clone(), ..new }).collect())
 }
 
-/// Whether a server-side copy is possible: the source is a home in S3 with the target's endpoint and region.
+/// Whether a server-side copy is possible: the source is a home in the target's object store and region.
 /// `Some(true)` if the credentials are also the same; `Some(false)` if they are in different Secrets, whose values only
 /// the agent can compare. The agent also detects whether the store supports it.
 #[must_use]
 pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
     let [from] = source.endpoints.as_slice() else { return None };
-    let s3 =
-        |endpoint: &Endpoint| endpoint.uri.scheme() == "s3" && endpoint.path.is_empty() && endpoint.version.is_none();
+    let is_plain = |it: &Endpoint| it.uri.is_object_store() && it.path.is_empty() && it.version.is_none();
     let option = |key: &str| from.options.get(key) == target.options.get(key);
-    let secret = |key: &str| from.secrets.get(key) == target.secrets.get(key);
-    let same_identity = from.identity.is_some() == target.identity.is_some() && option("profile") && option("role_arn");
-    let one =
-        same_identity && source.root.is_some() && s3(from) && s3(target) && option("endpoint") && option("region");
-    one.then(|| {
-        ["access_key_id", "secret_access_key", "session_token"].into_iter().all(|key| option(key) && secret(key))
-    })
+    let same_store =
+        from.uri.scheme() == target.uri.scheme() && ["endpoint", "region", "account_name"].into_iter().all(option);
+    let same_identity = from.identity.is_some() == target.identity.is_some()
+        && ["profile", "role_arn", "impersonate_service_account", "client_id"].into_iter().all(option);
+    (source.root.is_some() && is_plain(from) && is_plain(target) && same_store && same_identity)
+        .then(|| from.secrets == target.secrets)
 }
 
 /// The clusters whose Storages hold local endpoints.

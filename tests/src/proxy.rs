@@ -47,6 +47,9 @@ struct Shared {
     requests: AtomicU64,
     hits: AtomicU64,
     bytes: AtomicU64,
+    /// Requests of any kind, and the bytes of those that upload.
+    all_requests: AtomicU64,
+    uploaded: AtomicU64,
     stop: AtomicBool,
 }
 
@@ -110,6 +113,16 @@ impl Proxy {
         self.shared.bytes.swap(0, Ordering::Relaxed)
     }
 
+    /// Returns and resets the count of requests of any kind.
+    pub fn take_requests(&self) -> u64 {
+        self.shared.all_requests.swap(0, Ordering::Relaxed)
+    }
+
+    /// Returns and resets the count of bytes in `PUT` requests.
+    pub fn take_uploaded(&self) -> u64 {
+        self.shared.uploaded.swap(0, Ordering::Relaxed)
+    }
+
     /// Object bytes served since the last reset.
     pub fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
@@ -161,6 +174,12 @@ fn pass(shared: &Shared, mut client: TcpStream, server: SocketAddr) -> io::Resul
     let read = line.starts_with("GET ") && path.trim_matches('/').contains('/');
     if read {
         shared.requests.fetch_add(1, Ordering::Relaxed);
+    }
+    shared.all_requests.fetch_add(1, Ordering::Relaxed);
+    if line.starts_with("PUT ") {
+        let headers = String::from_utf8_lossy(&request).to_lowercase();
+        let length = headers.lines().find_map(|header| header.strip_prefix("content-length:")?.trim().parse().ok());
+        shared.uploaded.fetch_add(length.unwrap_or(0), Ordering::Relaxed);
     }
     let plan = *shared.plan.lock().unwrap_or_else(PoisonError::into_inner);
     let fault = plan.filter(|plan| read && shared.reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(plan.every));

@@ -42,7 +42,6 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     api.path_storage("source", "onprem", &source);
     api.s3_storage("s3", "cloud", "homes", &minio);
     api.path_storage("disk", "cloud", &up.folder().join("disk"));
-    api.path_storage("attic", "cloud", &up.folder().join("attic"));
     api.path_dataset("tree", &source);
     api.fluvial(&["placement", "create", "near", "--dataset", "tree", "--cluster", "onprem"]).unwrap();
     let vault = file_uri(&up.folder().join("vault"));
@@ -55,7 +54,7 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     there["spec"]["ttlSecondsAfterFinished"] = json!(0);
     let backup = operation("DataBackup", "safe", "DataLoad/warm", json!({ "dataset": "tree", "repository": "vault" }));
     let (back, aside) =
-        (migration("back", "DataMigrate/there", "disk"), migration("aside", "DataMigrate/there", "attic"));
+        (migration("back", "DataMigrate/there", "disk"), migration("aside", "DataMigrate/there", "disk"));
     let steps = [backup, load("warm", "DataMigrate/back"), back, aside, there];
     api.apply(&file(&steps)).unwrap();
 
@@ -72,7 +71,7 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     api.wait_until("datamigrate", "aside", "/status/phase", |phase| phase == "Complete");
     let mut both = [times[0], ended("datamigrate", "aside")];
     both.sort();
-    assert!(both[0].1 <= both[1].0, "two migrations of one dataset ran at once: {both:?}");
+    assert!(both[0].1 <= both[1].0, "two migrations to one Storage ran at once: {both:?}");
     api.home("tree", "s3");
     api.home("tree", "disk");
     // Expired operations are deleted on the planner's tick.

@@ -9,6 +9,7 @@ mod bad_input;
 mod bed;
 mod catalog;
 mod cloud_accounts;
+mod costs;
 mod crashes;
 mod datasets;
 mod docs;

@@ -92,7 +92,7 @@ fn a_cancelled_migration_leaves_nothing_and_another_one_can_follow() {
 }
 
 #[test]
-fn second_concurrent_migration_of_a_dataset_is_rejected() {
+fn second_concurrent_migration_to_the_same_storage_is_rejected() {
     let minio = Minio::start();
     ["bucket-one", "bucket-two"].iter().for_each(|bucket| minio.create_bucket(bucket));
     let up = Up::start(1, &["onprem", "cloud"]);
@@ -106,13 +106,13 @@ fn second_concurrent_migration_of_a_dataset_is_rejected() {
     // Hang the object store so that the first cannot finish before the second is created.
     minio.hang();
     api.begin_migration("first", "tree", "one");
-    let refused = api.fluvial(&["migrate", "tree", "--to", "two", "--name", "second"]).unwrap_err();
+    let refused = api.fluvial(&["migrate", "tree", "--to", "one", "--name", "second"]).unwrap_err();
     minio.resume();
 
     assert!(refused.contains("\"first\"") && refused.contains("wait for it"), "{refused}");
     assert_eq!(api.get("datamigrate", "second"), None);
-    api.complete("first");
     api.begin_migration("second", "tree", "two");
+    api.complete("first");
     api.complete("second");
     for storage in ["one", "two"] {
         api.home("tree", storage);

@@ -5,7 +5,7 @@ use fluvial_base::table::{Row, Rows};
 use super::declare::{annotations, json, non_empty, table};
 use super::{copies, history};
 use crate::kinds::dataset::EngineStatus;
-use crate::kinds::{Dataset, DatasetStatus, Mount};
+use crate::kinds::{Dataset, DatasetStatus, Mount, Site};
 use crate::meta::{DESCRIPTION, ObjectMeta};
 use crate::uri::redacted;
 
@@ -34,7 +34,7 @@ table! {
     SOURCES = "sources", "Where each dataset is read from: its sources or, after a cutover, its mirror.",
     rows: [Rows::DATASET],
     indexes: [[namespace, dataset]],
-    fn source_row(meta: &ObjectMeta, status: &DatasetStatus, source: &Mount) {
+    fn source_row(meta: &ObjectMeta, status: &DatasetStatus, source: &Mount, site: Option<&Site>) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;
         name: Text "The source's name." = non_empty(&source.name);
@@ -43,6 +43,8 @@ table! {
         path: Text "Where it appears in the dataset; empty at the top." = source.tree_path();
         cluster: Text "The cluster that scans it." = status.source_cluster.as_ref();
         read_only: Integer "1 if it is marked read-only." = source.read_only;
+        cloud: Text "The cloud of its server, if that is known." = site.and_then(|site| non_empty(&site.cloud));
+        region: Text "Its region." = site.and_then(|site| non_empty(&site.region));
     }
 }
 
@@ -72,7 +74,8 @@ pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row>
     let none = DatasetStatus::default();
     let (meta, status) = (&dataset.metadata, dataset.status.as_ref().unwrap_or(&none));
     let mut rows = vec![dataset_row(dataset, meta, status)];
-    rows.extend(dataset.sources().iter().map(|source| source_row(meta, status, source)));
+    let site = |source: &Mount| status.source_sites.get(&format!("/{}", source.tree_path()));
+    rows.extend(dataset.sources().iter().map(|source| source_row(meta, status, source, site(source))));
     rows.extend(status.engines.iter().map(|engine| engine_row(meta, engine)));
     rows.extend(copies::of_dataset(dataset, status));
     rows.extend(history::of_dataset(meta, status, other.and_then(|other| other.status.as_ref()).unwrap_or(&none)));

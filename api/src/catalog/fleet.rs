@@ -2,7 +2,7 @@
 
 use fluvial_base::table::{Row, Rows};
 
-use super::declare::{json, table};
+use super::declare::{json, non_empty, table};
 use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL, ZONE_LABEL};
 use crate::kinds::{Cluster, ClusterStatus, FLUVIAL_GROUP, Link, Storage, StorageStatus};
 use crate::meta::ObjectMeta;
@@ -40,6 +40,12 @@ table! {
         price_per_gb_month: Real "The price of keeping 10^9 bytes for a month." = storage.spec.price_per_gb_month;
         labels: Text "Its labels, as a JSON object." = json(&storage.metadata.labels);
         created_at: Time "When it was created." = storage.metadata.creation_timestamp;
+        cloud: Text "The cloud that it is in." = status.site.as_ref().and_then(|site| non_empty(&site.cloud)),
+            or "SELECT c.cloud FROM clusters c WHERE c.name = t.cluster";
+        region: Text "Its region." = status.site.as_ref().and_then(|site| non_empty(&site.region)),
+            or "SELECT c.region FROM clusters c WHERE c.name = t.cluster AND (t.cloud IS NULL OR t.cloud = c.cloud)";
+        price_per_thousand_reads: Real "The price of 1,000 reads." = storage.spec.price_per_thousand_reads;
+        price_per_thousand_writes: Real "The price of 1,000 writes." = storage.spec.price_per_thousand_writes;
     }
 }
 

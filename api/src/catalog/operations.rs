@@ -57,7 +57,8 @@ table! {
         message: Text "What it is doing, or how it ended." = &status.message;
         created_at: Time "When it was created." = meta.creation_timestamp;
         creator: Text "The user who created it, or its schedule or flow." = meta.creator();
-        cost: Real "The estimate of a migration's plan at the Links' prices; null for a dry run." = details.cost;
+        cost: Real "A migration's planned cost; null if unknown, for a dry run, and for one with several targets, \
+            each of which has a row." = details.cost;
         version: Integer "The version of `dataset` that it read, copied or restored." = details.version,
             or "SELECT v.version FROM versions v WHERE t.root IS NOT NULL AND v.namespace = t.namespace \
                 AND v.dataset = t.dataset AND (v.root = t.root OR instr(v.aliases, t.root))";
@@ -77,7 +78,7 @@ table! {
         namespace: Text "The sync's namespace." = &sync.metadata.namespace;
         name: Text "Its name." = &sync.metadata.name;
         dataset: Text "Its dataset." = sync.dataset().map_or("", |(_, name)| name);
-        storage: Text "The mirror's Storage." = sync.target();
+        storage: Text "The mirror's Storage, or several with commas." = sync.targets().collect::<Vec<_>>().join(",");
         uri: Text "The mirror's location." = redacted(&plan.to_uri);
         passes: Integer "The number of passes." = follow.passes;
         failures: Integer "How many failed in a row." = follow.failures;
@@ -127,7 +128,7 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
         dataset: migration.dataset().map_or("", |(_, name)| name),
         from: &plan.from_cluster,
         to: &plan.to_cluster,
-        cost: plan.cost.filter(|_| !migration.spec.dry_run),
+        cost: plan.cost.filter(|_| !migration.spec.dry_run && !migration.fans_out()),
         root: status.and_then(|status| status.root.as_deref()),
         ..Details::default()
     };

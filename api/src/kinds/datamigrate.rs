@@ -2,6 +2,7 @@
 //! also export to an external location, which the hub does not track, or import from one into a dataset's source.
 //! Further modes keep a mirror up to date, verify copies, and make a mirror the dataset's source.
 
+mod plan;
 mod sync;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use fluvial_base::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::plan::{Leg, LegKind, MigratePlan, Requests, TargetStatus};
 pub use self::sync::{CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus};
 use super::dataset::history::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
@@ -18,12 +20,12 @@ use super::operation::{Operation, OperationKind, OperationStatus, Policy, RunAft
 use super::runtime::PodMetadata;
 use super::source::{EncryptOption, validate_options, validate_uri};
 use super::trigger::{self, Trigger};
-use super::{DATA_GROUP, VERSION, operation};
+use super::{DATA_GROUP, VERSION, operation, site};
 use crate::dialect;
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
-use crate::uri::Uri;
+use crate::uri::{self, Uri};
 
 /// The finalizer that an operation keeps until its data at the target is removed or belongs to a home.
 pub const MIGRATE_FINALIZER: &str = "fluvial.io/migrate";
@@ -31,6 +33,10 @@ pub const MIGRATE_FINALIZER: &str = "fluvial.io/migrate";
 pub const FOLLOWING: &str = "Following";
 /// Maximum parallel streams per migration.
 pub const MAX_STREAMS: u32 = 64;
+/// Maximum targets per migration.
+pub const MAX_TARGETS: usize = 16;
+/// The label that names the migration for one of whose targets this one was created.
+pub const TARGET_OF: &str = "fluvial.io/target-of";
 
 object!(
     /// A migration of one dataset.
@@ -81,7 +87,7 @@ impl MigrateVerify {
     }
 }
 
-/// Fluid's fields, plus `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
+/// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -96,7 +102,7 @@ pub struct DataMigrateSpec {
     pub version: String,
     #[serde(skip_serializing_if = "MigrateVerify::is_default")]
     pub verify: MigrateVerify,
-    /// The cost limit, based on Link prices. If the estimate is higher, the migration fails without copying anything.
+    /// The cost limit for all targets together. If the estimate is higher or unknown, nothing is copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_cost: Option<f64>,
     /// How many files may have left the source; by default half. With more, a sync stops, and a migration keeps the
@@ -181,6 +187,9 @@ pub struct DataEnd {
     pub dataset: Option<DatasetRef>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageRef>,
+    /// Several targets, in place of `storage`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub storages: Vec<StorageRef>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_storage: Option<ExternalStorage>,
 }
@@ -221,35 +230,12 @@ pub struct ExternalStorage {
     /// Options from Secrets of the operation's namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub encrypt_options: Vec<EncryptOption>,
-}
-
-/// The chosen route and the reasons for it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct MigratePlan {
-    /// `pull` (the target's agent reads the source), `server-side` (source and target are one
-    /// store with the same keys, which copies by itself), `push` (the source's agent writes the target), `local`, or `relay`
-    /// (the target's agent reads through the source's).
-    pub route: String,
-    /// The cluster whose agent moves the bytes.
-    pub executor: String,
-    /// With `relay`: the cluster through whose agent they are read.
+    /// The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub through: String,
-    pub from_uri: String,
-    pub from_cluster: String,
-    pub to_uri: String,
-    pub to_cluster: String,
-    pub bytes: u64,
-    pub files: u64,
-    /// The minimum duration given the caps of the Links on the path; absent if none has a cap.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub seconds: Option<f64>,
-    /// The estimated cost given the prices of the Links on the path; absent if none has a price.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cost: Option<f64>,
-    /// Why this route, and why not the others.
-    pub reasons: Vec<String>,
+    pub cloud: String,
+    /// Its region in that cloud.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub region: String,
 }
 
 /// The observed state of the operation.
@@ -272,6 +258,9 @@ pub struct DataMigrateStatus {
     pub changes: Option<Changes>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<FollowStatus>,
+    /// With `to.storages`: each of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<TargetStatus>,
     /// The copies that were checked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<CheckedCopy>,
@@ -296,7 +285,61 @@ impl DataMigrate {
         self.spec.to.storage.as_ref().map(|s| s.name.as_str())
     }
 
+    /// Whether it has `to.storages`, and so only directs one migration for each.
+    #[must_use]
+    pub fn fans_out(&self) -> bool {
+        !self.spec.to.storages.is_empty()
+    }
+
+    /// The names of all Storages that it writes to.
+    pub fn targets(&self) -> impl Iterator<Item = &str> {
+        self.spec.to.storage.iter().chain(&self.spec.to.storages).map(|storage| storage.name.as_str())
+    }
+
+    /// The same Storages, each with its field.
+    pub fn storage_fields(&self) -> impl Iterator<Item = (&StorageRef, Path)> {
+        let to = || Path::root("spec").key("to");
+        let several =
+            self.spec.to.storages.iter().enumerate().map(move |(at, it)| (it, to().key("storages").index(at)));
+        self.spec.to.storage.iter().map(move |it| (it, to().key("storage"))).chain(several)
+    }
+
+    /// Whether both only add copies of the dataset, in different places.
+    #[must_use]
+    pub fn copies_beside(&self, other: &Self) -> bool {
+        let only_adds = |it: &Self| it.spec.mode == MigrateMode::Copy && it.spec.to.dataset.is_none();
+        let outside = self.spec.to.external_storage.as_ref().zip(other.spec.to.external_storage.as_ref());
+        only_adds(self)
+            && only_adds(other)
+            && self.targets().all(|own| other.targets().all(|name| name != own))
+            && outside
+                .is_none_or(|(one, other)| !uri::contains(&one.uri, &other.uri) && !uri::contains(&other.uri, &one.uri))
+    }
+
+    fn check_targets(&self, at: &Path, errors: &mut FieldErrors) {
+        let DataEnd { storage, storages, external_storage, .. } = &self.spec.to;
+        if storage.is_some() || external_storage.is_some() {
+            errors.push(at, "must not be set when there is also a storage or externalStorage");
+        }
+        if matches!(self.spec.mode, MigrateMode::Verify | MigrateMode::Cutover) {
+            errors.push(at, "needs mode copy, move or sync");
+        }
+        if storages.len() > MAX_TARGETS {
+            errors.push(at, format!("too many items: {}, must have at most {MAX_TARGETS}", storages.len()));
+        }
+        for (number, StorageRef { name, .. }) in storages.iter().enumerate().take(MAX_TARGETS) {
+            if name.is_empty() {
+                errors.required(&at.index(number).key("name"), "the Storage to migrate to");
+            } else if storages[..number].iter().any(|earlier| earlier.name == *name) {
+                errors.invalid(&at.index(number).key("name"), name, "is named twice");
+            }
+        }
+    }
+
     fn check_target(&self, to: &Path, errors: &mut FieldErrors) {
+        if self.fans_out() {
+            return self.check_targets(&to.key("storages"), errors);
+        }
         let Some(outside) = &self.spec.to.external_storage else {
             let is_optional = self.spec.mode == MigrateMode::Verify || self.spec.undo;
             if self.target().map_or(!is_optional, str::is_empty) {
@@ -321,7 +364,7 @@ impl DataMigrate {
     fn check_arrival(&self, outside: &ExternalStorage, spec: &Path, errors: &mut FieldErrors) {
         outside.check(&spec.key("from").key("externalStorage"), errors);
         let to = spec.key("to");
-        if self.spec.to.storage.is_some() || self.spec.to.external_storage.is_some() {
+        if self.targets().next().is_some() || self.spec.to.external_storage.is_some() {
             errors.push(&to, "must be a dataset: data from an external location belongs to no dataset");
         }
         match &self.spec.to.dataset {
@@ -337,19 +380,11 @@ impl DataMigrate {
         if self.spec.mode != MigrateMode::Copy {
             errors.push(&spec.key("mode"), "must be copy: data at an external location is never removed");
         }
-        if self.spec.max_cost.is_some() {
-            errors.push(
-                &spec.key("maxCost"),
-                "cannot be enforced: the size of an external location is not known in advance",
-            );
-        }
     }
 
     /// Validates the fields that belong to some modes only.
     fn check_mode(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        let (path, path_at) =
-            (spec.to.storage.as_ref().map_or("", |to| &to.path), at.key("to").key("storage").key("path"));
         for (field, is_set, mode, name) in [
             ("follow", spec.follow.is_some(), MigrateMode::Sync, "sync"),
             ("repair", spec.repair, MigrateMode::Verify, "verify"),
@@ -369,11 +404,16 @@ impl DataMigrate {
                 "only a migration or a single sync of a dataset can name a version",
             );
         }
-        let inner = path.trim_matches('/');
-        if !path.is_empty() && spec.mode.makes_new_copy() {
-            errors.invalid(&path_at, path, "needs mode sync: a migration chooses the path of its copy");
-        } else if let Some(problem) = RelativePath::parse(inner).err().filter(|_| !inner.is_empty()) {
-            errors.invalid(&path_at, path, problem);
+        for (StorageRef { path, .. }, at) in self.storage_fields() {
+            let inner = path.trim_matches('/');
+            if !path.is_empty() && spec.mode.makes_new_copy() {
+                errors.invalid(&at.key("path"), path, "needs mode sync: a migration chooses the path of its copy");
+            } else if let Some(problem) = RelativePath::parse(inner).err().filter(|_| !inner.is_empty()) {
+                errors.invalid(&at.key("path"), path, problem);
+            }
+        }
+        if !spec.from.storages.is_empty() {
+            errors.push(&at.key("from").key("storages"), "must not be set: the cheapest copy is read");
         }
         if spec.follow.is_some() && (spec.dry_run || self.repetition().is_some()) {
             errors.push(&at.key("follow"), "never ends, so it cannot be a dry run or have a schedule");
@@ -418,6 +458,7 @@ impl ExternalStorage {
     fn check(&self, at: &Path, errors: &mut FieldErrors) {
         validate_uri(&self.normalized().uri, &at.key("uri"), errors);
         validate_options(&self.options, &self.encrypt_options, at, errors);
+        site::validate(&self.cloud, &self.region, at, errors);
         if Uri::parse(&self.uri).is_ok_and(|uri| uri.is_folder()) {
             errors.invalid(&at.key("uri"), &self.uri, "is a host directory: create a Storage for it");
         }

@@ -17,6 +17,7 @@ use self::history::{Rollback, UnknownVersion, Version, VersionId};
 pub use self::home::{Cutover, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, WriteHold};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
+use super::site::{self, Site};
 use super::source::{
     EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri, without_engine_options,
 };
@@ -259,6 +260,9 @@ pub struct DatasetStatus {
     pub top_mode: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Home>,
+    /// Where the sources that are on servers are known to be, by their path in the dataset.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub source_sites: BTreeMap<String, Site>,
     /// The external engines. In all other clusters the native cache serves.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub engines: Vec<EngineStatus>,
@@ -493,6 +497,7 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     if !tree_path.is_empty() && !tree_path.split('/').all(part_ok) {
         errors.invalid(&at.key("path"), tree_path, "must be a path without '..', empty parts or control characters");
     }
+    site::validate(&mount.cloud, &mount.region, at, errors);
     if let Err(error) = mount.filter().compile() {
         errors.push(&at.key(error.field), error.why);
     }

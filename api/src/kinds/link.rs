@@ -1,10 +1,13 @@
 //! ① Link: the bandwidth limit and price of the network path between clusters.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{CLOUD_LABEL, Cluster};
+use super::cluster::Cluster;
+use super::site::Site;
 use super::window::Window;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
@@ -29,8 +32,8 @@ object!(
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LinkSpec {
-    /// Where the bytes come from: a cluster's name, `cloud:NAME` for every cluster with the label
-    /// `fluvial.io/cloud=NAME`, or `*` for every one.
+    /// Where the bytes come from: a cluster's name, `cloud:NAME` or `cloud:NAME/REGION` for every cluster and store
+    /// there, or `*` for everywhere.
     pub from: String,
     /// The destination, in the same format as `from`.
     pub to: String,
@@ -92,8 +95,8 @@ pub struct LinkStatus {}
 pub enum LinkEnd<'a> {
     /// `*`
     Any,
-    /// `cloud:NAME`
-    Cloud(&'a str),
+    /// `cloud:NAME` or `cloud:NAME/REGION`
+    Cloud(&'a str, Option<&'a str>),
     /// A cluster's name.
     Cluster(&'a str),
 }
@@ -104,26 +107,34 @@ impl<'a> LinkEnd<'a> {
     pub fn of(text: &'a str) -> Self {
         match (text, text.strip_prefix("cloud:")) {
             ("*", _) => Self::Any,
-            (_, Some(cloud)) => Self::Cloud(cloud),
+            (_, Some(cloud)) => cloud
+                .split_once('/')
+                .map_or(Self::Cloud(cloud, None), |(cloud, region)| Self::Cloud(cloud, Some(region))),
             (name, None) => Self::Cluster(name),
         }
     }
 
-    /// Whether the cluster matches this end. A deleted cluster still matches by name, but not by cloud.
+    /// Whether a site matches this end. A cluster's name also stands for the stores beside it that belong to no cluster.
     #[must_use]
-    pub fn holds(self, name: &str, cluster: Option<&Cluster>) -> bool {
+    pub fn holds(self, site: &Site, clusters: &BTreeMap<String, Cluster>) -> bool {
         match self {
             Self::Any => true,
-            Self::Cluster(own) => own == name,
-            Self::Cloud(own) => cluster.and_then(|c| c.metadata.labels.get(CLOUD_LABEL)).is_some_and(|c| c == own),
+            Self::Cluster(name) if site.cluster.is_empty() => {
+                site.is_beside(&Site::of_cluster(name).labelled(clusters))
+            }
+            Self::Cluster(name) => name == site.cluster,
+            Self::Cloud(cloud, region) => site.is_in(cloud) && region.is_none_or(|region| region == site.region),
         }
     }
 
     fn problem(self) -> Option<String> {
         match self {
             Self::Any => None,
-            Self::Cloud("") => Some("name the cloud: cloud:NAME".to_owned()),
-            Self::Cloud(cloud) => label_value_problem(cloud).map(|problem| problem.to_string()),
+            Self::Cloud(_, Some("")) => Some("name the region: cloud:NAME/REGION".to_owned()),
+            Self::Cloud("", _) => Some("name the cloud: cloud:NAME".to_owned()),
+            Self::Cloud(cloud, region) => {
+                label_value_problem(cloud).or_else(|| label_value_problem(region?)).map(|problem| problem.to_string())
+            }
             Self::Cluster(name) => NameRule::Dns1123Subdomain.problem(name).map(|problem| {
                 format!(
                     "must be the name of a cluster, cloud:NAME, or * for every cluster; as a cluster name: {problem}"

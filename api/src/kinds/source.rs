@@ -79,6 +79,12 @@ pub struct Mount {
     /// In a folder or claim, a symbolic link stands for the file or directory that it points to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follow_links: bool,
+    /// The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cloud: String,
+    /// Its region in that cloud.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
 }
 
 impl Mount {

@@ -6,6 +6,7 @@ use fluvial_base::backends::{self, Backend};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::site::{self, Site};
 use super::source::{EncryptOption, validate_options, validate_uri};
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
@@ -35,6 +36,18 @@ pub struct StorageSpec {
     pub options: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub encrypt_options: Vec<EncryptOption>,
+    /// The cloud that it is in, for Links and their prices. By default that of its address, or of its cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cloud: String,
+    /// Its region in that cloud.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
+    /// The price of 1,000 requests that read or describe an object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_thousand_reads: Option<f64>,
+    /// The price of 1,000 requests that write, copy or list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_thousand_writes: Option<f64>,
     /// Price of keeping a GB for a month.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_month: Option<f64>,
@@ -51,6 +64,9 @@ pub struct StorageStatus {
     /// Bytes of all homes here.
     pub used_bytes: u64,
     pub homes: u64,
+    /// Where it is, if its spec or its address says so. Otherwise it is where its cluster is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<Site>,
     pub conditions: Vec<Condition>,
 }
 
@@ -98,8 +114,15 @@ impl Resource for Storage {
             Some(problem) => errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem),
             None => {}
         }
-        if self.spec.price_per_gb_month.is_some_and(|price| !price.is_finite() || price < 0.0) {
-            errors.push(&spec.key("pricePerGbMonth"), "must be a number of at least 0");
+        site::validate(&self.spec.cloud, &self.spec.region, &spec, errors);
+        for (field, price) in [
+            ("pricePerGbMonth", self.spec.price_per_gb_month),
+            ("pricePerThousandReads", self.spec.price_per_thousand_reads),
+            ("pricePerThousandWrites", self.spec.price_per_thousand_writes),
+        ] {
+            if price.is_some_and(|price| !price.is_finite() || price < 0.0) {
+                errors.push(&spec.key(field), "must be a number of at least 0");
+            }
         }
         if let Some(old) = old {
             for (field, changed) in

@@ -65,12 +65,12 @@ pub trait HubOperation: Recurring + PartialEq {
     /// Restricts the operation to this cluster where possible, and to that cluster's Secrets.
     fn restrict_to(&mut self, _cluster: &str) {}
 
-    /// The target that the operation writes to, if any.
+    /// The targets that the operation writes to.
     ///
     /// # Errors
     /// The reason why clusters may not request this operation.
-    fn writes_to(&self) -> Result<Option<Target<'_>>, &'static str> {
-        Ok(None)
+    fn writes_to(&self) -> Result<Vec<Target<'_>>, &'static str> {
+        Ok(Vec::new())
     }
 }
 
@@ -120,7 +120,7 @@ impl HubOperation for DataMigrate {
         }
     }
 
-    fn writes_to(&self) -> Result<Option<Target<'_>>, &'static str> {
+    fn writes_to(&self) -> Result<Vec<Target<'_>>, &'static str> {
         if self.spec.mode == MigrateMode::Move {
             return Err("spec.mode: `move` removes copies that the hub manages: use `copy`, or migrate on the hub");
         }
@@ -129,7 +129,7 @@ impl HubOperation for DataMigrate {
         }
         let is_outside = self.spec.to.external_storage.is_some() || self.spec.to.dataset.is_some();
         let outside = is_outside.then_some(Target::Outside);
-        Ok(outside.or_else(|| Some(Target::Storage(&self.spec.to.storage.as_ref()?.name))))
+        Ok(outside.into_iter().chain(self.targets().map(Target::Storage)).collect())
     }
 }
 
@@ -141,13 +141,13 @@ impl HubOperation for DataBackup {
         (self.spec.ttl_seconds_after_finished, self.spec.run_after) = (None, None);
     }
 
-    fn writes_to(&self) -> Result<Option<Target<'_>>, &'static str> {
+    fn writes_to(&self) -> Result<Vec<Target<'_>>, &'static str> {
         if self.spec.repository.is_empty() {
             return Err(
                 "spec.repository: name a BackupRepository of the hub; `backupPath` is not supported as a destination",
             );
         }
-        Ok(Some(Target::Repository(&self.spec.repository)))
+        Ok(vec![Target::Repository(&self.spec.repository)])
     }
 }
 
@@ -233,7 +233,7 @@ mod tests {
         let mut on_hub: DataMigrate = OperationRegistration::new(&own, "set-a").unwrap().object("a").unwrap();
         assert_eq!((on_hub.dataset(), on_hub.spec.parallelism), (Some(("n", "set-a")), None));
         assert_eq!(on_hub.target(), Some("west"));
-        assert_eq!(on_hub.writes_to(), Ok(Some(Target::Storage("west"))));
+        assert_eq!(on_hub.writes_to(), Ok(vec![Target::Storage("west")]));
         on_hub.spec.mode = MigrateMode::Move;
         assert!(on_hub.writes_to().is_err());
     }
@@ -243,7 +243,7 @@ mod tests {
         let mut own = DataBackup::new("n", "b", DataBackupSpec { dataset: "set".into(), ..DataBackupSpec::default() });
         assert!(own.writes_to().is_err());
         own.spec.repository = "vault".into();
-        assert_eq!(own.writes_to(), Ok(Some(Target::Repository("vault"))));
+        assert_eq!(own.writes_to(), Ok(vec![Target::Repository("vault")]));
     }
 
     #[test]

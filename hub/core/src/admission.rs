@@ -233,15 +233,14 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     let spec = Path::root("spec");
     let end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
     let dataset_at = spec.key(end).key("dataset").key("name");
-    let storage_at = spec.key("to").key("storage").key("name");
     let (namespace, name) = migrate.dataset().unwrap_or_default();
     let dataset = require::<Dataset>(objects, namespace, name, &dataset_at, &mut errors, &mut admitted).await?;
-    let target = migrate.target().unwrap_or_default();
-    let storage = match migrate.target() {
-        Some(_) => require::<Storage>(objects, "", target, &storage_at, &mut errors, &mut admitted).await?,
-        None => None,
-    };
-    if let Some(storage) = &storage {
+    for (named, at) in migrate.storage_fields() {
+        let (target, storage_at) = (&named.name, at.key("name"));
+        let Some(storage) = require::<Storage>(objects, "", target, &storage_at, &mut errors, &mut admitted).await?
+        else {
+            continue;
+        };
         let cluster = &storage.spec.cluster;
         if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
             let problem = format!("its cluster {} does not exist any more", printable(cluster));
@@ -264,7 +263,7 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
             || migrate.repetition().is_some()
             || other.is_blocked_by_predecessor()
             || other.repetition().is_some();
-        if same && !waits && !other.phase().is_final() {
+        if same && !waits && !migrate.copies_beside(&other) && !other.phase().is_final() {
             let message = format!(
                 "dataset {namespace}/{name} is being migrated by DataMigrate \"{}\" ({}): wait for it, or set its \
                  spec.cancel",

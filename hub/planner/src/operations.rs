@@ -7,6 +7,7 @@ mod controller;
 mod cost;
 mod dependencies;
 mod expire;
+mod fan_out;
 mod flow;
 mod handler;
 mod load;

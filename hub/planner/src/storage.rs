@@ -17,8 +17,13 @@ pub(super) async fn reconcile(
     };
     let previous = storage.status.clone().unwrap_or_default();
     let (homes, used_bytes) = informer.datasets.usage(name);
-    let status =
-        StorageStatus { observed_generation: storage.metadata.generation, used_bytes, homes, ..previous.clone() };
+    let status = StorageStatus {
+        observed_generation: storage.metadata.generation,
+        used_bytes,
+        homes,
+        site: fluvial_model::sites::of_storage(storage),
+        ..previous.clone()
+    };
     if status != previous {
         let mut object = storage.clone();
         object.status = Some(status);

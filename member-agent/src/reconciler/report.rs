@@ -224,6 +224,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
         kept: false,
         result: Some(Box::new(PassResult {
             changes: copied.changes,
+            traffic: copied.traffic.clone(),
             files: copied.files.clone(),
             stopped_by: copied.stopped_by,
             listed_as: copied.listed_root.map(|root| root.to_string()),

@@ -164,6 +164,11 @@ pub trait StorageBackend: Send + Sync + 'static {
         Ok(Written { tag: self.put(path, file, data).await?, checked: false })
     }
 
+    /// Whether [`Self::copy_server_side`] is expected to work from a backend. It makes no request; plans rely on it.
+    fn copies_from(&self, _from: &dyn StorageBackend) -> bool {
+        false
+    }
+
     /// Copies a file server-side from another backend in the same store, where it is listed at `below` with `tag` and
     /// matches `file`, including its digest. Returns `None`, without writing, if that is not possible.
     async fn copy_server_side(

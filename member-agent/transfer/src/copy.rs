@@ -27,6 +27,7 @@ mod removal;
 mod reuse;
 mod shared;
 mod steps;
+mod traffic;
 mod verify;
 
 use std::sync::Arc;

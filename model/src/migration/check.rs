@@ -1,7 +1,9 @@
 //! ③ Checks copies against their manifests, and repairs them from one source after another.
 
+use super::cheapest;
 use super::context::{Inputs, Next, State, failure};
 use super::start::{self, Request};
+use crate::budget::{self, OVER_BUDGET};
 use crate::copies::holds_source;
 use crate::desired::{Endpoint, Keep, MigrateWork, Task};
 use crate::file_report::Reason;
@@ -11,6 +13,7 @@ use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, Operati
 use crate::manifest::short_hash;
 use crate::report::MigrateReport;
 use crate::route::{self, Route, Source};
+use crate::transfer::{Payload, Traffic};
 use crate::uri::Uri;
 
 /// Mode `verify`: goes through the chosen copies.
@@ -110,7 +113,19 @@ pub(super) fn check(
         }
     };
     let request = Request { dataset, target, uri, task: Task::Check, verify };
-    state.status.plan = Some(start::plan(&request, &route));
+    let damaged = copy.report.as_ref().map_or(0, |report| report.failed);
+    let (prices, mut plan) = (cheapest::prices(state, dataset, verify), start::plan(&request, &route));
+    let traffic = if route.source.endpoints.is_empty() && verify == MigrateVerify::ReadBack {
+        Traffic { compared: Payload::of_totals(home.bytes, home.files), ..Traffic::default() }
+    } else {
+        // A report has no sizes, so the damaged files count as average ones.
+        let repaired = Payload::of_totals((home.bytes / home.files.max(1)).saturating_mul(damaged), damaged);
+        prices.through_agent(&route, repaired, repaired)
+    };
+    prices.fill(&mut plan, &route, target, &traffic, home.files);
+    if let Some(why) = budget::over_limit(state.status.plan.insert(plan), inputs.operation.spec.max_cost) {
+        return Err(state.fail(OVER_BUDGET, &why));
+    }
     let mut work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
     let reads_kept =
         inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !home.kept.is_empty();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
+use crate::budget::Cost;
 use crate::chosen_version::Chosen;
 use crate::dataset_controller::derive_size_texts;
 use crate::dependency::DependencyState;
@@ -32,6 +33,8 @@ pub struct Inputs<'a> {
     pub links: &'a BTreeMap<String, Link>,
     /// An operation on the same dataset that goes first.
     pub earlier: Option<&'a str>,
+    /// The dataset's other unfinished DataMigrates, each with whether it has a pass under way.
+    pub peers: &'a [(&'a DataMigrate, bool)],
     /// The current assignment: cluster and work.
     pub assigned: Option<(&'a str, &'a MigrateWork)>,
     /// The assigned agent's report.
@@ -55,6 +58,8 @@ pub struct Plan {
     pub serving: Option<(String, ServeWork)>,
     /// The dataset's next status, if it changes: written in the same transaction as the operation's.
     pub dataset: Option<DatasetStatus>,
+    /// The cost of the pass that begins with this step, if one does.
+    pub charge: Option<Cost>,
     /// Whether nothing is left to clean, so that the operation may be deleted.
     pub remove_finalizer: bool,
 }
@@ -77,6 +82,7 @@ pub(super) struct State<'a> {
     pub(super) known: DatasetStatus,
     /// The version that a pass which begins in this step copies, in place of what the sources have.
     pub(super) chosen: Option<Chosen>,
+    pub(super) charge: Option<Cost>,
 }
 
 impl<'a> State<'a> {
@@ -88,7 +94,7 @@ impl<'a> State<'a> {
             |dataset: &&Dataset| inputs.assigned.is_none_or(|(_, work)| work.dataset.uid == dataset.metadata.uid);
         let dataset = inputs.dataset.filter(is_ours);
         let known = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
-        Self { inputs: Inputs { dataset, ..*inputs }, status, known, chosen: None }
+        Self { inputs: Inputs { dataset, ..*inputs }, status, known, chosen: None, charge: None }
     }
 
     pub(super) fn into_plan(mut self, next: Next) -> Plan {
@@ -98,6 +104,7 @@ impl<'a> State<'a> {
         Plan {
             serving: assignment.as_ref().and_then(|(executor, work)| serving(&self.inputs, work, executor)),
             assignment,
+            charge: self.charge,
             dataset: Some(self.known).filter(|known| before.is_some_and(|before| before != known)),
             remove_finalizer: self.status.operation.phase.is_final(),
             status: self.status,
@@ -236,6 +243,23 @@ impl<'a> State<'a> {
         }
         text.extend(operation.report.as_ref().map(|report| report.remark(&self.inputs.operation.metadata.name)));
         text
+    }
+
+    /// Marks the copy that a failed pass has read as damaged, if it was not what the catalog says. Returns a remark on that.
+    pub(super) fn blame_source(&mut self, work: &MigrateWork, reason: &str) -> String {
+        let is_source = |home: &&mut Home| work.sources.iter().any(|source| source.uri.to_string() == home.uri);
+        let Some((source, dataset)) = self.known.homes.iter_mut().find(is_source).zip(self.inputs.dataset) else {
+            return String::new();
+        };
+        let may_change = source.mirror && (source.keeping.pass.is_some() || copies::holds_source(source, dataset));
+        if reason != Problem::SOURCE_CHANGED
+            || may_change
+            || !work.root.as_ref().is_some_and(|root| source.is_ready_with(root))
+        {
+            return String::new();
+        }
+        source.state = HomeState::Damaged;
+        format!("; the copy in {} is damaged, so the next run reads another", source.storage)
     }
 
     pub(super) fn is_stopping(&self) -> bool {

@@ -9,7 +9,8 @@ use crate::desired::Endpoint;
 use crate::endpoint::{borrower, on_behalf_of, source_borrower};
 use crate::kinds::datamigrate::ExternalStorage;
 use crate::kinds::{
-    Cluster, DataMigrate, Dataset, DatasetStatus, EncryptOption, Operation as _, OperationPhase, Storage, StorageSpec,
+    Cluster, DataMigrate, Dataset, DatasetStatus, EncryptOption, Operation as _, OperationPhase, Site, Storage,
+    StorageSpec,
 };
 use crate::route::{self, NoRoute, Route, Source};
 use crate::uri::Uri;
@@ -18,6 +19,12 @@ use crate::uri::Uri;
 pub fn ends(operation: &DataMigrate) -> impl Iterator<Item = Endpoint> {
     let ends = [&operation.spec.from.external_storage, &operation.spec.to.external_storage].into_iter().flatten();
     ends.filter_map(|outside| endpoint(operation, outside))
+}
+
+/// The same, each with the cloud and region of its spec.
+pub(super) fn declared(operation: &DataMigrate) -> impl Iterator<Item = (Endpoint, Site)> {
+    let ends = [&operation.spec.from.external_storage, &operation.spec.to.external_storage].into_iter().flatten();
+    ends.filter_map(|outside| Some((endpoint(operation, outside)?, Site::in_cloud(&outside.cloud, &outside.region))))
 }
 
 fn endpoint(operation: &DataMigrate, outside: &ExternalStorage) -> Option<Endpoint> {

@@ -35,7 +35,8 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
 pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &str, message: &str) -> Next {
     let Some(settings) = state.inputs.operation.spec.follow else { return state.finish(phase, reason, message) };
     let (now, status) = (state.inputs.now, &mut state.status);
-    let began = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref()).map_or(now, |pass| pass.assigned);
+    let began = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref()).map(|pass| pass.assigned);
+    let began = began.or(status.passes.round_time.take()).unwrap_or(now);
     let pause = match settings.interval_seconds {
         Some(seconds) => SignedDuration::from_secs(seconds.into()),
         None => now.duration_since(began).saturating_mul(5).clamp(MIN_PAUSE, MAX_PAUSE),

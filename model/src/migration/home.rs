@@ -76,6 +76,7 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Next 
             to_uri: home.uri.clone(),
             to_cluster: home.cluster.clone(),
             reasons: vec![message.clone()],
+            cost: Some(0.0),
             ..MigratePlan::default()
         });
         let message = format!("planned only: nothing was copied; {message}{}", state.remarks(true));
@@ -154,14 +155,7 @@ fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport)
         }
         message += "; what was copied is kept, and the next run copies only the rest";
     }
-    let is_source = |home: &&mut Home| work.sources.iter().any(|source| source.uri.to_string() == home.uri);
-    if let Some(source) = state.known.homes.iter_mut().find(is_source)
-        && (reason, source.state, source.mirror) == (Problem::SOURCE_CHANGED, HomeState::Ready, false)
-        && work.root.as_ref() == Some(&source.root)
-    {
-        source.state = HomeState::Damaged;
-        message += &format!("; the copy in {} is damaged, so the next run reads another", source.storage);
-    }
+    message += &state.blame_source(work, reason);
     Ok(state.fail(reason, &message))
 }
 
@@ -215,7 +209,9 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
 /// A Storage holds one version, so an older home there is replaced in either mode. Programs rely on a mirror's path. A
 /// copy of an earlier version replaces only copies of the same.
 fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &Home, new: &Home) -> bool {
-    let is_chosen = state.inputs.operation.spec.mode == MigrateMode::Move || old.storage == new.storage;
+    let operation = state.inputs.operation;
+    let is_left = operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old.storage);
+    let is_chosen = is_left || old.storage == new.storage;
     is_chosen
         && (old.root == new.root || !state.copies_other_version())
         && old.uri != new.uri
@@ -232,7 +228,7 @@ fn has_shrunk(state: &State<'_>, old: &Home, new: &Home) -> bool {
 }
 
 /// Retires the homes that `new` replaces. Returns what the result says about the other homes.
-fn retire_others(state: &mut State<'_>, dataset: &Dataset, new: &Home, is_superseded: bool) -> String {
+pub(super) fn retire_others(state: &mut State<'_>, dataset: &Dataset, new: &Home, is_superseded: bool) -> String {
     let mut text = String::new();
     // It may itself have been waiting for a successor.
     state.known.homes.iter_mut().filter(|home| home.id() == new.id()).for_each(|home| home.keeping.replaced_by = None);

@@ -5,7 +5,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use super::context::{Next, State, failure, set_version};
 use super::running::interrupt_mirror;
 use super::start::{self, Request, TOO_MANY_DELETIONS};
-use super::{follow, location, protection};
+use super::{cheapest, follow, location, protection};
 use crate::dataset_controller::rescan;
 use crate::desired::{Endpoint, MigrateWork, Task};
 use crate::kinds::operation::RequestedScan;
@@ -84,7 +84,7 @@ fn may_read_copies(state: &State<'_>) -> bool {
     spec.mode == MigrateMode::Sync && spec.follow.is_none()
 }
 
-/// What the pass reads: the sources, or a copy if they are gone or out of reach. The error says why it waits.
+/// What the pass reads: the sources, or a copy if they are gone, out of reach or more expensive. The error says why it waits.
 fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri) -> Result<Vec<Source>, String> {
     if let Some(chosen) = &state.chosen {
         // A mirror that should have the version already cannot supply what it lacks of it.
@@ -99,11 +99,15 @@ fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri
         state.status.operation.scan = Some(RequestedScan { remark, ..RequestedScan::default() });
         return Ok(copies);
     }
-    if copies.is_empty() || !may_read_copies(state) || route::choose(&own, target, inputs.clusters).is_ok() {
+    let (prices, all) = (cheapest::prices(state, dataset, inputs.operation.spec.verify), [&own[..], &copies].concat());
+    let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
+    let is_best = |own| state.known.has_unreadable_files() || !rate(&all).is_some_and(|best| prices.saves(own, best));
+    let direct = rate(&own);
+    if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
         return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), Err);
     }
     rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
-        .map_or(Ok(copies), Err)
+        .map_or(Ok(if direct.is_some() { all } else { copies }), Err)
 }
 
 /// Whether a pass could not list the sources, and another is to read a copy instead.
@@ -165,5 +169,5 @@ pub(super) fn ended(
         (None, (Problem::INCOMPLETE, message)) => (Problem::INCOMPLETE, format!("{message}: {done}")),
         (_, (reason, message)) => (reason, message.to_owned()),
     };
-    Err((reason.to_owned(), message + &remarks))
+    Err((reason.to_owned(), message + &remarks + &state.blame_source(work, reason)))
 }

@@ -3,11 +3,12 @@
 use crate::kinds::{DataMigrate, MigrateMode};
 
 /// Whether two operations must not run together. Mirrors in different Storages are independent, and so are a mirror and a
-/// new copy.
+/// new copy, and new copies in different places. One with several targets leaves the waiting to its parts.
 fn conflict(one: &DataMigrate, other: &DataMigrate) -> bool {
     use MigrateMode::{Copy, Cutover, Move, Sync, Verify};
     let same_storage = one.target().zip(other.target()).is_none_or(|(one, other)| one == other);
     match (one.spec.mode, other.spec.mode) {
+        _ if one.fans_out() || other.fans_out() || one.copies_beside(other) => false,
         (Sync, Copy | Move) | (Copy | Move, Sync) => false,
         (Sync, Sync | Verify | Cutover) | (Verify | Cutover, Sync) | (Verify, Verify) => same_storage,
         _ => true,

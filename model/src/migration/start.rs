@@ -1,20 +1,23 @@
 //! ③ Starts a pass: routes it, has the agent estimate it where that matters, prices it, and checks the limits.
 
 use super::context::{Next, State, failure};
-use super::{external, follow};
-use crate::budget::OVER_BUDGET;
+use super::{cheapest, external, follow};
+use crate::budget::{self, OVER_BUDGET};
 use crate::desired::{DatasetKey, MigrateWork, Pass, Task};
 use crate::display::human_bytes;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{Dataset, MigrateVerify, OperationPhase, Progress, Storage};
+use crate::pricing::Prices;
 use crate::report::MigrateReport;
 use crate::route::{self, NoRoute, Route, Source};
-use crate::transfer::{Changes, DEFAULT_STREAMS};
+use crate::transfer::{Changes, DEFAULT_STREAMS, Payload, Traffic};
 use crate::uri::Uri;
 use crate::{bandwidth, chosen_version, features};
 
 /// The reason when a pass would remove more than it may.
 pub(super) const TOO_MANY_DELETIONS: &str = "TooManyDeletions";
+/// What a plan says if it counts every file, though the target has some.
+pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
 
 /// A pass that is yet to be routed.
 pub(super) struct Request<'a> {
@@ -33,11 +36,8 @@ pub(super) fn knows_passes(state: &State<'_>, cluster: &str) -> bool {
 /// Starts a pass that copies from the best of `sources`, or its estimate.
 pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Source]) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
-    let route = match inputs.operation.target() {
-        Some(_) => route::choose(sources, request.target, inputs.clusters),
-        None => external::route(sources, request.target, inputs.clusters),
-    };
-    let route = match route {
+    let prices = cheapest::prices(state, request.dataset, request.verify);
+    let route = match cheapest::route(state, &prices, sources, request.target) {
         Ok(route) => route,
         Err(NoRoute { reasons, may_change: true }) => {
             return state.wait(format!("waiting for an agent: {}", reasons.join("; ")));
@@ -50,35 +50,42 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     if let Some(message) = lacks_room(state, request) {
         return follow::end_pass(state, OperationPhase::Failed, "NoSpace", &message);
     }
-    let has_copy =
-        !spec.mode.makes_new_copy() || state.known.homes.iter().any(|home| home.is_in(request.target) && !home.mirror);
+    let rate = prices.rate(&route, request.target);
+    if let Some(why) = cheapest::reason_to_wait(state, &prices, rate, request.target) {
+        return state.wait(why);
+    }
+    let mut plan = plan(request, &route);
+    // An estimate holds for one source, and for one agent's journal.
+    state.status.passes.estimated &=
+        state.status.plan.as_ref().is_none_or(|old| (&old.from_uri, &old.executor) == (&plan.from_uri, &plan.executor));
     let estimate = state.status.changes.filter(|_| state.status.passes.estimated);
-    let (bytes, files) = match estimate {
-        Some(changes) => (changes.bytes + changes.compared_bytes, changes.added + changes.changed),
-        // The size of an external source is unknown until it is read.
-        None if external::source(inputs.operation).is_some() => (0, 0),
-        None => state.totals(),
-    };
-    let plan = priced_plan(state, request, &route, bytes, files);
-    let price = bandwidth::forecast(inputs.links, inputs.clusters, &plan.from_cluster, &plan.to_cluster, 1).cost;
-    let cost = plan.cost.unwrap_or_default();
+    let traffic = measure(state, &prices, request, &route, estimate, &mut plan);
+    let files = estimate.map_or(plan.files, |it| it.added + it.changed + it.renamed + it.compared + it.unchanged);
+    prices.fill(&mut plan, &route, request.target, &traffic, files);
+    // A price of 0 counts too: only an estimate shows what must come back to be compared.
+    let is_priced = plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|it| it.cost.is_some());
+    if is_priced && estimate.is_none() && external::source(inputs.operation).is_some() {
+        let why = state.status.passes.source_problem.as_deref().unwrap_or("its agent has not listed it");
+        plan.unpriced.push(format!("the size of {} is not known: {why}", plan.from_uri));
+        plan.cost = None;
+    }
+    let too_dear = budget::over_limit(&plan, spec.max_cost).map(|why| (OVER_BUDGET, why));
+    let spare = spec.max_cost.zip(plan.cost).filter(|_| rate.per_gb > 0.0).map(|(max, cost)| max - cost);
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
+    let max_bytes = spare.map(|spare| plan.bytes.saturating_add((spare * 1e9 / rate.per_gb) as u64));
+    state.status.operation.progress =
+        Progress { bytes_total: plan.bytes, files_total: plan.files, ..Progress::default() };
     state.status.plan = Some(plan);
-    state.status.operation.progress = Progress { bytes_total: bytes, files_total: files, ..Progress::default() };
 
     let mut work = work(state, request, &route);
     if let Some(pass) = &mut work.pass {
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
-        let max_bytes =
-            spec.max_cost.zip(price.filter(|price| *price > 0.0)).map(|(max, price)| (max / price).ceil() as u64);
-        pass.max_bytes = max_bytes;
-        pass.dry_run = !state.status.passes.estimated && (spec.dry_run || (has_copy && price.is_some()));
+        pass.max_bytes = max_bytes.filter(|_| state.status.passes.estimated);
+        pass.dry_run = !state.status.passes.estimated && (spec.dry_run || is_priced);
         if pass.dry_run {
             state.wait(format!("waiting until {} has compared source and target", route.executor));
             return Next::Assign(route.executor, Box::new(work));
         }
     }
-    let too_dear = spec.max_cost.filter(|max| cost > *max);
-    let too_dear = too_dear.map(|max| (OVER_BUDGET, format!("estimated cost {cost:.2} exceeds the limit of {max:.2}")));
     let too_many = estimate.filter(|changes| !spec.mode.makes_new_copy() && changes.removes_too_many(spec.max_delete));
     let refusal =
         too_many.map(|changes| (TOO_MANY_DELETIONS, too_many_deletions(&changes, spec.max_delete))).or(too_dear);
@@ -104,13 +111,12 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
 /// Assigns the pass of `status.plan`, unless a Link on its way is outside its windows.
 pub(super) fn assign(state: &mut State<'_>, route: &Route, work: MigrateWork) -> Next {
     let (inputs, operation) = (state.inputs, &mut state.status.operation);
-    let closed = |plan: &MigratePlan| {
-        bandwidth::closed(inputs.links, inputs.clusters, &plan.from_cluster, &plan.to_cluster, inputs.now)
-    };
+    let closed = |plan: &MigratePlan| bandwidth::closed(inputs.links, inputs.clusters, &plan.hops(), inputs.now);
     if let Some(why) = state.status.plan.as_ref().and_then(closed) {
         operation.set_queued(why);
         return Next::Idle;
     }
+    state.charge = state.status.plan.as_ref().map(budget::cost_of);
     operation.phase = OperationPhase::Executing;
     "Planning".clone_into(&mut operation.reason);
     operation.message = format!("{} by {}", route.name, route.executor);
@@ -129,6 +135,7 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
         state.status.passes.source_problem = Some(message.to_owned());
     }
     state.status.passes.estimated = true;
+    state.status.passes.traffic = report.result.as_ref().and_then(|result| result.traffic.clone());
     state.status.changes = report.result.as_ref().map(|result| result.changes);
     state.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
     Next::Continue
@@ -196,25 +203,53 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
     }
 }
 
-fn priced_plan(state: &State<'_>, request: &Request<'_>, route: &Route, bytes: u64, files: u64) -> MigratePlan {
-    let mut plan = MigratePlan { bytes, files, ..plan(request, route) };
-    // Files without digests must be read to compute them, which rules out a server-side copy.
+/// Enters the size of a pass into its plan, and returns its traffic: as the agent has estimated it, or else from totals.
+fn measure(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    request: &Request<'_>,
+    route: &Route,
+    estimate: Option<Changes>,
+    plan: &mut MigratePlan,
+) -> Traffic {
+    (plan.bytes, plan.files) = match estimate {
+        Some(changes) => (changes.bytes + changes.compared_bytes, changes.added + changes.changed),
+        None if external::source(state.inputs.operation).is_some() => (0, 0),
+        None => state.totals(),
+    };
+    if estimate.is_none() && state.known.homes.iter().any(|home| home.is_in(request.target)) {
+        plan.reasons.push(UPPER_BOUND.to_owned());
+    }
+    let traffic = estimate.and(state.status.passes.traffic.clone()).unwrap_or_else(|| {
+        // Files without digests must be read to compute them, which rules out a server-side copy.
+        let may_copy = state.known.digested && state.inputs.operation.spec.mode.makes_new_copy();
+        expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), may_copy, plan)
+    });
+    if traffic.copied.bytes > 0 {
+        plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
+        "server-side".clone_into(&mut plan.route);
+    }
+    traffic
+}
+
+/// The traffic of a pass that no agent has estimated. `may_copy` says that its store may do the work.
+pub(super) fn expected_traffic(
+    prices: &Prices<'_>,
+    request: &Request<'_>,
+    route: &Route,
+    payload: Payload,
+    may_copy: bool,
+    plan: &mut MigratePlan,
+) -> Traffic {
     let inside = route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
-    match inside.filter(|_| state.known.digested && state.inputs.operation.spec.mode.makes_new_copy()) {
-        Some(true) => {
-            plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
-            "server-side".clone_into(&mut plan.route);
-        }
+    match inside.filter(|_| may_copy) {
+        Some(true) => return Traffic { copied: Payload { requests: plan.files, ..payload }, ..Traffic::default() },
         Some(false) => {
             plan.reasons.push("if both ends use the same keys, the store performs the copy itself".to_owned())
         }
         None => {}
     }
-    let forecast =
-        bandwidth::forecast(state.inputs.links, state.inputs.clusters, &plan.from_cluster, &plan.to_cluster, bytes);
-    (plan.seconds, plan.cost) = (forecast.seconds, forecast.cost);
-    plan.reasons.extend(forecast.reasons);
-    plan
+    prices.through_agent(route, payload, payload)
 }
 
 pub(super) fn plan(request: &Request<'_>, route: &Route) -> MigratePlan {

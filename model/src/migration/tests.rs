@@ -1,6 +1,8 @@
 //! The migration's state machine, transition by transition.
 
+mod fan_out;
 mod passes;
+mod prices;
 
 use std::collections::BTreeMap;
 
@@ -87,6 +89,7 @@ impl World {
             clusters: &self.clusters,
             links: &self.links,
             earlier: None,
+            peers: &[],
             assigned,
             report,
             not_served: None,

@@ -1,6 +1,7 @@
 //! ①⑧ The settings and the status of syncs, verifications and cutovers.
 
 use fluvial_base::file_report::Summary;
+use fluvial_base::transfer::Traffic;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -68,6 +69,11 @@ pub struct PassStatus {
     pub ended: u32,
     /// Whether `status.changes` is an estimate for the next pass.
     pub estimated: bool,
+    /// What that pass would move.
+    pub traffic: Option<Traffic>,
+    /// When the current round over several targets began.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub round_time: Option<Timestamp>,
     /// Why the sources could not be listed, so that the next pass reads a copy.
     pub source_problem: Option<String>,
     #[schemars(with = "Option<crate::schema::Time>")]

@@ -100,6 +100,8 @@ pub struct Create {
     options: Options,
     #[command(flatten)]
     filter: mounts::Filter,
+    #[command(flatten)]
+    place: mounts::Place,
     /// How it may be mounted. Default: ReadOnlyMany.
     #[arg(long = "access-mode", value_name = "MODE", value_parser = ["ReadOnlyMany", "ReadWriteOnce", "ReadWriteMany"])]
     access_modes: Vec<String>,
@@ -129,6 +131,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Create(arguments) => {
             let mut mounts = mounts::read(&arguments.mounts)?;
             mounts.iter_mut().for_each(|mount| arguments.filter.apply(mount));
+            mounts.iter_mut().for_each(|mount| arguments.place.apply(mount));
             let request = CreateParams {
                 name: arguments.name,
                 mounts,

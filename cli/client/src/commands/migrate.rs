@@ -1,20 +1,20 @@
 //! `fluvial migrate`: copies or moves a dataset into a Storage.
 
+mod plan;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use fluvial_api::kinds::dataset::history::{reference_problem, split_reference};
 use fluvial_api::kinds::{
-    DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationPhase,
-    OperationStatus, StorageRef,
+    DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationStatus,
+    StorageRef,
 };
 use fluvial_api::resource::Resource as _;
-use fluvial_base::transfer::Changes;
 use http::Method;
 use kube::Client;
-use serde_json::json;
 
 use super::progress::{CommonStatus, Progress};
 use super::{operation, report};
@@ -66,9 +66,9 @@ pub struct Arguments {
     /// The dataset, or NAME@REF for one of its versions.
     #[arg(value_parser = dataset_or_version)]
     dataset: String,
-    /// The target Storage.
-    #[arg(long, value_name = "STORAGE")]
-    to: String,
+    /// The target Storage. May be repeated: the bytes then cross each priced Link once.
+    #[arg(long, value_name = "STORAGE", required = true)]
+    to: Vec<String>,
     #[arg(long, value_enum, default_value_t)]
     mode: Mode,
     #[command(flatten)]
@@ -88,7 +88,7 @@ pub(super) struct CopyArgs {
     /// Parallel streams; 16 if not given.
     #[arg(long)]
     parallelism: Option<u32>,
-    /// The cost limit, computed from the prices of the Links on the route.
+    /// The cost limit for all targets, at the prices of Links and Storages. An unknown cost does not pass it.
     #[arg(long, value_name = "AMOUNT")]
     max_cost: Option<f64>,
     /// How many files may have left the source. With more, a sync stops and a migration keeps the previous copy.
@@ -117,7 +117,12 @@ impl CopyArgs {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let spec = arguments.copy.apply(spec(&arguments.dataset, Some(&arguments.to), None, arguments.mode.into()));
+    let spec = arguments.copy.apply(spec(
+        &arguments.dataset,
+        arguments.to.iter().map(String::as_str),
+        None,
+        arguments.mode.into(),
+    ));
     start(kubeconfig, spec, &arguments.schedule, &arguments.start).await
 }
 
@@ -130,10 +135,17 @@ pub(super) fn dataset_or_version(text: &str) -> Result<String, String> {
 }
 
 /// The spec of a DataMigrate of `NAME` or `NAME@REF` with the default settings.
-pub(crate) fn spec(dataset: &str, storage: Option<&str>, path: Option<&str>, mode: MigrateMode) -> DataMigrateSpec {
+pub(crate) fn spec<'a>(
+    dataset: &str,
+    storages: impl IntoIterator<Item = &'a str>,
+    path: Option<&str>,
+    mode: MigrateMode,
+) -> DataMigrateSpec {
     let path =
         path.map_or("", |path| if matches!(path, "" | "." | "./") { "/" } else { path.trim_start_matches("./") });
     let (dataset, version) = split_reference(dataset);
+    let mut storages: Vec<_> =
+        storages.into_iter().map(|name| StorageRef { name: name.to_owned(), path: path.to_owned() }).collect();
     DataMigrateSpec {
         version: version.unwrap_or_default().to_owned(),
         from: DataEnd {
@@ -141,7 +153,8 @@ pub(crate) fn spec(dataset: &str, storage: Option<&str>, path: Option<&str>, mod
             ..DataEnd::default()
         },
         to: DataEnd {
-            storage: storage.map(|name| StorageRef { name: name.to_owned(), path: path.to_owned() }),
+            storage: if storages.len() == 1 { storages.pop() } else { None },
+            storages,
             ..DataEnd::default()
         },
         mode,
@@ -170,7 +183,7 @@ pub(super) async fn start(
         let shown = async {
             let within = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
             let planned = follow(&client, namespace, &name, within, &mut Progress::silent()).await?;
-            show_plan(&client, &path, &request, &planned, start.output).await
+            plan::show(&client, &path, &request, &planned, start.output).await
         };
         let shown = shown.await;
         let _ = client::write(&client, Method::DELETE, &path, None).await;
@@ -205,64 +218,4 @@ pub(crate) async fn follow(
 pub(crate) fn complete(name: &str, status: &DataMigrateStatus) -> Result<()> {
     let OperationStatus { phase, reason, message, .. } = status.operation.clone();
     operation::complete(name, &CommonStatus { phase, reason, message, ..CommonStatus::default() })
-}
-
-async fn show_plan(
-    client: &Client,
-    path: &str,
-    request: &DataMigrate,
-    status: &DataMigrateStatus,
-    form: output::Form,
-) -> Result<()> {
-    let Some(plan) = status.plan.as_ref().filter(|_| status.operation.phase == OperationPhase::Complete) else {
-        let verb = if request.spec.mode.makes_new_copy() { "migrated" } else { "synced" };
-        bail!("the dataset cannot be {verb}: {}: {}", status.operation.reason, status.operation.message);
-    };
-    if form != output::Form::Table {
-        let mut shown = serde_json::to_value(plan).context("writing the plan")?;
-        shown["changes"] = json!(status.changes);
-        shown["report"] = json!(status.operation.report);
-        shown["message"] = json!(status.operation.message);
-        return output::value(&shown, form);
-    }
-    // A first migration adds every file.
-    let is_first =
-        request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
-    if status.operation.report.is_some() {
-        report::print_lines(client, path, |reason| !(is_first && reason == "Added")).await?;
-    }
-    let mut text = format!(
-        "Route:      {} by {}{}\nFrom:       {} ({})\nTo:         {} ({})\nBytes:      {} ({})\nFiles:      {}\n",
-        plan.route,
-        plan.executor,
-        if plan.through.is_empty() { String::new() } else { format!(" through {}", plan.through) },
-        output::plain(&plan.from_uri),
-        if plan.from_cluster.is_empty() { "any cluster" } else { &plan.from_cluster },
-        output::plain(&plan.to_uri),
-        plan.to_cluster,
-        plan.bytes,
-        output::bytes(plan.bytes),
-        plan.files,
-    );
-    if let Some(Changes { added, changed, renamed, removed, compared, unchanged, .. }) = status.changes {
-        text += &format!(
-            "Changes:    {added} added, {changed} changed, {renamed} renamed, {removed} removed, {unchanged} unchanged"
-        );
-        text += &if compared > 0 { format!(", {compared} to compare\n") } else { "\n".to_owned() };
-    }
-    if let Some(report) = status.operation.report.as_ref().filter(|report| report.failed + report.left_out > 0) {
-        text += &format!("Skipped:    {} left out, {} cannot be copied\n", report.left_out, report.failed);
-    }
-    if let Some(seconds) = plan.seconds {
-        text.push_str(&format!("At least:   {seconds:.0} s\n"));
-    }
-    if let Some(cost) = plan.cost {
-        text.push_str(&format!("Costs:      {cost:.2}\n"));
-    }
-    text.push_str("Considered:\n");
-    for reason in &plan.reasons {
-        text.push_str(&format!("  {}\n", output::plain(reason)));
-    }
-    text += &format!("Result:     {}\n", output::plain(&status.operation.message));
-    output::print(&text)
 }

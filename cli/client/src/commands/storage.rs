@@ -40,6 +40,18 @@ pub struct Create {
     /// The capacity for datasets, such as 20Gi.
     #[arg(long, value_name = "BYTES", value_parser = bytes)]
     capacity: Option<u64>,
+    /// The cloud that it is in, for Links and their prices. Default: by its address, or that of its cluster.
+    #[arg(long)]
+    cloud: Option<String>,
+    /// Its region in that cloud. The region that requests are signed for is --option region=NAME.
+    #[arg(long)]
+    region: Option<String>,
+    /// The price of 1,000 requests that read.
+    #[arg(long, value_name = "AMOUNT")]
+    price_per_thousand_reads: Option<f64>,
+    /// The price of 1,000 requests that write, copy or list.
+    #[arg(long, value_name = "AMOUNT")]
+    price_per_thousand_writes: Option<f64>,
     /// The price of keeping a GB for a month.
     #[arg(long)]
     price_per_gb_month: Option<f64>,
@@ -59,6 +71,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         uri: location_uri(&arguments.uri).context("--uri")?,
         cluster: arguments.cluster,
         capacity_bytes: arguments.capacity,
+        cloud: arguments.cloud.unwrap_or_default(),
+        region: arguments.region.unwrap_or_default(),
+        price_per_thousand_reads: arguments.price_per_thousand_reads,
+        price_per_thousand_writes: arguments.price_per_thousand_writes,
         price_per_gb_month: arguments.price_per_gb_month,
         ..StorageSpec::default()
     };

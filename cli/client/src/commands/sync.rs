@@ -18,9 +18,9 @@ pub struct Sync {
     /// The dataset, or NAME@REF for one of its versions.
     #[arg(value_parser = migrate::dataset_or_version)]
     dataset: String,
-    /// The target Storage.
-    #[arg(long, value_name = "STORAGE")]
-    to: String,
+    /// The target Storage. May be repeated: the bytes then cross each priced Link once.
+    #[arg(long, value_name = "STORAGE", required = true)]
+    to: Vec<String>,
     /// The directory in the Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
     #[arg(long, value_name = "DIR")]
     path: Option<String>,
@@ -88,7 +88,7 @@ fn seconds(duration: Duration) -> u32 {
 
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
     let Sync { dataset, to, path, follow, interval, copy, schedule, start } = arguments;
-    let spec = copy.apply(migrate::spec(&dataset, Some(&to), path.as_deref(), MigrateMode::Sync));
+    let spec = copy.apply(migrate::spec(&dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync));
     let follow = follow.then(|| Follow { interval_seconds: interval.map(seconds) });
     migrate::start(kubeconfig, DataMigrateSpec { follow, ..spec }, &schedule, &start).await
 }

@@ -87,7 +87,10 @@ impl Registrar<'_> {
             let subject = Some(Subject::new(&O::INFO, &desired.meta().name));
             ApiError::Forbidden { subject, message }
         };
-        let Some(target) = desired.writes_to().map_err(|why| refused(why.to_owned()))? else { return Ok(()) };
+        let targets = desired.writes_to().map_err(|why| refused(why.to_owned()))?;
+        if targets.is_empty() {
+            return Ok(());
+        }
         let (namespace, name) = desired.dataset_of();
         let dataset = self.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
         if dataset.is_none_or(|dataset| cluster_of(&dataset.object) != Some(self.cluster)) {
@@ -95,27 +98,29 @@ impl Registrar<'_> {
                 format!("dataset {namespace}/{name} does not belong to this cluster: create the operation on the hub");
             return Err(refused(message));
         }
-        let (kind, name, open) = match target {
-            Target::Storage(name) => {
-                let found = self.objects.get::<Storage>("", name, Consistency::Linearizable).await?;
-                let open = found.map(|it| self.is_open(&it.object, &it.object.spec.cluster));
-                (Storage::INFO.kind, name, open)
+        for target in targets {
+            let (kind, name, open) = match target {
+                Target::Storage(name) => {
+                    let found = self.objects.get::<Storage>("", name, Consistency::Linearizable).await?;
+                    let open = found.map(|it| self.is_open(&it.object, &it.object.spec.cluster));
+                    (Storage::INFO.kind, name, open)
+                }
+                Target::Repository(name) => {
+                    let found = self.objects.get::<BackupRepository>("", name, Consistency::Linearizable).await?;
+                    let open = found.map(|it| self.is_open(&it.object, &it.object.spec.cluster));
+                    (BackupRepository::INFO.kind, name, open)
+                }
+                Target::Outside => continue,
+            };
+            if open != Some(true) {
+                // Do not reveal whether the target exists.
+                return Err(refused(format!(
+                    "the hub has no {kind} \"{name}\" that this cluster may use: the annotation {SHARED_WITH} names the \
+                     clusters it is shared with"
+                )));
             }
-            Target::Repository(name) => {
-                let found = self.objects.get::<BackupRepository>("", name, Consistency::Linearizable).await?;
-                let open = found.map(|it| self.is_open(&it.object, &it.object.spec.cluster));
-                (BackupRepository::INFO.kind, name, open)
-            }
-            Target::Outside => return Ok(()),
-        };
-        if open == Some(true) {
-            return Ok(());
         }
-        // Do not reveal whether the target exists.
-        Err(refused(format!(
-            "the hub has no {kind} \"{name}\" that this cluster may use: the annotation {SHARED_WITH} names the \
-             clusters it is shared with"
-        )))
+        Ok(())
     }
 
     fn is_open(&self, place: &impl Resource, of: &str) -> bool {

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_model::dependency::Predecessor;
-use fluvial_model::kinds::{Operation, OperationPhase, OperationStatus, RunAfter};
+use fluvial_model::kinds::{Operation, OperationPhase, OperationStatus, RunAfter, Site};
 use fluvial_model::meta::ObjectMeta;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{KeyValue, Revision};
@@ -82,8 +82,8 @@ impl<O: Operation + Debug> AnyOperation for O {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slots {
     pub clusters: Vec<String>,
-    /// Its source and target clusters: it takes a slot on each Link between them.
-    pub route: Option<(String, String)>,
+    /// The ends of its legs: it takes a slot on each Link between them.
+    pub route: Vec<(Site, Site)>,
 }
 
 /// An object to reconcile whenever an operation changes.

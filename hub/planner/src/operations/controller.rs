@@ -36,8 +36,9 @@ pub(super) async fn reconcile<O: Handler>(
     }
     plan = old_agents::hold(informer, &current.value, plan, context.clock.now());
     if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
-        plan = admit(context, informer, plan).await?;
+        plan = admit(context, informer, plan);
     }
+    plan = charge(context, plan).await?;
     let is_first_work = !plan.work.is_empty() && informer.work_of(&current.value.meta().uid).next().is_none();
     let outcome = commit(context, informer, &current, plan).await;
     if outcome.is_err() {
@@ -59,31 +60,31 @@ pub(super) async fn reconcile<O: Handler>(
     }
 }
 
-/// Lets an operation start if there are slots and a budget for it. Otherwise only its status changes, to say why not.
-async fn admit<O: Handler>(
-    context: &PlannerContext,
-    informer: &mut InformerCache,
-    mut plan: Plan<O>,
-) -> Result<Plan<O>, ObjectError> {
+/// Lets an operation start if there are slots for it. Otherwise only its status changes, to say why not.
+fn admit<O: Handler>(context: &PlannerContext, informer: &mut InformerCache, mut plan: Plan<O>) -> Plan<O> {
     let (slots, now) = (plan.operation.slots(), context.clock.now());
     if let Some(reason) = queue::wait_reason(informer, &plan.operation, &slots, now) {
         plan.operation.operation_status_mut().set_queued(reason);
-        return Ok(Plan::new(plan.operation));
-    }
-    if plan.cost > 0.0 {
-        match cost::charge(&context.objects, &plan.operation.meta().namespace, plan.cost, now).await? {
-            Ok((compares, ops)) => {
-                plan.change.txn.compares.extend(compares);
-                plan.change.txn.ops.extend(ops);
-            }
-            Err(reason) => {
-                budget::refuse(plan.operation.operation_status_mut(), &reason, now);
-                return Ok(Plan::new(plan.operation));
-            }
-        }
+        return Plan::new(plan.operation);
     }
     informer.operations.starting.insert(plan.operation.meta().uid.clone(), slots);
-    Ok(plan)
+    plan
+}
+
+/// Charges the step to the namespace's quotas, or fails the operation if they do not allow it.
+async fn charge<O: Handler>(context: &PlannerContext, mut plan: Plan<O>) -> Result<Plan<O>, ObjectError> {
+    let (Some(cost), now) = (&plan.cost, context.clock.now()) else { return Ok(plan) };
+    match cost::charge(&context.objects, &plan.operation.meta().namespace, cost, now).await? {
+        Ok((compares, ops)) => {
+            plan.change.txn.compares.extend(compares);
+            plan.change.txn.ops.extend(ops);
+            Ok(plan)
+        }
+        Err(reason) => {
+            budget::refuse(plan.operation.operation_status_mut(), &reason, now);
+            Ok(Plan::new(plan.operation))
+        }
+    }
 }
 
 async fn commit<O: Handler>(

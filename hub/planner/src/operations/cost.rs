@@ -16,7 +16,7 @@ use jiff::Timestamp;
 pub(super) async fn charge(
     objects: &Objects,
     namespace: &str,
-    cost: f64,
+    cost: &budget::Cost,
     now: Timestamp,
 ) -> Result<Result<(Vec<Compare>, Vec<Op>), String>, ObjectError> {
     let (mut compares, mut ops) = (Vec::new(), Vec::new());

@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_model::budget::Cost;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::{Dataset, Recurring};
 use fluvial_raft::Consistency;
@@ -26,7 +27,10 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
 
     /// The slots that it takes while it runs: by default one in the cluster that executes it.
     fn slots(&self) -> Slots {
-        Slots { clusters: self.operation_status().iter().map(|status| status.executor.clone()).collect(), route: None }
+        Slots {
+            clusters: self.operation_status().iter().map(|status| status.executor.clone()).collect(),
+            route: Vec::new(),
+        }
     }
 
     /// The object whose status follows this operation.
@@ -51,8 +55,8 @@ pub(super) struct Plan<O> {
     pub work: Vec<(String, Work)>,
     /// Writes to other objects.
     pub change: Change,
-    /// The cost charged to its namespace's budget when it starts.
-    pub cost: f64,
+    /// What this step charges to its namespace's budget.
+    pub cost: Option<Cost>,
     /// Whether [`Handler::FINALIZER`] may be removed.
     pub remove_finalizer: bool,
 }
@@ -60,7 +64,7 @@ pub(super) struct Plan<O> {
 impl<O> Plan<O> {
     /// A plan that only sets the status.
     pub fn new(operation: O) -> Self {
-        Self { operation, work: Vec::new(), change: Change::default(), cost: 0.0, remove_finalizer: false }
+        Self { operation, work: Vec::new(), change: Change::default(), cost: None, remove_finalizer: false }
     }
 
     /// Adds work of one variant, such as `Work::Load`.

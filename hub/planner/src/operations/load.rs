@@ -64,6 +64,6 @@ impl Handler for DataLoad {
 
     fn slots(&self) -> Slots {
         let unfinished = self.status.iter().flat_map(|status| &status.clusters).filter(|load| !load.phase.is_final());
-        Slots { clusters: unfinished.map(|load| load.cluster.clone()).collect(), route: None }
+        Slots { clusters: unfinished.map(|load| load.cluster.clone()).collect(), route: Vec::new() }
     }
 }

@@ -5,13 +5,14 @@ use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::bandwidth;
 use fluvial_model::dataset_controller::{hold, record_migration_end};
 use fluvial_model::desired::Work;
-use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
+use fluvial_model::kinds::datamigrate::{MIGRATE_FINALIZER, TARGET_OF};
 use fluvial_model::kinds::{DataMigrate, MigrateMode, Operation as _, OperationKind, OperationPhase};
 use fluvial_model::migration::{self, Inputs, external, follow, order};
 use jiff::Timestamp;
 
-use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
+use super::{dependencies, fan_out};
+use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::dataset::mounts_of;
 use crate::informer::{DatasetName, Dependent, InformerCache, Slots, assignments};
@@ -33,7 +34,10 @@ impl Handler for DataMigrate {
         } else {
             (Vec::new(), Vec::new())
         };
-        let next = migration::step(&Inputs {
+        let due = due_migrations(informer, &dataset_name);
+        let peers: Vec<_> = due.iter().copied().filter(|(other, _)| other.metadata.uid != self.metadata.uid).collect();
+        let dependency_state = dependencies::dependency_state(informer, OperationKind::DataMigrate, self);
+        let inputs = Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             storages: &informer.storages,
@@ -41,20 +45,25 @@ impl Handler for DataMigrate {
             mounts: &mounts,
             volumes: &volumes,
             links: &informer.links,
-            earlier: earlier_migration(informer, self),
+            earlier: order::earlier(self, &due),
+            peers: &peers,
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
             not_served: assignments!(informer, &self.metadata.uid, Serve)
                 .find_map(|relay| relay.report?.problem.as_ref()),
-            dependency_state: dependencies::dependency_state(informer, OperationKind::DataMigrate, self).as_ref(),
+            dependency_state: dependency_state.as_ref(),
             neighbours: &neighbours.unwrap_or_default(),
             now: context.clock.now(),
-        });
-        let cost = next.status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
+        };
+        let (next, change) = if self.fans_out() {
+            fan_out::step(context, &inputs).await?
+        } else {
+            (migration::step(&inputs), Change::default())
+        };
         let plan = Plan::new(Self { status: Some(next.status), ..self.clone() })
             .assign(next.assignment, Work::Migrate)
             .assign(next.serving, Work::Serve);
-        let mut plan = Plan { cost, remove_finalizer: next.remove_finalizer, ..plan };
+        let mut plan = Plan { change, cost: next.charge, remove_finalizer: next.remove_finalizer, ..plan };
         let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
         let before = dataset.status.clone();
         if let Some(status) = next.dataset.or_else(|| external::arrived(&plan.operation, self.phase(), &dataset)) {
@@ -71,11 +80,11 @@ impl Handler for DataMigrate {
     }
 
     fn slots(&self) -> Slots {
-        let Some(plan) = self.status.as_ref().and_then(|status| status.plan.as_ref()) else { return Slots::default() };
-        Slots {
-            clusters: vec![plan.executor.clone()],
-            route: Some((plan.from_cluster.clone(), plan.to_cluster.clone())),
-        }
+        let Some(plan) = self.status.as_ref().and_then(|status| status.plan.as_ref()).filter(|_| !self.fans_out())
+        else {
+            return Slots::default();
+        };
+        Slots { clusters: vec![plan.executor.clone()], route: plan.hops() }
     }
 
     fn dependent(&self) -> Option<Dependent> {
@@ -89,13 +98,17 @@ impl Handler for DataMigrate {
         }
     }
 
-    /// A running migration pauses while a Link on its route is closed.
+    /// A migration pauses with the one that it is a part of, and once it runs, while a Link on its route is closed.
     fn pause_reason(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
-        let (from, to) = self
-            .slots()
-            .route
-            .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))?;
-        bandwidth::closed(&informer.links, &informer.clusters, &from, &to, now)
+        let owners = self.metadata.owner_references.iter().filter_map(|owner| informer.operations.key_of(&owner.uid));
+        let mut wholes = owners
+            .filter(|_| self.metadata.labels.contains_key(TARGET_OF))
+            .filter_map(|(_, name)| informer.operations.get::<Self>(name));
+        if let Some(whole) = wholes.find(|whole| whole.value.is_pause_requested()) {
+            return Some(format!("it resumes with {}", whole.value.metadata.name));
+        }
+        bandwidth::closed(&informer.links, &informer.clusters, &self.slots().route, now)
+            .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))
     }
 }
 
@@ -108,12 +121,11 @@ fn volume_clusters<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) ->
     caches.map(|(cluster, ..)| cluster).collect()
 }
 
-/// The name of the migration of the same dataset that this one waits for.
-fn earlier_migration<'a>(informer: &'a InformerCache, migration: &DataMigrate) -> Option<&'a str> {
-    let (namespace, name) = migration.dataset()?;
+/// The unfinished migrations of a dataset whose dependencies are met, each with whether it has a pass under way.
+fn due_migrations<'a>(informer: &'a InformerCache, dataset: &DatasetName) -> Vec<(&'a DataMigrate, bool)> {
     let is_running =
         |uid: &str| informer.work_of(uid).next().is_some() || informer.operations.starting.contains_key(uid);
-    let all = informer.migrations_of(&DatasetName::new(namespace, name)).into_iter();
+    let all = informer.migrations_of(dataset).into_iter();
     let due = all.filter(|other| dependencies::is_due(informer, OperationKind::DataMigrate, *other));
-    order::earlier(migration, &due.map(|other| (other, is_running(&other.metadata.uid))).collect::<Vec<_>>())
+    due.map(|other| (other, is_running(&other.metadata.uid))).collect()
 }

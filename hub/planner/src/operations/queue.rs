@@ -1,8 +1,8 @@
 //! ③ Concurrency limits: gathers which operations hold slots of clusters and Links, and which are queued for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_model::bandwidth::{closed, links_between};
+use fluvial_model::bandwidth::{closed, links_on};
 use fluvial_model::concurrency::{QueuedOperation, SlotPool, queue_reasons};
 use fluvial_model::kinds::{OperationPhase, OperationStatus};
 use jiff::Timestamp;
@@ -73,11 +73,12 @@ fn waiting<'a>(informer: &'a InformerCache, operation: &'a dyn AnyOperation, slo
 
 fn pools<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>> {
     let clusters = slots.clusters.iter().map(|name| SlotPool::Cluster(name));
-    let links = slots.route.iter().flat_map(|(from, to)| links_between(&informer.links, &informer.clusters, from, to));
-    clusters.chain(links.map(|(name, _)| SlotPool::Link(name))).collect()
+    let links: BTreeSet<&str> =
+        links_on(&informer.links, &informer.clusters, &slots.route).map(|(name, _)| name).collect();
+    clusters.chain(links.into_iter().map(SlotPool::Link)).collect()
 }
 
 /// An operation that waits for a Link's window to open does not hold up the queue.
 fn is_closed(informer: &InformerCache, slots: &Slots, now: Timestamp) -> bool {
-    slots.route.as_ref().is_some_and(|(from, to)| closed(&informer.links, &informer.clusters, from, to, now).is_some())
+    closed(&informer.links, &informer.clusters, &slots.route, now).is_some()
 }

@@ -215,6 +215,10 @@ impl StorageBackend for Limited {
         self.backend.as_any().filter(|_| !self.capabilities().is_local)
     }
 
+    fn copies_from(&self, from: &dyn StorageBackend) -> bool {
+        self.backend.copies_from(from)
+    }
+
     async fn copy_server_side(
         &self,
         path: &RelativePath,

@@ -259,6 +259,10 @@ impl StorageBackend for Objects {
         Some(self)
     }
 
+    fn copies_from(&self, from: &dyn StorageBackend) -> bool {
+        from.downcast_ref::<Self>().is_some_and(|from| self.reaches(from))
+    }
+
     async fn copy_server_side(
         &self,
         path: &RelativePath,

@@ -509,6 +509,10 @@ impl StorageBackend for S3Backend {
         Some(self)
     }
 
+    fn copies_from(&self, from: &dyn StorageBackend) -> bool {
+        from.downcast_ref::<Self>().is_some_and(|from| self.client.sender.reaches(&from.client.sender))
+    }
+
     async fn copy_server_side(
         &self,
         path: &RelativePath,

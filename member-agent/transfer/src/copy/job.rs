@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{Root, Totals};
-use fluvial_base::transfer::{Changes, Limit};
+use fluvial_base::transfer::{Changes, Limit, Traffic};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,7 @@ use crate::{BlockStore, Journal, TransferError};
 /// The default of [`CopyJob::streams`].
 pub const DEFAULT_STREAMS: usize = fluvial_base::transfer::DEFAULT_STREAMS as usize;
 /// The default of [`CopyJob::part_size`].
-pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
+pub const DEFAULT_PART_SIZE: u64 = fluvial_base::transfer::DEFAULT_PART_SIZE;
 /// Maximum streams per job, which bounds one agent's connections to a server.
 const MAX_STREAMS: usize = 256;
 /// Largest part: a multiple of it must fit in memory.
@@ -220,6 +220,9 @@ pub struct CopyReport {
     /// What was done; if nothing was, what is to be done.
     #[serde(default)]
     pub changes: Changes,
+    /// For a dry run: what the real one would move.
+    #[serde(default)]
+    pub traffic: Option<Traffic>,
     /// The limit that stopped the job.
     #[serde(default)]
     pub stopped_by: Option<Limit>,

@@ -125,7 +125,7 @@ fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, Transf
 
 async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferError> {
     let job = &shared.job;
-    let mut planned = shared.blocking(plan::plan).await?;
+    let (mut planned, traffic) = shared.blocking(plan::plan).await?;
     let removes_too_many =
         |changes: &Changes| matches!(job.mode, Mode::Mirror { max_delete, .. } if changes.removes_too_many(max_delete));
     let mut stopped_by = if removes_too_many(&planned) {
@@ -134,7 +134,8 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
         job.max_bytes.filter(|max| planned.bytes + planned.compared_bytes > *max).map(|_| Limit::Bytes)
     };
     if job.dry_run || stopped_by.is_some() {
-        return shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await;
+        let report = shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await?;
+        return Ok(CopyReport { traffic: Some(traffic), ..report });
     }
     if shared.listing.has_report()? {
         shared.meter.found(shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?.line());
@@ -295,6 +296,7 @@ fn report(
         has_rewrites: manifest.is_some() && has_rewrites(shared, root),
         listed_root: manifest.map(|(_, listed)| listed),
         changes,
+        traffic: None,
         stopped_by,
         files: shared.listing.store_report(&shared.blocks)?,
         foreign: foreign.into_iter().map(|file| file.path).collect(),

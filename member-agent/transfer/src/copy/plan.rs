@@ -3,12 +3,13 @@
 
 use fluvial_base::file_report::{Reason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
-use fluvial_base::transfer::Changes;
+use fluvial_base::transfer::{Changes, Traffic};
 
 use super::directories::final_mode;
 use super::job::{Mode, Verify};
 use super::shared::Shared;
 use super::steps::Resemblance;
+use super::traffic::Estimate;
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
 use crate::journal::{Done, DoneFile};
@@ -18,19 +19,19 @@ const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
 
 /// Fills [`Shared::steps`] and returns their sums.
-pub(super) fn plan(shared: &Shared) -> Result<Changes, TransferError> {
+pub(super) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError> {
     if let Mode::Mirror { previous: Some(root), .. } = shared.job.mode {
         record_manifest(shared, root)?;
     }
-    let mut planner = Planner { shared, changes: Changes::default(), in_previous: 0 };
+    let mut planner = Planner { shared, changes: Changes::default(), in_previous: 0, estimate: Estimate::new(shared) };
     planner.removals()?;
     planner.writes()?;
-    let Planner { mut changes, in_previous, .. } = planner;
+    let Planner { mut changes, in_previous, estimate, .. } = planner;
     if let Some(previous) = shared.previous.as_ref().filter(|_| !shared.job.mode.is_in_place()) {
         changes.previous_files = shared.journal.count_files(&previous.job)?;
         changes.removed = changes.previous_files.saturating_sub(in_previous);
     }
-    Ok(changes)
+    Ok((changes, estimate.traffic))
 }
 
 /// Records the files of a pass that this journal has not seen. They get no tags, so each is read before it is trusted.
@@ -70,6 +71,7 @@ struct Planner<'a> {
     changes: Changes,
     /// The source's files whose paths the previous copy has.
     in_previous: u64,
+    estimate: Estimate<'a>,
 }
 
 impl Planner<'_> {
@@ -227,17 +229,24 @@ impl Planner<'_> {
         let is_known =
             done.as_ref().is_some_and(|done| tag_in(&done.source_tag) == row.tag.0) || row.entry.digest().is_some();
         match same_size {
-            _ if is_in_previous => self.changes.unchanged += 1,
+            _ if is_in_previous => {
+                self.changes.unchanged += 1;
+                self.estimate.take_from_previous(row);
+            }
             Some(there) if is_copied || !done.as_ref().is_some_and(is_intact) => {
                 if !is_known && !shared.has_same_checksum(row, there) {
                     self.changes.compared_bytes += row.size();
+                    self.estimate.read(row);
                 }
+                self.estimate.compare(row);
                 self.count(row, Reason::Compared, "the target has a file of this name and size")?;
             }
             _ if there.is_some() || previous.is_some() => self.count(row, Reason::Changed, "")?,
             _ => match self.pair(row)? {
                 Some((old, true)) => self.count(row, Reason::Renamed, &format!("from {old}"))?,
                 Some((old, false)) => {
+                    self.estimate.read(row);
+                    self.estimate.reuse(row);
                     self.changes.compared_bytes += row.size();
                     self.count(row, Reason::Compared, &format!("it may be {old} renamed, which is removed otherwise"))?;
                 }
@@ -291,6 +300,9 @@ impl Planner<'_> {
         } += 1;
         if matches!(reason, Reason::Added | Reason::Changed) {
             changes.bytes += row.entry.totals().bytes;
+            self.estimate.transfer(row);
+        } else if reason == Reason::Renamed {
+            self.estimate.reuse(row);
         }
         if self.shared.job.dry_run { self.shared.report(&row.path, reason, message) } else { Ok(()) }
     }

@@ -30,12 +30,14 @@ pub struct SetSource {
     name: String,
     /// The new sources, as for `dataset create`. Each keeps the patterns of the old source at its path, and its options if
     /// the scheme is the same.
-    #[arg(long = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options", "include", "exclude", "follow_links", "clear_filters"])]
+    #[arg(long = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options", "include", "exclude", "follow_links", "clear_filters", "cloud", "region"])]
     mounts: Vec<String>,
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
     filter: mounts::Filter,
+    #[command(flatten)]
+    place: mounts::Place,
     /// Remove the earlier --include and --exclude patterns. Otherwise each list stays unless it is given again.
     #[arg(long)]
     clear_filters: bool,
@@ -81,6 +83,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
             mount.exclude.clear();
         }
         arguments.filter.apply(mount);
+        arguments.place.apply(mount);
         if all_local || scheme(mount) != "file" {
             mount.options.extend(options.plain.clone());
             mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));

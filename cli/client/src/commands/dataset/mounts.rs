@@ -45,6 +45,28 @@ pub(super) fn help() -> String {
     )
 }
 
+/// Where the sources are.
+#[derive(Debug, Args)]
+pub(super) struct Place {
+    /// The cloud that the sources are in, for Links and their prices. Default: by a Storage around them, or their address.
+    #[arg(long)]
+    cloud: Option<String>,
+    /// Their region in that cloud. The region that requests are signed for is --option region=NAME.
+    #[arg(long)]
+    region: Option<String>,
+}
+
+impl Place {
+    /// Replaces the settings that were given, and keeps the others.
+    pub(super) fn apply(&self, mount: &mut Mount) {
+        for (given, field) in [(&self.cloud, &mut mount.cloud), (&self.region, &mut mount.region)] {
+            if let Some(given) = given {
+                field.clone_from(given);
+            }
+        }
+    }
+}
+
 /// The mounts of one dataset.
 ///
 /// # Errors

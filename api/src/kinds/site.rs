@@ -1,0 +1,172 @@
+//! ① Where a store or an agent is, as far as Links and their prices are concerned.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::cluster::{CLOUD_LABEL, Cluster, REGION_LABEL};
+use crate::field::{FieldErrors, Path};
+use crate::names::label_value_problem;
+use crate::uri::Uri;
+
+/// A public cloud.
+struct Provider {
+    /// Its name, and others that people label clusters with.
+    names: &'static [&'static str],
+    /// The schemes that lead there without an `endpoint`.
+    schemes: &'static [&'static str],
+    domains: &'static [&'static str],
+}
+
+const PROVIDERS: &[Provider] = &[
+    Provider { names: &["aws", "amazon"], schemes: &["s3"], domains: &[".amazonaws.com", ".amazonaws.com.cn"] },
+    Provider { names: &["gcp", "google", "gce"], schemes: &["gs"], domains: &[".googleapis.com"] },
+    Provider { names: &["azure"], schemes: &["azblob", "abfss"], domains: &[".core.windows.net"] },
+    Provider { names: &["alibaba", "aliyun", "alicloud"], schemes: &["oss"], domains: &[".aliyuncs.com"] },
+    Provider { names: &["tencent"], schemes: &["cos"], domains: &[".myqcloud.com"] },
+    Provider { names: &["huawei"], schemes: &["obs"], domains: &[".myhuaweicloud.com"] },
+];
+
+/// A place. Whatever is not known of it is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Site {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cluster: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cloud: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub region: String,
+    /// Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub assumed: bool,
+}
+
+impl Site {
+    #[must_use]
+    pub fn of_cluster(name: &str) -> Self {
+        Self { cluster: name.to_owned(), ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn in_cloud(cloud: &str, region: &str) -> Self {
+        Self { cloud: cloud.to_owned(), region: region.to_owned(), ..Self::default() }
+    }
+
+    /// What a store's address proves. `may_be_elsewhere` says that the endpoint is in a Secret.
+    #[must_use]
+    pub fn of_address(uri: &Uri, options: &BTreeMap<String, String>, may_be_elsewhere: bool) -> Self {
+        let is_web = matches!(uri.scheme(), "http" | "https");
+        let address = if is_web { Some(uri.authority()) } else { options.get("endpoint").map(String::as_str) };
+        let host = address.map(|address| {
+            let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+            rest.split(['/', ':']).next().unwrap_or_default().to_ascii_lowercase()
+        });
+        let provider = PROVIDERS.iter().find(|provider| match &host {
+            Some(host) => provider.domains.iter().any(|domain| host.ends_with(domain)),
+            None => !may_be_elsewhere && provider.schemes.contains(&uri.scheme()),
+        });
+        let option = options.get("region").map(String::as_str).filter(|region| *region != "auto");
+        let region = host.as_deref().and_then(region_in).or(option).unwrap_or_default();
+        provider.map_or_else(Self::default, |provider| Self::in_cloud(provider.names[0], region))
+    }
+
+    #[must_use]
+    pub fn is_known(&self) -> bool {
+        !(self.assumed || (self.cluster.is_empty() && self.cloud.is_empty()))
+    }
+
+    /// Whether it is in the cloud of this name.
+    #[must_use]
+    pub fn is_in(&self, cloud: &str) -> bool {
+        let has = |provider: &Provider, name: &str| provider.names.iter().any(|it| it.eq_ignore_ascii_case(name));
+        !cloud.is_empty() && (self.cloud == cloud || PROVIDERS.iter().any(|it| has(it, &self.cloud) && has(it, cloud)))
+    }
+
+    /// Whether both are in one cloud and name the same region, or none.
+    #[must_use]
+    pub fn is_beside(&self, other: &Self) -> bool {
+        self.is_in(&other.cloud) && self.region == other.region
+    }
+
+    fn contradicts(&self, other: &Self) -> bool {
+        !(self.cloud.is_empty() || other.cloud.is_empty() || self.is_in(&other.cloud))
+            || !(self.region.is_empty() || other.region.is_empty() || self.region == other.region)
+    }
+
+    /// Fills the gaps from a weaker statement about the same place, as far as the two agree.
+    #[must_use]
+    pub fn or(self, other: &Self) -> Self {
+        let fill = |own: &String, other: &String| if own.is_empty() { other.clone() } else { own.clone() };
+        let cloud = fill(&self.cloud, &other.cloud);
+        if self.contradicts(other) {
+            return Self { cloud, ..self };
+        }
+        Self { cloud, cluster: fill(&self.cluster, &other.cluster), region: fill(&self.region, &other.region), ..self }
+    }
+
+    /// With the cloud and region of its cluster. A store that is elsewhere does not count as part of that cluster.
+    #[must_use]
+    pub fn labelled(&self, clusters: &BTreeMap<String, Cluster>) -> Self {
+        let label =
+            |key| clusters.get(&self.cluster).and_then(|it| it.metadata.labels.get(key)).map_or("", String::as_str);
+        let cluster = Self { cluster: self.cluster.clone(), ..Self::in_cloud(label(CLOUD_LABEL), label(REGION_LABEL)) };
+        Self { cluster: String::new(), ..self.clone() }.or(&cluster)
+    }
+}
+
+impl fmt::Display for Site {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if !self.is_known() => f.write_str("an unknown place"),
+            Self { cluster, .. } if !cluster.is_empty() => f.write_str(cluster),
+            Self { cloud, region, .. } if region.is_empty() => write!(f, "cloud:{cloud}"),
+            Self { cloud, region, .. } => write!(f, "cloud:{cloud}/{region}"),
+        }
+    }
+}
+
+/// The region in a host such as `s3.eu-west-1.amazonaws.com` or `oss-cn-beijing-internal.aliyuncs.com`.
+fn region_in(host: &str) -> Option<&str> {
+    let mut labels = host.trim_end_matches(".cn").rsplit('.').skip(2);
+    let label = labels.find(|label| *label != "vpce")?;
+    let region =
+        label.strip_prefix("s3-").or(label.strip_prefix("oss-")).unwrap_or(label).trim_end_matches("-internal");
+    // Regions begin with two letters for their part of the world.
+    (region.find('-') == Some(2)).then_some(region)
+}
+
+/// Checks the fields `cloud` and `region` of a location.
+pub fn validate(cloud: &str, region: &str, at: &Path, errors: &mut FieldErrors) {
+    for (field, value) in [("cloud", cloud), ("region", region)] {
+        if let Some(problem) = label_value_problem(value).filter(|_| !value.is_empty()) {
+            errors.invalid(&at.key(field), value, problem);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_providers_own_address_proves_its_cloud() {
+        for (uri, endpoint, expected) in [
+            ("gs://bucket", None, "cloud:gcp"),
+            ("s3://bucket", Some("https://s3.dualstack.eu-west-1.amazonaws.com:443/"), "cloud:aws/eu-west-1"),
+            ("s3://bucket", Some("s3.cn-north-1.amazonaws.com.cn"), "cloud:aws/cn-north-1"),
+            ("s3://bucket", Some("s3-accelerate.amazonaws.com"), "cloud:aws"),
+            ("s3://bucket", Some("https://storage.googleapis.com"), "cloud:gcp"),
+            ("oss://bucket", Some("oss-cn-beijing-internal.aliyuncs.com"), "cloud:alibaba/cn-beijing"),
+            ("https://my-data.s3.amazonaws.com/a", None, "cloud:aws"),
+            ("s3://bucket", Some("http://127.0.0.1:9000"), "an unknown place"),
+            ("s3://bucket", Some("https://s3.amazonaws.com.example"), "an unknown place"),
+        ] {
+            let options = endpoint.map(|it| ("endpoint".to_owned(), it.to_owned())).into_iter().collect();
+            assert_eq!(Site::of_address(&Uri::parse(uri).unwrap(), &options, false).to_string(), expected);
+        }
+        assert!(!Site::of_address(&Uri::parse("s3://bucket").unwrap(), &BTreeMap::new(), true).is_known());
+    }
+}

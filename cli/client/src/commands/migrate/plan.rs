@@ -1,0 +1,115 @@
+//! Prints the result of a migration's dry run.
+
+use anyhow::{Context as _, Result, bail};
+use fluvial_api::display::amount;
+use fluvial_api::kinds::datamigrate::{Leg, LegKind, MigratePlan, Requests};
+use fluvial_api::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Site};
+use fluvial_api::resource::Resource as _;
+use fluvial_base::transfer::Changes;
+use kube::Client;
+use serde_json::json;
+
+use crate::commands::{operation, report};
+use crate::{client, output};
+
+pub(super) async fn show(
+    client: &Client,
+    path: &str,
+    request: &DataMigrate,
+    status: &DataMigrateStatus,
+    form: output::Form,
+) -> Result<()> {
+    let Some(plan) = status.plan.as_ref().filter(|_| status.operation.phase == OperationPhase::Complete) else {
+        let verb = if request.spec.mode.makes_new_copy() { "migrated" } else { "synced" };
+        bail!("the dataset cannot be {verb}: {}: {}", status.operation.reason, status.operation.message);
+    };
+    if form != output::Form::Table {
+        let mut shown = serde_json::to_value(plan).context("writing the plan")?;
+        shown["changes"] = json!(status.changes);
+        shown["report"] = json!(status.operation.report);
+        shown["message"] = json!(status.operation.message);
+        if request.fans_out() {
+            shown["targets"] = json!(status.targets);
+        }
+        return output::value(&shown, form);
+    }
+    if !request.fans_out() {
+        return show_one(client, path, request, status).await;
+    }
+    for target in &status.targets {
+        let after = target.after.as_ref().map(|after| format!(", after {after}")).unwrap_or_default();
+        output::print(&line("Target", &format!("{}{after}", target.storage)))?;
+        if let Some(name) = &target.operation {
+            let path = operation::path(&DataMigrate::INFO, &request.metadata.namespace, name)?;
+            let part = DataMigrate::from_value(&client::get(client, &path, client::JSON).await?)
+                .context("reading the hub's response")?;
+            show_one(client, &path, request, &part.status.unwrap_or_default()).await?;
+        } else if let Some(plan) = &target.plan {
+            output::print(&(route(plan, target.changes) + &details(plan)))?;
+        }
+        output::print("\n")?;
+    }
+    output::print(&format!("All targets:\n{}{}", totals(plan), line("Result", &status.operation.message)))
+}
+
+async fn show_one(client: &Client, path: &str, request: &DataMigrate, status: &DataMigrateStatus) -> Result<()> {
+    let plan = status.plan.as_ref().context("the hub's response has no plan")?;
+    // A first migration adds every file.
+    let is_first =
+        request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
+    let mut text = route(plan, status.changes);
+    if let Some(files) = &status.operation.report {
+        report::print_lines(client, path, |reason| !(is_first && reason == "Added")).await?;
+        if files.failed + files.left_out > 0 {
+            text += &line("Skipped", &format!("{} left out, {} cannot be copied", files.left_out, files.failed));
+        }
+    }
+    output::print(&(text + &details(plan) + &line("Result", &status.operation.message)))
+}
+
+fn line(label: &str, text: &str) -> String {
+    format!("{:<12}{}\n", format!("{label}:"), output::plain(text))
+}
+
+fn route(plan: &MigratePlan, changes: Option<Changes>) -> String {
+    let through = if plan.through.is_empty() { String::new() } else { format!(" through {}", plan.through) };
+    let place = |site: Option<&Site>, cluster| site.cloned().unwrap_or_else(|| Site::of_cluster(cluster));
+    let from = place(plan.legs.first().map(|leg| &leg.from), &plan.from_cluster);
+    let to = place(plan.legs.iter().rfind(|leg| leg.kind != LegKind::ReadBack).map(|leg| &leg.to), &plan.to_cluster);
+    let mut text = line("Route", &format!("{} by {}{through}", plan.route, plan.executor));
+    text += &line("From", &format!("{} ({from})", plan.from_uri));
+    text += &line("To", &format!("{} ({to})", plan.to_uri));
+    text += &line("Bytes", &format!("{} ({})", plan.bytes, output::bytes(plan.bytes)));
+    text += &line("Files", &plan.files.to_string());
+    if let Some(Changes { added, changed, renamed, removed, compared, unchanged, .. }) = changes {
+        let rest = if compared > 0 { format!(", {compared} to compare") } else { String::new() };
+        let counts = format!("{added} added, {changed} changed, {renamed} renamed, {removed} removed");
+        text += &line("Changes", &format!("{counts}, {unchanged} unchanged{rest}"));
+    }
+    text
+}
+
+fn details(plan: &MigratePlan) -> String {
+    let mut text = String::new();
+    for Leg { kind, from, to, bytes, link, price_per_gb, cost } in &plan.legs {
+        let price = match (link, price_per_gb.zip(*cost)) {
+            (Some(link), Some((price, cost))) => format!("{} at {price} per GB (link {link})", amount(cost)),
+            (None, Some(_)) => "free".to_owned(),
+            (_, None) => "no price".to_owned(),
+        };
+        text += &line("Traffic", &format!("{} {} from {from} to {to}: {price}", kind.as_str(), output::bytes(*bytes)));
+    }
+    for Requests { uri, reads, writes, cost } in &plan.requests {
+        let price = cost.map_or_else(|| "no price, not counted".to_owned(), amount);
+        text += &line("Requests", &format!("{reads} to read and {writes} to write or list at {uri}: {price}"));
+    }
+    text += &totals(plan);
+    text += "Considered:\n";
+    text.extend(plan.reasons.iter().map(|reason| format!("  {}\n", output::plain(reason))));
+    text
+}
+
+fn totals(plan: &MigratePlan) -> String {
+    let time = plan.seconds.map(|seconds| line("At least", &format!("{seconds:.0} s"))).unwrap_or_default();
+    time + &line("Costs", &plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount))
+}

@@ -1,0 +1,73 @@
+//! ③ A DataMigrate with several targets: gathers the migrations that are its parts, and creates, cancels and deletes them.
+
+use std::collections::BTreeMap;
+
+use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_hub_core::{clock, quota};
+use fluvial_model::kinds::{DataMigrate, Operation as _, OperationPhase, Secret, Storage};
+use fluvial_model::migration::{self, Inputs, fan_out};
+use fluvial_model::resource::Resource as _;
+use fluvial_raft::Consistency;
+
+use crate::apply::Change;
+use crate::context::PlannerContext;
+
+/// The step of a migration with several targets, and its writes to the migrations that are its parts.
+pub(super) async fn step(
+    context: &PlannerContext,
+    inputs: &Inputs<'_>,
+) -> Result<(migration::Plan, Change), ObjectError> {
+    let (meta, mut stored) = (&inputs.operation.metadata, Vec::new());
+    let targets = inputs.operation.status.as_ref().map_or(&[][..], |status| &status.targets);
+    for target in targets {
+        let Some(name) = &target.operation else { continue };
+        // The informer cache may not have a new part yet, which would look like its deletion.
+        stored.extend(context.objects.get::<DataMigrate>(&meta.namespace, name, Consistency::Stale).await?);
+    }
+    stored.retain(|part| part.object.metadata.owner_references.iter().any(|owner| owner.uid == meta.uid));
+    let quotas = quota::in_namespace(&context.objects, &meta.namespace, Consistency::Stale).await?;
+    let quotas: Vec<_> = quotas.into_iter().map(|quota| quota.object).collect();
+    let storages = unify_secrets(context, inputs).await?;
+    let inputs = &Inputs { storages: storages.as_ref().unwrap_or(inputs.storages), ..*inputs };
+    let (next, parts) = fan_out::step(inputs, &stored.iter().map(|part| &part.object).collect::<Vec<_>>(), &quotas);
+    let mut change = Change::default();
+    for Stored { object: part, revision } in &stored {
+        if parts.delete.contains(&part.metadata.name) {
+            change.delete(part.key(), *revision);
+        } else if parts.cancel.contains(&part.metadata.name) {
+            change.cancel(context, part, *revision)?;
+        }
+    }
+    for mut part in parts.create {
+        clock::begin(&mut part.metadata, inputs.now);
+        change.put(context, &part, None)?;
+    }
+    Ok((next, change))
+}
+
+/// While new copies are planned: the Storages, with equal secrets of the targets under one reference. Whether a store will copy from
+/// one target to the next depends on their keys, which no agent compares before the first copy exists.
+async fn unify_secrets(
+    context: &PlannerContext,
+    inputs: &Inputs<'_>,
+) -> Result<Option<BTreeMap<String, Storage>>, ObjectError> {
+    if inputs.operation.phase() != OperationPhase::Pending || !inputs.operation.spec.mode.makes_new_copy() {
+        return Ok(None);
+    }
+    let (mut storages, mut first_with) = (inputs.storages.clone(), BTreeMap::new());
+    for target in &inputs.operation.spec.to.storages {
+        let Some(storage) = storages.get_mut(&target.name) else { continue };
+        for option in &mut storage.spec.encrypt_options {
+            let reference = &mut option.value_from.secret_key_ref;
+            let namespace = if reference.namespace.is_empty() { "default" } else { &reference.namespace };
+            if reference.cluster.is_empty()
+                && let Some(mut secret) =
+                    context.objects.get::<Secret>(namespace, &reference.name, Consistency::Stale).await?
+                && let Some(value) = secret.object.data.remove(&reference.key)
+            {
+                *reference = first_with.entry(value).or_insert_with(|| reference.clone()).clone();
+            }
+        }
+    }
+    Ok(Some(storages))
+}

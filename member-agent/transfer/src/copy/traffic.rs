@@ -1,0 +1,62 @@
+//! Sums up the bytes and requests that the steps of a plan will take. The hub puts prices on them.
+
+use fluvial_base::transfer::{Payload, Traffic};
+
+use super::shared::Shared;
+use crate::listing::Listed;
+
+pub(super) struct Estimate<'a> {
+    shared: &'a Shared,
+    pub(super) traffic: Traffic,
+}
+
+impl<'a> Estimate<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Self {
+        Self { shared, traffic: Traffic { read: vec![Payload::default(); shared.sources.len()], ..Traffic::default() } }
+    }
+
+    fn in_parts(&self, row: &Listed) -> Payload {
+        Payload::of_file(row.size(), self.shared.part_size(row.size()))
+    }
+
+    /// The file is read at the source.
+    pub(super) fn read(&mut self, row: &Listed) {
+        let file = self.in_parts(row);
+        if let Some(source) = self.traffic.read.get_mut(row.mount) {
+            *source += file;
+        }
+    }
+
+    /// The target's file is read.
+    pub(super) fn compare(&mut self, row: &Listed) {
+        self.traffic.compared +=
+            Payload { bytes: row.size(), requests: row.size().div_ceil(self.shared.job.part_size) };
+    }
+
+    /// The target has the contents under another name.
+    pub(super) fn reuse(&mut self, row: &Listed) {
+        self.traffic.reused += Payload { bytes: row.size(), requests: 1 };
+    }
+
+    /// The previous copy has the file, which helps only a target that can copy.
+    pub(super) fn take_from_previous(&mut self, row: &Listed) {
+        let Shared { target, previous, .. } = self.shared;
+        if target.capabilities().is_local || previous.as_ref().is_some_and(|it| target.copies_from(&*it.backend)) {
+            self.reuse(row);
+        } else {
+            self.transfer(row);
+        }
+    }
+
+    /// The file goes from the source to the target.
+    pub(super) fn transfer(&mut self, row: &Listed) {
+        let (Shared { job, sources, target, .. }, file) = (self.shared, self.in_parts(row));
+        let is_same_store = || sources.get(row.mount).is_some_and(|source| target.copies_from(&*source.backend));
+        if row.entry.digest().is_some() && !job.mode.is_in_place() && is_same_store() {
+            self.traffic.copied += Payload { requests: 1, ..file };
+        } else {
+            self.read(row);
+            self.traffic.written += file;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! ③ Chooses among the routes that work: the copy in the target's own place, then the lowest known price.
+
+use std::collections::BTreeMap;
+use std::slice;
+
+use super::context::State;
+use super::external;
+use crate::kinds::{DataMigrate, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage};
+use crate::pricing::{Prices, Rate};
+use crate::route::{self, NoRoute, Route, Source};
+use crate::sites::{self, Sites};
+
+pub(super) fn prices<'a>(state: &State<'a>, dataset: &Dataset, verify: MigrateVerify) -> Prices<'a> {
+    let mut sites = Sites::new(dataset, state.inputs.storages, state.inputs.clusters);
+    sites.declared.extend(external::declared(state.inputs.operation));
+    Prices { sites, links: state.inputs.links, verify }
+}
+
+/// The best route from any of `sources`. Their order decides between equal ones.
+pub(super) fn route(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    sources: &[Source],
+    target: &Storage,
+) -> Result<Route, NoRoute> {
+    let first = usual(prices, sources, target)?;
+    let others = sources.iter().filter(|source| **source != first.source && is_as_good(state, source, target));
+    let others: Vec<Route> = others.filter_map(|source| usual(prices, slice::from_ref(source), target).ok()).collect();
+    let mut best = by_best_agent(prices, first, target);
+    let mut passed_over = Vec::new();
+    // That another machine has the same files at a path is only a guess.
+    let is_sure = |route: &Route| route.relay.is_some() || route.source.reached_by(&route.executor);
+    for other in others.into_iter().filter(is_sure) {
+        let mut other = by_best_agent(prices, other, target);
+        if other.1 < best.1 {
+            std::mem::swap(&mut best, &mut other);
+        }
+        let price =
+            if other.1.is_unknown { "an unknown price".to_owned() } else { format!("{:.4} per GB", other.1.per_gb) };
+        passed_over.push(format!("not cheaper: from {} by {}, at {price}", other.0.source.what, other.0.executor));
+    }
+    best.0.reasons.extend(passed_over);
+    Ok(best.0)
+}
+
+fn usual(prices: &Prices<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
+    let find = if target.metadata.name.is_empty() { external::route } else { route::choose };
+    find(sources, target, prices.sites.clusters)
+}
+
+/// The route, or one from the same source by an agent at either end if that costs less.
+fn by_best_agent(prices: &Prices<'_>, usual: Route, target: &Storage) -> (Route, Rate) {
+    let (source, mut rate) = (usual.source.clone(), prices.rate(&usual, target));
+    let mut ends = prices.sites.of_source(&source);
+    ends.push(prices.sites.of_target(target, &usual.executor));
+    let mut best = usual;
+    for (name, cluster) in prices.sites.clusters {
+        let agent = prices.sites.of_agent(name);
+        let is_near = ends.iter().any(|end| end.is_known() && (end.cluster == *name || end.is_in(&agent.cloud)));
+        let mut keepers = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
+        if !is_near || !source.reached_by(name) || keepers.any(|keeper| !keeper.is_empty() && keeper != name) {
+            continue;
+        }
+        let (own, alone) = (
+            Source { cluster: Some(name.clone()), ..source.clone() },
+            BTreeMap::from([(name.clone(), cluster.clone())]),
+        );
+        let Ok(found) = route::direct(&[own], target, &alone) else { continue };
+        let reasons =
+            vec![format!("chosen: push from {} by {name}, which costs less than by {}", source.what, best.executor)];
+        let found = Route { name: "push", source: source.clone(), reasons, ..found };
+        let its = prices.rate(&found, target);
+        if !its.is_unknown && (rate.is_unknown || its.per_gb < rate.per_gb) {
+            (best, rate) = (found, its);
+        }
+    }
+    // The cluster that lists a bucket need not be where the bucket is.
+    if best.name == "local" && rate.travels {
+        best.name = if source.endpoints.iter().all(|endpoint| endpoint.uri.is_local()) { "push" } else { "pull" };
+        best.reasons.iter_mut().take(1).for_each(|chosen| *chosen = chosen.replacen("local", best.name, 1));
+    }
+    (best, rate)
+}
+
+/// Whether a source may be preferred for its price: it gives the same copy, and will stand still meanwhile.
+fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
+    let is_it = |home: &&Home| {
+        route::home_source(home, state.inputs.storages)
+            .is_some_and(|it| it.what == source.what && it.endpoints[0].uri == source.endpoints[0].uri)
+    };
+    let Some(home) = state.known.homes.iter().find(is_it) else {
+        return state.known.is_scanned() && state.chosen.is_none();
+    };
+    let is_updated = |(peer, _): &(&DataMigrate, bool)| !peer.spec.dry_run && peer.target() == Some(&home.storage);
+    let is_itself = home.is_in(target) && !state.inputs.operation.spec.mode.makes_new_copy();
+    source.root.as_ref().is_some_and(|root| home.holds_whole(root))
+        && home.keeping.replaced_by.is_none()
+        && !(home.mirror && (is_itself || state.inputs.peers.iter().any(is_updated)))
+        && !loses_attributes(state, source, target)
+}
+
+/// Whether objects would lose their content types, metadata and tags on the way through a copy in a directory.
+fn loses_attributes(state: &State<'_>, copy: &Source, target: &Storage) -> bool {
+    let mut originals = state.inputs.dataset.into_iter().flat_map(Dataset::readable_sources);
+    !copy.endpoints.iter().all(|endpoint| endpoint.uri.is_object_store())
+        && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store())
+        && originals.any(|(_, uri)| uri.is_object_store())
+}
+
+/// The route to `target` from a copy that `from` is going to have.
+pub(super) fn onward(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    from: &Storage,
+    target: &Storage,
+) -> Option<(Route, Rate)> {
+    let source = Source {
+        endpoints: vec![sites::endpoint_of(from)?],
+        cluster: Some(from.spec.cluster.clone()),
+        root: state.known.root.clone(),
+        maybe_shared: false,
+        is_mirror: false,
+        what: format!("the copy in {}", from.metadata.name),
+    };
+    let route =
+        usual(prices, &[source], target).ok().filter(|route| !loses_attributes(state, &route.source, target))?;
+    Some(by_best_agent(prices, route, target))
+}
+
+/// Why a pass had better wait: another operation is making a copy that will be cheaper to read. Only operations that
+/// have work are waited for, and one that waits has none, so no two wait for each other.
+pub(super) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate, target: &Storage) -> Option<String> {
+    let own = state.inputs.operation;
+    let copies_once = |it: &DataMigrate| {
+        matches!(it.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
+            && it.spec.from.dataset.is_some()
+            && it.spec.follow.is_none()
+            && !it.spec.dry_run
+    };
+    let mut running = state.inputs.peers.iter().filter(|(peer, has_work)| {
+        *has_work
+            && copies_once(own)
+            && copies_once(peer)
+            && peer.spec.version == own.spec.version
+            && peer.phase() != OperationPhase::Paused
+    });
+    running.find_map(|(peer, _)| {
+        let (name, storage) = (&peer.metadata.name, peer.target()?);
+        let (_, onward) = onward(state, prices, state.inputs.storages.get(storage)?, target)?;
+        prices.saves(rate, onward).then(|| format!("waits for {name}, whose copy in {storage} will be cheaper to read"))
+    })
+}

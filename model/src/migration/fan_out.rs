@@ -1,0 +1,329 @@
+//! ③ A DataMigrate with several targets. It moves nothing itself, but creates an ordinary DataMigrate, a part, for each.
+//!
+//! A round has two stages. If there is a limit, dry runs first estimate the targets that read the dataset, and the plans
+//! of the others follow from theirs. Then the parts run, each as soon as the copy that it reads is complete. A follower
+//! repeats the round.
+//!
+//! Invariants: the limits of the parts never add up to more than `maxCost`; a target that fails stops no other; a move
+//! removes nothing until every target is complete.
+
+mod summary;
+mod tree;
+
+use self::tree::{has_failed, is_unstarted};
+use super::context::{Inputs, Next, Plan, State};
+use super::{cheapest, follow, home};
+use crate::budget::{self, OVER_BUDGET};
+use crate::kinds::datamigrate::{MIGRATE_FINALIZER, TARGET_OF, TargetStatus};
+use crate::kinds::{
+    DataEnd, DataMigrate, DataMigrateSpec, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase,
+    Quota,
+};
+use crate::manifest::short_hash;
+use crate::meta::OwnerReference;
+use crate::pricing::Prices;
+use crate::report::Problem;
+use crate::resource::Resource as _;
+use crate::{chosen_version, dependency, route};
+
+/// What is to be done to the parts, in the transaction that stores the status.
+#[derive(Debug, Default)]
+pub struct PartChanges {
+    pub create: Vec<DataMigrate>,
+    pub cancel: Vec<String>,
+    /// Estimates, and the parts of an earlier round. All have ended.
+    pub delete: Vec<String>,
+}
+
+/// Decides the next state. `parts` are the DataMigrates that `status.targets` names.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (Plan, PartChanges) {
+    let mut state = State::new(inputs);
+    let targets = std::mem::take(&mut state.status.targets);
+    let mut round = Round { state, targets, parts, quotas, changes: PartChanges::default() };
+    let next = if inputs.operation.phase().is_final() { Next::Idle } else { round.advance() };
+    let Round { mut state, targets, mut changes, .. } = round;
+    let is_unused = |name: &String| targets.iter().all(|target| target.operation.as_ref() != Some(name));
+    changes.delete = parts.iter().map(|part| part.metadata.name.clone()).filter(is_unused).collect();
+    state.status.targets = targets;
+    if inputs.operation.spec.follow.is_some() {
+        follow::update_lag(inputs.operation, &mut state.status, inputs.now);
+    }
+    (state.into_plan(next), changes)
+}
+
+struct Round<'a> {
+    state: State<'a>,
+    targets: Vec<TargetStatus>,
+    parts: &'a [&'a DataMigrate],
+    quotas: &'a [Quota],
+    changes: PartChanges,
+}
+
+fn end(target: &mut TargetStatus, phase: OperationPhase, reason: &str, message: &str) {
+    (target.phase, target.reason, target.message) = (phase, reason.to_owned(), message.to_owned());
+}
+
+fn part_of<'a>(parts: &[&'a DataMigrate], target: &TargetStatus) -> Option<&'a DataMigrate> {
+    parts.iter().copied().find(|part| Some(&part.metadata.name) == target.operation.as_ref())
+}
+
+impl Round<'_> {
+    fn advance(&mut self) -> Next {
+        self.observe();
+        let Some(dataset) = self.state.dataset().filter(|_| !self.state.is_stopping()) else { return self.stop() };
+        let Inputs { operation, storages, .. } = self.state.inputs;
+        let chosen = chosen_version::choose(&dataset, storages, &operation.spec.version, self.state.status.version);
+        if self.state.status.passes.round_time.is_none()
+            && let Err(next) = self.begin(chosen.as_ref().err())
+        {
+            return next;
+        }
+        self.state.chosen = chosen.unwrap_or_default();
+        self.state.status.version =
+            self.state.chosen.as_ref().map(|it| it.version.number).or(self.state.status.version);
+        let prices = cheapest::prices(&self.state, &dataset, operation.spec.verify);
+        tree::arrange(&self.state, &prices, &dataset, &mut self.targets);
+        if !self.state.status.passes.estimated
+            && let Err(next) = self.estimate(&prices, &dataset)
+        {
+            return next;
+        }
+        self.copy(&dataset)
+    }
+
+    /// Takes the statuses of the parts.
+    fn observe(&mut self) {
+        let follows = self.state.inputs.operation.spec.follow.is_some();
+        for target in self.targets.iter_mut().filter(|target| target.operation.is_some() && !target.phase.is_final()) {
+            let Some(part) = part_of(self.parts, target) else {
+                end(target, OperationPhase::Cancelled, "Deleted", "its operation was deleted");
+                continue;
+            };
+            let Some(status) = part.status.clone() else { continue };
+            let own = status.operation;
+            (target.phase, target.reason, target.message) = (own.phase, own.reason, own.message);
+            (target.progress, target.changes, target.root) = (own.progress, status.changes, status.root);
+            target.plan = status.plan.or(target.plan.take());
+            match status.passes.source_problem {
+                _ if !follows || !target.phase.is_final() => {}
+                // A single sync makes do with a copy, but a follower's lag is about the sources.
+                Some(why) => end(target, OperationPhase::Failed, Problem::SOURCE_UNREADABLE, &why),
+                None if target.reason == "CutOver" => target.phase = OperationPhase::Complete,
+                None => {}
+            }
+        }
+    }
+
+    /// Cancels the parts, and ends once they have.
+    fn stop(&mut self) -> Next {
+        for target in self.targets.iter_mut().filter(|target| !target.phase.is_final()) {
+            match &target.operation {
+                Some(name) => self.changes.cancel.push(name.clone()),
+                None => end(target, OperationPhase::Cancelled, "Cancelled", "it had not begun"),
+            }
+        }
+        if !self.changes.cancel.is_empty() {
+            "Cancelling".clone_into(&mut self.state.status.operation.reason);
+            Next::Idle
+        } else if !self.state.is_stopping() {
+            self.state.fail("DatasetNotFound", "the dataset does not exist")
+        } else if self.targets.is_empty() {
+            self.state.cancel("cancelled before it began")
+        } else {
+            self.state.cancel(&summary::message(&self.targets))
+        }
+    }
+
+    /// Begins a round if one is due.
+    fn begin(&mut self, bad_version: Option<&(&str, String)>) -> Result<(), Next> {
+        let state = &mut self.state;
+        let Inputs { operation, storages, dependency_state, now, .. } = state.inputs;
+        let spec = &operation.spec;
+        if !(spec.dry_run || dependency::check(&mut state.status.operation, dependency_state, now))
+            || !follow::is_due(state)
+        {
+            return Err(Next::Idle);
+        }
+        if let Some(missing) = operation.targets().find(|name| self.targets.is_empty() && !storages.contains_key(*name))
+        {
+            return Err(state.fail("StorageNotFound", &format!("there is no Storage {missing}")));
+        }
+        if state.known.root.is_none() {
+            return Err(state.wait("waiting until the dataset's sources are listed".to_owned()));
+        }
+        if spec.follow.is_some() && state.known.rollback.is_some() {
+            return Err(state.wait("waiting until the dataset's rollback is released".to_owned()));
+        }
+        if let Some((reason, message)) = bad_version {
+            return Err(state.fail(reason, message));
+        }
+        let has_limit = spec.max_cost.is_some() || self.quotas.iter().any(|quota| quota.spec.monthly_cost.is_some());
+        (state.status.passes.round_time, state.status.passes.estimated) = (Some(now), !has_limit && !spec.dry_run);
+        self.targets = operation
+            .targets()
+            .map(|name| TargetStatus { storage: name.to_owned(), ..TargetStatus::default() })
+            .collect();
+        Ok(())
+    }
+
+    /// Succeeds once every target has a plan, and their sum is within the limits.
+    fn estimate(&mut self, prices: &Prices<'_>, dataset: &Dataset) -> Result<(), Next> {
+        for at in 0..self.targets.len() {
+            if is_unstarted(&self.targets[at]) && self.targets[at].after.is_none() {
+                self.start(at, dataset, None);
+            }
+        }
+        let running = summary::message(self.targets.iter().filter(|it| it.operation.is_some() && !it.phase.is_final()));
+        let is_stranded = |target| is_unstarted(target) && self.upstream(target).is_some_and(has_failed);
+        if !running.is_empty() || self.targets.iter().any(is_stranded) {
+            return Err(self.state.wait(format!("waiting for estimates: {running}")));
+        }
+        for at in 0..self.targets.len() {
+            let chain = std::iter::successors(Some(&self.targets[at]), |target| self.upstream(target));
+            let first = chain.take(self.targets.len()).last();
+            let estimate =
+                first.and_then(|first| Some((first.storage.as_str(), part_of(self.parts, first)?.status.as_ref()?)));
+            if let Some((plan, changes)) =
+                estimate.and_then(|it| tree::plan_onward(&self.state, prices, dataset, &self.targets[at], it))
+            {
+                (self.targets[at].plan, self.targets[at].changes) = (Some(plan), changes);
+            }
+        }
+        let (Inputs { operation, now, .. }, plan) = (self.state.inputs, summary::plan(&self.state, &self.targets));
+        let over_quota =
+            || self.quotas.iter().find_map(|quota| budget::charge(quota, &budget::cost_of(&plan), now).err());
+        let refusal = budget::over_limit(&plan, operation.spec.max_cost).or_else(over_quota);
+        self.state.status.plan = Some(plan);
+        if operation.spec.dry_run {
+            let mut message = "planned only: nothing was copied".to_owned();
+            message.extend(refusal.map(|why| format!("; the real run would stop: {why}")));
+            return Err(match summary::message(self.targets.iter().filter(|target| has_failed(target))) {
+                failures if failures.is_empty() => self.state.finish(OperationPhase::Complete, "DryRun", &message),
+                failures => self.state.fail(Problem::INCOMPLETE, &failures),
+            });
+        }
+        for target in self.targets.iter_mut().filter(|target| !has_failed(target)) {
+            let TargetStatus { storage, after, plan, .. } = std::mem::take(target);
+            *target = TargetStatus { storage, after, plan, ..TargetStatus::default() };
+        }
+        self.state.status.passes.estimated = true;
+        refusal.map_or(Ok(()), |why| Err(self.finish(OperationPhase::Failed, OVER_BUDGET, &why)))
+    }
+
+    fn upstream(&self, target: &TargetStatus) -> Option<&TargetStatus> {
+        self.targets.iter().find(|other| Some(&other.storage) == target.after.as_ref())
+    }
+
+    /// Starts the parts that can start, and ends the round after the last.
+    fn copy(&mut self, dataset: &Dataset) -> Next {
+        for at in 0..self.targets.len() {
+            let upstream = self.upstream(&self.targets[at]);
+            if is_unstarted(&self.targets[at]) && upstream.is_none_or(|it| it.phase == OperationPhase::Complete) {
+                // Naming the version keeps a source that has changed since from being read again.
+                let version =
+                    upstream.and_then(|it| self.state.known.version_of(it.root.as_ref()?)).map(|it| it.number);
+                self.start(at, dataset, version);
+            }
+        }
+        let mut message = summary::message(&self.targets);
+        self.state.status.plan = Some(summary::plan(&self.state, &self.targets));
+        let (inputs, status) = (self.state.inputs, &mut self.state.status.operation);
+        status.progress = summary::progress(&self.targets);
+        if self.targets.iter().any(|target| !target.phase.is_final()) {
+            status.begin("", message, status.started_time.unwrap_or(inputs.now));
+            "Copying".clone_into(&mut status.reason);
+            return Next::Idle;
+        }
+        let failed = self.targets.iter().filter(|target| has_failed(target)).count();
+        if failed > 0 {
+            let message = format!("{failed} of {} targets failed: {message}", self.targets.len());
+            return self.finish(OperationPhase::Failed, Problem::INCOMPLETE, &message);
+        }
+        let mode = inputs.operation.spec.mode;
+        if mode == MigrateMode::Move {
+            if let Some((peer, _)) =
+                inputs.peers.iter().find(|(peer, has_work)| *has_work && peer.spec.mode != MigrateMode::Sync)
+            {
+                return self
+                    .state
+                    .wait(format!("waits for {}, which may read the copies to remove", peer.metadata.name));
+            }
+            message += &self.retire_others(dataset);
+        }
+        let root = self.targets.first().and_then(|target| target.root.clone());
+        self.state.status.root = root.clone().filter(|_| self.targets.iter().all(|target| target.root == root));
+        self.finish(OperationPhase::Complete, if mode.makes_new_copy() { "Verified" } else { "Synced" }, &message)
+    }
+
+    fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str) -> Next {
+        self.state.status.passes.ended += 1;
+        follow::end_pass(&mut self.state, phase, reason, message)
+    }
+
+    /// Retires the homes in other Storages, for a copy that this operation has verified.
+    fn retire_others(&mut self, dataset: &Dataset) -> String {
+        let is_verified = |home: &&Home| Some(home.verified_time) >= self.state.status.passes.round_time;
+        let homes = self.targets.iter().filter_map(|target| tree::existing(&self.state, &target.storage));
+        let Some(new) = homes.filter(is_verified).max_by_key(|home| self.state.known.is_current(home)).cloned() else {
+            return "; the other copies stay, because no target was read or written".to_owned();
+        };
+        let is_superseded = !self.state.known.is_current(&new);
+        home::retire_others(&mut self.state, dataset, &new, is_superseded)
+    }
+
+    /// A target's share of the limit: its planned cost, and as much of what is to spare as that is of all that remains.
+    fn share(&self, at: usize, max: f64) -> f64 {
+        let cost = |target: &TargetStatus| summary::counted_plan(target).and_then(|plan| plan.cost).unwrap_or_default();
+        let taken = |target: &TargetStatus| {
+            if target.phase.is_final() { cost(target) } else { target.max_cost.unwrap_or_default() }
+        };
+        let left = (max - self.targets.iter().map(taken).sum::<f64>()).max(0.0);
+        let planned: f64 = self.targets.iter().filter(|target| is_unstarted(target)).map(cost).sum();
+        let own = cost(&self.targets[at]);
+        // After a failure the plans are out of date: a target that was to read a free copy may have to pay.
+        let is_replanned =
+            self.targets[at].after.is_none() && self.targets.iter().any(|it| has_failed(it) && it.max_cost.is_some());
+        if is_replanned || planned <= 0.0 { left - (planned - own) } else { left * (own / planned) }.max(own).min(left)
+    }
+
+    /// Creates the part for a target, or its estimate.
+    fn start(&mut self, at: usize, dataset: &Dataset, version: Option<u64>) {
+        let (Inputs { operation, storages, clusters, .. }, status) = (self.state.inputs, &self.state.status);
+        let (spec, meta, dry_run) = (&operation.spec, &operation.metadata, !status.passes.estimated);
+        // The other targets would wait for this estimate, or for the next round.
+        if (dry_run || spec.follow.is_some())
+            && let Some(storage) = storages.get(&self.targets[at].storage)
+            && let Err(none) = route::choose(&route::sources(dataset, storages), storage, clusters)
+            && none.may_change
+        {
+            return end(&mut self.targets[at], OperationPhase::Failed, "NoRoute", &none.reasons.join("; "));
+        }
+        let root = self.state.chosen.as_ref().map(|it| &it.version.root).or(self.state.known.root.as_ref());
+        let has_it = |name| tree::existing(&self.state, name).is_some_and(|home| Some(&home.root) == root);
+        let is_only_proof = spec.mode == MigrateMode::Move && at == 0 && operation.targets().all(has_it);
+        let version = version.or(status.version.filter(|_| !spec.version.is_empty()));
+        let spec = DataMigrateSpec {
+            from: spec.from.clone(),
+            to: DataEnd { storage: spec.to.storages.get(at).cloned(), ..DataEnd::default() },
+            mode: if spec.mode.makes_new_copy() { MigrateMode::Copy } else { spec.mode },
+            version: version.map(|number| number.to_string()).unwrap_or_default(),
+            verify: if is_only_proof { MigrateVerify::ReadBack } else { spec.verify },
+            max_cost: spec.max_cost.filter(|_| !dry_run).map(|max| self.share(at, max)),
+            max_delete: spec.max_delete,
+            parallelism: spec.parallelism,
+            priority: spec.priority,
+            dry_run,
+            ..DataMigrateSpec::default()
+        };
+        let unique = short_hash(&format!("{} {} {dry_run}", meta.uid, status.passes.ended), 8);
+        let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
+        part.metadata.inherit_creator(meta);
+        part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
+        part.metadata.finalizers.push(MIGRATE_FINALIZER.to_owned());
+        part.metadata.owner_references.push(OwnerReference { controller: Some(true), ..operation.as_owner() });
+        (self.targets[at].operation, self.targets[at].max_cost) =
+            (Some(part.metadata.name.clone()), part.spec.max_cost);
+        self.changes.create.push(part);
+    }
+}

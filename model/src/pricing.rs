@@ -1,0 +1,168 @@
+//! ③ Puts prices on a route: its legs, its requests, and what must be declared where a price is missing.
+
+use std::collections::BTreeMap;
+
+use crate::bandwidth;
+use crate::desired::Endpoint;
+use crate::kinds::datamigrate::{Leg, LegKind, MigratePlan, Requests};
+use crate::kinds::{Link, MigrateVerify, Site, Storage};
+use crate::route::Route;
+use crate::sites::{self, Sites};
+use crate::transfer::{Payload, Traffic};
+
+/// The objects in a page of a listing.
+const PAGE: u64 = 1000;
+
+/// What a GB costs on a route. The order is that of preference.
+#[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
+pub(crate) struct Rate {
+    pub(crate) is_unknown: bool,
+    /// The sum of the prices that are known.
+    pub(crate) per_gb: f64,
+    /// Whether any leg leaves its place.
+    pub(crate) travels: bool,
+}
+
+/// The price list for one operation.
+pub(crate) struct Prices<'a> {
+    pub(crate) sites: Sites<'a>,
+    pub(crate) links: &'a BTreeMap<String, Link>,
+    pub(crate) verify: MigrateVerify,
+}
+
+impl Prices<'_> {
+    fn leg(&self, kind: LegKind, from: &Site, to: &Site, bytes: u64) -> Leg {
+        bandwidth::leg(self.links, self.sites.clusters, kind, (from, to), bytes)
+    }
+
+    /// Whether a route at the rate `new` is worth a detour or a wait.
+    pub(crate) fn saves(&self, old: Rate, new: Rate) -> bool {
+        let has_prices = || self.links.values().any(|link| link.spec.egress_price_per_gb > Some(0.0));
+        !new.is_unknown && (new.per_gb < old.per_gb || (old.is_unknown && new.per_gb == 0.0 && has_prices()))
+    }
+
+    pub(crate) fn rate(&self, route: &Route, target: &Storage) -> Rate {
+        let byte = Payload { bytes: 1, requests: 0 };
+        let legs = self.legs(route, target, &self.through_agent(route, byte, byte));
+        Rate {
+            is_unknown: legs.iter().any(|leg| leg.cost.is_none()),
+            per_gb: legs.iter().filter(|leg| leg.bytes > 0).filter_map(|leg| leg.price_per_gb).sum(),
+            travels: legs.iter().any(|leg| !bandwidth::is_one_place(self.sites.clusters, &leg.from, &leg.to)),
+        }
+    }
+
+    /// The traffic if only totals are known: all of it is taken to come from the most expensive source.
+    pub(crate) fn through_agent(&self, route: &Route, read: Payload, written: Payload) -> Traffic {
+        let (reader, sources) = (self.reader(route), self.sites.of_source(&route.source));
+        let price = |at: &usize| self.leg(LegKind::Read, &sources[*at], &reader, 0).price_per_gb.unwrap_or_default();
+        let dearest = (0..sources.len()).max_by(|a, b| price(a).total_cmp(&price(b)));
+        let read = (0..sources.len()).map(|at| if Some(at) == dearest { read } else { Payload::default() }).collect();
+        Traffic { read, written, ..Traffic::default() }
+    }
+
+    fn reader(&self, route: &Route) -> Site {
+        self.sites.of_agent(route.relay.as_ref().map_or(&route.executor, |relay| &relay.cluster))
+    }
+
+    /// What comes back from the target. Only object stores confirm checksums.
+    fn read_back(&self, target: &Storage, traffic: &Traffic) -> Payload {
+        if self.verify == MigrateVerify::Checksum
+            && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store())
+        {
+            traffic.compared
+        } else {
+            traffic.compared + traffic.written + traffic.copied + traffic.reused
+        }
+    }
+
+    fn legs(&self, route: &Route, target: &Storage, traffic: &Traffic) -> Vec<Leg> {
+        let (reader, agent) = (self.reader(route), self.sites.of_agent(&route.executor));
+        let (sources, store) = (self.sites.of_source(&route.source), self.sites.of_target(target, &route.executor));
+        let mut legs = Vec::new();
+        if let Some(source) = sources.first().filter(|_| traffic.copied.bytes > 0) {
+            legs.push(self.leg(LegKind::ServerSide, source, &store, traffic.copied.bytes));
+        }
+        let read_at = |site: Option<&Site>| {
+            let chosen = sources.iter().zip(&traffic.read).filter(|(it, _)| site.is_none_or(|site| site == *it));
+            chosen.fold(Payload::default(), |sum, (_, read)| sum + *read).bytes
+        };
+        // Empty legs stay in the plan, since the source may change before the pass lists it.
+        if !sources.is_empty() && (legs.is_empty() || read_at(None) > 0) {
+            let distinct = sources.iter().enumerate().filter(|(at, site)| !sources[..*at].contains(site));
+            legs.extend(distinct.map(|(_, site)| self.leg(LegKind::Read, site, &reader, read_at(Some(site)))));
+            legs.extend(route.relay.as_ref().map(|_| self.leg(LegKind::Relay, &reader, &agent, read_at(None))));
+            legs.push(self.leg(LegKind::Write, &agent, &store, traffic.written.bytes));
+        }
+        let back = self.read_back(target, traffic).bytes;
+        legs.extend((back > 0).then(|| self.leg(LegKind::ReadBack, &store, &agent, back)));
+        legs
+    }
+
+    /// The Storage whose request prices apply to a location: the one around it, or one on the same server.
+    fn price_list(&self, endpoint: &Endpoint) -> Option<&Storage> {
+        let has_prices =
+            |it: &&Storage| it.spec.price_per_thousand_reads.or(it.spec.price_per_thousand_writes).is_some();
+        let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, endpoint));
+        self.sites
+            .storage_around(endpoint, "")
+            .or_else(|| self.sites.storages.values().filter(has_prices).find(is_there))
+    }
+
+    #[allow(clippy::cast_precision_loss, reason = "an estimate")]
+    fn requests(&self, endpoint: &Endpoint, reads: u64, writes: u64) -> Option<Requests> {
+        let cost = self.price_list(endpoint).and_then(|Storage { spec, .. }| {
+            let parts = [(reads, spec.price_per_thousand_reads), (writes, spec.price_per_thousand_writes)];
+            parts.into_iter().filter_map(|(count, price)| Some(count as f64 * price? / 1e3)).reduce(|a, b| a + b)
+        });
+        endpoint.uri.is_object_store().then(|| Requests { uri: endpoint.uri.to_string(), reads, writes, cost })
+    }
+
+    /// Fills in the legs, requests, time and cost of a pass over a dataset of `files` files.
+    pub(crate) fn fill(&self, plan: &mut MigratePlan, route: &Route, target: &Storage, traffic: &Traffic, files: u64) {
+        plan.legs = self.legs(route, target, traffic);
+        let (sources, written_to) = (&route.source.endpoints, sites::endpoint_of(target));
+        let listing = Payload { bytes: 0, requests: files / PAGE + 1 };
+        // A copy inside a store describes the object at both ends. The target is listed before and after.
+        let at_sources = sources.iter().enumerate().filter_map(|(at, source)| {
+            let reads = traffic.read.get(at).copied().unwrap_or_default() + traffic.copied;
+            self.requests(source, reads.requests, listing.requests.div_ceil(sources.len() as u64))
+        });
+        let reads = self.read_back(target, traffic) + traffic.copied + traffic.reused + traffic.reused;
+        let writes = traffic.written + traffic.copied + traffic.reused + listing + listing;
+        plan.requests = at_sources
+            .chain(written_to.iter().filter_map(|it| self.requests(it, reads.requests, writes.requests)))
+            .collect();
+
+        let located = sources.iter().zip(self.sites.of_source(&route.source));
+        let mut located =
+            located.chain(written_to.iter().map(|it| (it, self.sites.of_target(target, &route.executor))));
+        let unplaced = located.find(|(_, site)| !site.is_known()).map(|(endpoint, _)| endpoint);
+        plan.unpriced.extend(plan.legs.iter().filter(|leg| leg.cost.is_none()).map(|leg| remedy(leg, unplaced)));
+        plan.unpriced.dedup();
+        let costs = plan.legs.iter().map(|leg| leg.cost).chain(plan.requests.iter().map(|requests| requests.cost));
+        plan.cost = plan.unpriced.is_empty().then(|| costs.flatten().fold(0.0, |sum, cost| sum + cost));
+        let forecast = bandwidth::forecast(self.links, self.sites.clusters, &plan.legs);
+        plan.seconds = forecast.seconds;
+        plan.reasons.extend(forecast.reasons);
+    }
+}
+
+/// Says what to declare so that a leg gets a price.
+fn remedy(Leg { from, to, .. }: &Leg, unplaced: Option<&Endpoint>) -> String {
+    if let Some(Endpoint { uri, .. }) = unplaced.filter(|_| !from.is_known() || !to.is_known()) {
+        return format!(
+            "nothing says where {uri} is: set its cloud and region (for a dataset, `fluvial dataset set-source NAME \
+             --cloud CLOUD --region REGION`), or create a Storage that contains it"
+        );
+    }
+    let mut text =
+        format!("no Link from {from} to {to} has a price: create one with egressPricePerGB (0 if it is free)");
+    for (site, other) in [(from, to), (to, from)] {
+        if site.cloud.is_empty() && !other.cloud.is_empty() {
+            text += &format!(", or give cluster {site} the labels fluvial.io/cloud and topology.kubernetes.io/region");
+        } else if site.is_in(&other.cloud) && site.region.is_empty() {
+            text += &format!(", or declare the region of {site}");
+        }
+    }
+    text
+}
