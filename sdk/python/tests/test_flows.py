@@ -148,6 +148,15 @@ def test_mistakes_are_found_before_anything_runs(client, dataset):
     assert client.list_runs() == client.list_placements() == []
 
 
+def test_several_targets(client, dataset, storage, tmp_path):
+    other = client.create_storage(f"{storage.name}-2", tmp_path / "other", cluster="b", cloud="lab")
+    assert other.spec["cloud"] == "lab"
+    dataset.migrate([storage, other.name]).sync([storage, other]).run().wait()
+    assert sorted(copy["storage"] for copy in dataset.refresh().copies) == [storage.name] * 2 + [other.name] * 2
+    with pytest.raises(ValueError, match="at least one storage"):
+        dataset.sync([])
+
+
 def test_sync_verify_and_cutover(dataset, storage, source):
     dataset.sync(storage, "live").verify().run().wait()
     [copy] = dataset.refresh().copies

@@ -132,6 +132,8 @@ class AsyncClient:
         include: str | Iterable[str] = (),
         exclude: str | Iterable[str] = (),
         follow_links: bool = False,
+        cloud: str | None = None,
+        region: str | None = None,
         writable: bool = False,
         description: str | None = None,
         labels: Mapping[str, str] | None = None,
@@ -152,6 +154,8 @@ class AsyncClient:
             include: Take only files that match one of these patterns, as in `.gitignore`, such as `*.parquet`.
             exclude: Leave out the files and directories that match, such as `.git`.
             follow_links: In directories, take what symbolic links point to, as a Hugging Face snapshot needs.
+            cloud: The cloud that it is in, for links and their prices.
+            region: Its region in that cloud.
             writable: Programs, mounts and processes may write to the source. A missing directory is created, if a
                 member runs on this machine.
             description: What it holds, for the catalog and its search.
@@ -169,7 +173,7 @@ class AsyncClient:
         """
         backend = Backend(f"{name}-options", options)
         selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links or None)
-        sources = [mount | selection for mount in mounts(source, backend)]
+        sources = [mount | selection | compact(cloud=cloud, region=region) for mount in mounts(source, backend)]
         fields = compact(mounts=sources, accessModes=["ReadWriteMany"] if writable else None)
         manifest = kinds.DATASET.manifest(
             namespace or self.namespace,
@@ -215,6 +219,8 @@ class AsyncClient:
         cluster: str | Named | None = None,
         options: BackendOptions | None = None,
         capacity: int | None = None,
+        cloud: str | None = None,
+        region: str | None = None,
         check: bool = True,
         exist_ok: bool = False,
     ) -> AsyncStorage:
@@ -226,12 +232,15 @@ class AsyncClient:
             cluster: The cluster that it belongs to. Optional if there is only one.
             options: As for `create_dataset`.
             capacity: The most bytes to keep there.
+            cloud: The cloud that it is in, for links and their prices.
+            region: Its region in that cloud.
             check: Write a test file. If that fails, `NotReady` is raised and the storage is removed again.
             exist_ok: Return the storage if it exists with these settings.
 
         """
         backend = Backend(f"{name}-storage-options", options, "default")
         spec = compact(uri=location_uri(location), cluster=await self._cluster(cluster), capacityBytes=capacity)
+        spec |= compact(cloud=cloud, region=region)
         manifest = kinds.STORAGE.manifest("", name, spec | backend.fields())
         return await AsyncStorage._create(
             self._hub, kinds.STORAGE, manifest, backend, exist_ok=exist_ok, wait=self._hub.timeout if check else None

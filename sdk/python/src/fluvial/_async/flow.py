@@ -40,7 +40,7 @@ class AsyncSteps(ABC):
 
     def migrate(
         self,
-        to: str | Named,
+        to: str | Named | Sequence[str | Named],
         *,
         mode: Literal["copy", "move"] = "copy",
         verify: Literal["checksum", "read-back"] = "checksum",
@@ -52,16 +52,17 @@ class AsyncSteps(ABC):
         """Makes a verified copy of the dataset.
 
         Args:
-            to: A storage or its name. A URI exports there instead, and the hub does not track that copy.
+            to: A storage or its name, or a list of them; the bytes then cross each priced link once. A single URI
+                exports there instead, and the hub does not track that copy.
             mode: `move` removes the copies in other storages afterwards. Sources are never deleted.
             verify: Trust the store's checksums, or read every byte back.
             parallelism: The number of streams. Default: 16.
-            max_cost: Fail without copying if the prices of the route's links add up to more.
+            max_cost: Fail without copying if all targets together cost more, or if the cost is unknown.
             max_delete: Keep the previous copy if more files have left the source. Default: half.
             options: See `StepOptions`.
 
         """
-        target = {"externalStorage": {"uri": to}} if is_uri(to) else {"storage": {"name": name_of(to)}}
+        target = {"externalStorage": {"uri": to}} if is_uri(to) else _in_storage(to)
         spec = compact(
             to=target, mode=mode, verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete
         )
@@ -69,7 +70,7 @@ class AsyncSteps(ABC):
 
     def sync(
         self,
-        to: str | Named,
+        to: str | Named | Sequence[str | Named],
         path: str | None = None,
         *,
         follow: bool = False,
@@ -84,14 +85,14 @@ class AsyncSteps(ABC):
         """Brings a plain copy at a fixed path up to date, writing only what has changed.
 
         Args:
-            to: A storage or its name.
+            to: A storage or its name, or a list of them.
             path: The directory in it. Default: that of the last sync, or the dataset's name.
             follow: Keep going until cancelled, so that no later step ever starts.
             interval: The seconds between the passes of `follow`. Default: by how long a pass takes.
             max_delete: Stop if more files would be removed. Default: half.
             verify: Trust the store's checksums and the earlier passes, or read every byte back.
             parallelism: The number of streams. Default: 16.
-            max_cost: Fail without copying if the changes cost more on the route's links.
+            max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
             dry_run: Write nothing; the run's `report()` lists what would change.
             options: See `StepOptions`.
 
@@ -374,7 +375,8 @@ class AsyncFlow(AsyncSteps):
         for step in self._steps:
             storage = step.spec.get("storage") or step.spec.get("to", {}).get("storage", {}).get("name")
             named = {kinds.CLUSTER: step.spec.get("cluster"), kinds.REPOSITORY: step.spec.get("repository")}
-            for kind, name in (named | {kinds.STORAGE: storage}).items():
+            several = [(kinds.STORAGE, one.get("name")) for one in step.spec.get("to", {}).get("storages", [])]
+            for kind, name in [*named.items(), (kinds.STORAGE, storage), *several]:
                 if name and "${" not in name:
                     with suppress(Forbidden):
                         found = await AsyncResource._get(self._hub, kind, "", name)
@@ -444,5 +446,10 @@ class AsyncFlow(AsyncSteps):
             await AsyncResource._create(hub, kinds.PLACEMENT, manifest)
 
 
-def _in_storage(storage: str | Named | None, path: str | None = None) -> dict[str, Any]:
+def _in_storage(storage: str | Named | Sequence[str | Named] | None, path: str | None = None) -> dict[str, Any]:
+    if isinstance(storage, Sequence) and not isinstance(storage, str):
+        if not storage or any(is_uri(one) for one in storage):
+            raise ValueError("a list of targets needs at least one storage, and cannot hold URIs")
+        targets = [compact(name=name_of(one), path=path) for one in storage]
+        return {"storages": targets} if len(targets) > 1 else {"storage": targets[0]}
     return {} if storage is None else {"storage": compact(name=name_of(storage), path=path)}
