@@ -78,6 +78,7 @@ pub fn copy_between(
             biased;
             () = stopped => Err(TransferError::Cancelled { op: "copy" }),
             report = Box::pin(run(job, ctx, sources, target, buffered.clone())) => report,
+            Some(error) = buffered.failure() => Err(error),
         }
     }
     .boxed()

@@ -237,3 +237,15 @@ async fn gcs_uploads_are_verified_resumed_and_cleaned_up() {
 async fn oss_uploads_are_verified_resumed_and_cleaned_up() {
     Box::pin(holds(Store::Oss(Oss::start(Some("cn-hangzhou"))))).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_of_the_source_ends_a_run_whose_files_wait_for_streams() {
+    let (store, bench) = (Store::Oss(Oss::start(None)), Bench::new());
+    let source =
+        store.behind("x", |asked| if asked.is_download() { Act::Answer("502 Bad Gateway".into()) } else { Act::Pass });
+    for name in ["a", "b"] {
+        source.open().unwrap().put(&path(name), &file(3 << 20), bytes(1, 3 << 20).into()).await.unwrap();
+    }
+    let job = CopyJob { streams: 1, ..job("1", source, local(&bench.path("target"))) };
+    assert!(copy(job, bench.context()).await.unwrap_err().is_transient());
+}

@@ -3,6 +3,7 @@
 //! Reading it again would cost egress, so it outlasts an outage of the target, and a pass that fails or is paused first
 //! delivers it.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
@@ -21,10 +22,18 @@ const OUTAGE_LIMIT: Duration = Duration::from_secs(120);
 /// The pause between rounds of attempts, each of which has the backend's own back-off.
 const PAUSE: Duration = Duration::from_secs(1);
 
-fn is_outage(error: &TransferError) -> bool {
-    matches!(error, TransferError::Unreachable { .. } | TransferError::Server { .. })
-        && error.is_transient()
-        && !error.lost_part()
+/// A copy of the error, if it means that a server is unavailable for now.
+fn outage(error: &TransferError) -> Option<TransferError> {
+    match error {
+        TransferError::Unreachable { op, backend, why } => {
+            Some(TransferError::Unreachable { op, backend: backend.clone(), why: why.clone() })
+        }
+        TransferError::Server { op, backend, path, status, code } if error.is_transient() && !error.lost_part() => {
+            let (backend, path, code) = (backend.clone(), path.clone(), code.clone());
+            Some(TransferError::Server { op, backend, path, status: *status, code })
+        }
+        _ => None,
+    }
 }
 
 /// The buffers of one run. Clones share them.
@@ -32,6 +41,8 @@ fn is_outage(error: &TransferError) -> bool {
 pub(super) struct Buffered {
     held: TaskTracker,
     ending: CancellationToken,
+    failed: CancellationToken,
+    failure: Arc<Mutex<Option<TransferError>>>,
 }
 
 impl Buffered {
@@ -59,9 +70,16 @@ impl Buffered {
 
     /// Precedes the return of an error that ends the run. The caller holds no buffer.
     pub(super) async fn before_failing(&self, error: Option<&TransferError>) {
-        if error.is_some_and(is_outage) {
-            self.drain(OUTAGE_LIMIT).await;
-        }
+        let Some(error) = error.and_then(outage) else { return };
+        self.drain(OUTAGE_LIMIT).await;
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        self.failed.cancel();
+    }
+
+    /// Waits for such an error. The run itself may never see it: it can be waiting for a stream that an ended read holds.
+    pub(super) async fn failure(&self) -> Option<TransferError> {
+        self.failed.cancelled().await;
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
@@ -73,7 +91,9 @@ where
     let mut since = None;
     loop {
         match write().await {
-            Err(error) if is_outage(&error) && since.get_or_insert_with(Instant::now).elapsed() < OUTAGE_LIMIT => {
+            Err(error)
+                if outage(&error).is_some() && since.get_or_insert_with(Instant::now).elapsed() < OUTAGE_LIMIT =>
+            {
                 meter.outage(Some(chain(&error)));
                 sleep(PAUSE).await;
             }
