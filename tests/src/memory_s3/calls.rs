@@ -185,6 +185,9 @@ fn read(head: &Parts, object: &Object) -> Reply {
     for (name, value) in &object.headers {
         response = response.header(name, value);
     }
+    if !object.headers.contains_key("content-type") {
+        response = response.header("content-type", "binary/octet-stream");
+    }
     let size = object.size();
     let mut range = 0..size;
     if let Some(asked) = header(head, "range") {

@@ -77,8 +77,8 @@ impl Case {
             Self::RelayLarge => relays::copy(run, Listener::Source, FAR_AND_FAST, large(4, 256)),
             Self::RelayReverse => relays::copy(run, Listener::Target, FAR_AND_FAST, large(4, 256)),
             Self::Nodes => nodes::copy(run, Workload { size: 1 << 20, ..small(320) }),
-            Self::List => listings::in_directories(run, small(1_000_000).files),
-            Self::ListFlat => listings::flat(run, small(1_000_000).files),
+            Self::List => listings::in_directories(run, small(100_000).files),
+            Self::ListFlat => listings::flat(run, small(100_000).files),
             Self::Mount => first_read::read(run, large(1, 256)),
             Self::Hubs => Handle::current().block_on(consensus::load(run)),
         }

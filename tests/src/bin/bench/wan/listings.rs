@@ -32,7 +32,7 @@ fn list(run: &mut Run<'_>, files: usize, key: fn(u64) -> String, has_peer: bool)
     let mut results = Results::new(run.name, Workload { files, size: 1 }, Some(shape));
     for _ in 0..run.settings.rounds {
         let ours = Deployment::start(run.settings)?;
-        let usage = ours.measure(|| ours.create_dataset(&source, &["--option=metadata=listing", "--wait"]))?;
+        let usage = ours.measure(|| ours.create_dataset(&source, &["--wait", "--timeout=2h"]))?;
         results.add(OURS, usage, store.take_requests());
         let status = &ours.federation.api.get("dataset", DATASET).unwrap_or_default()["status"];
         ensure!(

@@ -39,7 +39,7 @@ pub(super) struct Settings {
     /// Passed to `fluvial sync`.
     #[arg(long)]
     pub(super) parallelism: Option<u32>,
-    /// An option for buckets that are sources, such as metadata=listing.
+    /// An option for buckets that are sources.
     #[arg(long, value_name = "KEY=VALUE")]
     source_option: Vec<String>,
     /// Print each command and each request to the store, with its time.
