@@ -6,9 +6,15 @@ use anyhow::{Context as _, Result, bail};
 use fluvial_api::kinds::Dataset;
 use fluvial_api::kinds::dataset::scanned;
 use fluvial_api::meta::ConditionStatus;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use http::Method;
+use http_body_util::BodyExt as _;
 use kube::Client;
+use serde_json::Value;
 use tokio::time::Instant;
 
+use crate::client::{self, Call, JSON};
 use crate::{objects, output};
 
 /// Short waits print nothing, and long ones at most one line in this time.
@@ -38,6 +44,39 @@ impl WaitReason {
             (self.printed, self.printed_at) = (reason.to_owned(), Instant::now());
         }
         self.changed_at.elapsed()
+    }
+}
+
+/// The pause between two polls of an object, which a change of the object ends early.
+///
+/// The watch is only a hint. Without the right to it, or after it has broken, every pause has its full length.
+#[derive(Default)]
+pub(crate) struct Pause(Option<BoxStream<'static, ()>>);
+
+impl Pause {
+    /// Watches for changes after `object`, which was read from `path`. Only the first call counts.
+    pub(crate) fn watch(&mut self, client: &Client, path: &str, object: &Value) {
+        let version = object["metadata"]["resourceVersion"].as_str();
+        let (None, Some((all, name)), Some(version)) = (&self.0, path.rsplit_once('/'), version) else { return };
+        let only = format!("metadata.name={name}");
+        let query = [("watch", "true"), ("resourceVersion", version), ("fieldSelector", only.as_str())];
+        let (client, path) = (client.clone(), client::with_query(all, query));
+        let events = async move {
+            let answer = client::open(&client, Call { method: Method::GET, path: &path, content: None, accept: JSON });
+            stream::unfold(answer.await.ok(), |answer| async move {
+                let mut answer = answer?;
+                answer.body_mut().frame().await?.ok()?;
+                Some(((), Some(answer)))
+            })
+        };
+        self.0 = Some(stream::once(events).flatten().chain(stream::pending()).boxed());
+    }
+
+    pub(crate) async fn at_most(&mut self, limit: Duration) {
+        match &mut self.0 {
+            Some(changes) => _ = tokio::time::timeout(limit, changes.next()).await,
+            None => tokio::time::sleep(limit).await,
+        }
     }
 }
 

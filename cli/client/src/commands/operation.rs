@@ -17,7 +17,7 @@ use super::progress::{CommonStatus, Progress};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
-use crate::wait::scan_problem;
+use crate::wait::{Pause, scan_problem};
 use crate::{objects, output};
 
 /// The poll interval while waiting for an operation.
@@ -265,9 +265,11 @@ pub(crate) async fn follow(
     let deadline = Instant::now() + within;
     let mut reason = String::new();
 
+    let mut pause = Pause::default();
     let ended = loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
+                pause.watch(client, &path, &object);
                 let status = current_status(&object);
                 let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
                 if now.phase == OperationPhase::Pending
@@ -297,7 +299,7 @@ pub(crate) async fn follow(
                 &format!("it has not ended within {within:?}{reason}")
             )));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        pause.at_most(POLL_INTERVAL).await;
     };
     progress.end();
     ended

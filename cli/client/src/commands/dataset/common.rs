@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::client::{self, JSON};
 use crate::commands::options::OptionsSecret;
 use crate::kinds::in_path;
-use crate::wait::{WaitReason, interruptible};
+use crate::wait::{Pause, WaitReason, interruptible};
 use crate::{objects, output};
 
 /// The poll interval while waiting for a dataset.
@@ -60,9 +60,11 @@ pub(crate) async fn scanned(
     let deadline = Instant::now() + within;
     let (mut unreadable_since, mut waiting) = (None, WaitReason::new());
     let mut last = "its sources are being listed".to_owned();
+    let mut pause = Pause::default();
     loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
+                pause.watch(client, &path, &object);
                 let dataset = Dataset::from_value(&object).context("reading the hub's response")?;
                 let status = dataset.status.unwrap_or_default();
                 let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
@@ -95,7 +97,7 @@ pub(crate) async fn scanned(
             );
         }
         waiting.update(&last);
-        tokio::time::sleep(POLL_INTERVAL).await;
+        pause.at_most(POLL_INTERVAL).await;
     }
 }
 
