@@ -317,9 +317,11 @@ impl WorkContext {
             work.sources.iter().map(|source| format!("{} {} {}", source.path, source.uri, source.server())).collect();
         let listing = self.blocks.scan_listing(&format!("{} {}", work.dataset.uid, places.join(" ")))?;
         let history = ScanHistory { listing: has_stable_tags.then_some(listing), current };
-        let found = {
+        let (found, top_mode) = {
             let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone()).await?
+            let scan = fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone());
+            // If both fail, the scan's error says more.
+            tokio::try_join!(scan, async { Ok(fluvial_transfer::listing::top_mode(&mounts).await) })?
         };
         blocks::push(&self.link, &self.blocks, found.root).await?;
         blocks::push_report(&self.link, &self.blocks, &found.skipped).await?;
@@ -335,9 +337,7 @@ impl WorkContext {
             problem: None,
             skipped: found.skipped.line(),
             files: found.skipped.non_empty(),
-            top_mode: fluvial_transfer::listing::top_mode(&mounts)
-                .await?
-                .filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
+            top_mode: top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
         }))
     }
 

@@ -12,6 +12,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::runtime::{self, Handle};
 use url::Url;
 
 use crate::TransferError;
@@ -20,6 +21,8 @@ use crate::metadata_services::Resolver;
 
 /// How long connecting may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// How long an unused connection stays open.
+const IDLE_LIMIT: Duration = Duration::from_secs(20);
 /// The longest file of certificates, settings or tokens.
 const MAX_FILE: u64 = 4 << 20;
 
@@ -52,6 +55,20 @@ impl Trust {
         (usable > 0).then(|| self.0.extend(found))
     }
 
+    /// A client that shares its connections with those made shortly before, so that a copy finds those of its scan open.
+    pub(crate) fn shared_client(&self) -> Result<reqwest::Client, String> {
+        /// Connections end with their runtime.
+        type Key = (runtime::Id, Trust);
+        static RECENT: Mutex<Vec<(Key, Instant, reqwest::Client)>> = Mutex::new(Vec::new());
+        let Ok(runtime) = Handle::try_current() else { return self.client(|builder| builder) };
+        let (key, mut recent) = ((runtime.id(), self.clone()), RECENT.lock().unwrap_or_else(PoisonError::into_inner));
+        recent.retain(|(_, made, _)| made.elapsed() < IDLE_LIMIT);
+        if let Some((.., client)) = recent.iter().find(|(known, ..)| *known == key) {
+            return Ok(client.clone());
+        }
+        self.client(|builder| builder).inspect(|client| recent.push((key, Instant::now(), client.clone())))
+    }
+
     /// A client with connections of its own. It follows no redirect unless `adjust` says so.
     pub(crate) fn client(
         &self,
@@ -73,7 +90,7 @@ impl Trust {
             .tls_backend_preconfigured(tls)
             .connect_timeout(CONNECT_LIMIT)
             .dns_resolver(Resolver { allows_services: false })
-            .pool_idle_timeout(Duration::from_secs(20))
+            .pool_idle_timeout(IDLE_LIMIT)
             .redirect(Policy::none())
             // Objects are read as stored, whichever features other crates enable.
             .no_gzip()

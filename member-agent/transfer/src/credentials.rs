@@ -76,7 +76,7 @@ impl Account {
         let backend = location.redacted();
         let Resolved { endpoint, region, name, protocol, source } =
             resolved.map_err(|failure: Failure| failure.into_error("open", &backend))?;
-        let http = settings.host.trust.client(|builder| builder).map_err(|why| location.bad(why))?;
+        let http = settings.host.trust.shared_client().map_err(|why| location.bad(why))?;
         Ok(Self { endpoint, region, name, http, signer: Signer::new(protocol, source, settings.host, backend) })
     }
 }
