@@ -3,10 +3,35 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The default number of parallel streams for migrations and restores.
+/// The parallel streams that a restore has and a migration starts with, by default.
 pub const DEFAULT_STREAMS: u32 = 16;
 /// The default size of a part of a file.
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
+
+/// What limits the rate of a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Bottleneck {
+    Source,
+    Line,
+    Target,
+    Disk,
+    Processor,
+}
+
+impl Bottleneck {
+    /// Its name in a status.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Line => "line",
+            Self::Target => "target",
+            Self::Disk => "disk",
+            Self::Processor => "processor",
+        }
+    }
+}
 
 /// How a copy differs from its source, in files and links: what a pass would do, or has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -172,6 +172,7 @@ pub struct MigrateWork {
     /// The sources are read through another agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<Relay>,
+    /// 0 leaves the number to the agent, except in a restore.
     pub streams: u32,
     #[serde(default)]
     pub verify: MigrateVerify,

@@ -38,6 +38,7 @@ mod kubernetes_member;
 mod lineage;
 mod links;
 mod loads;
+mod long_lines;
 mod main_job;
 mod migration;
 mod models;

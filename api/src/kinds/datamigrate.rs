@@ -130,7 +130,7 @@ pub struct DataMigrateSpec {
     /// Set to stop the operation; an unfinished new copy is removed, a mirror stays.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
-    /// Parallel streams; 16 if not given. The API server of a cluster fills in Fluid's 1, which counts pods there.
+    /// Parallel streams; automatic if not given. The API server of a cluster fills in Fluid's 1, which counts pods there.
     #[schemars(extend("x-fluvial-default" = 1))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,

@@ -2,6 +2,7 @@
 
 use fluvial_base::file_report::Summary;
 use fluvial_base::problem::Problem;
+use fluvial_base::transfer::Bottleneck;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -239,6 +240,9 @@ pub struct Progress {
     pub bytes_per_second: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eta_seconds: Option<f64>,
+    /// What limits the rate of a running copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bottleneck: Option<Bottleneck>,
 }
 
 /// The status reason of an operation that is waiting for a free slot.
@@ -344,6 +348,7 @@ impl OperationStatus {
         self.message = format!("paused: {why}");
         self.progress.bytes_per_second = 0.0;
         self.progress.eta_seconds = None;
+        self.progress.bottleneck = None;
     }
 
     /// Returns to the phase before the pause.
@@ -400,6 +405,7 @@ impl OperationStatus {
     pub fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
         self.end(phase, reason, message, now);
         self.progress.eta_seconds = None;
+        self.progress.bottleneck = None;
         let condition = Condition {
             kind: phase.as_str().to_owned(),
             status: ConditionStatus::True,

@@ -187,6 +187,7 @@ fn report(work: &LoadWork, prefetched: &PrefetchProgress, took: Duration) -> Loa
             bytes_total: prefetched.bytes_total,
             bytes_per_second: rate,
             eta_seconds: (rate > 0.0).then(|| left / rate),
+            bottleneck: None,
         },
         page_cache_bytes: work.page_cache.then_some(prefetched.page_cache_bytes),
         message: String::new(),

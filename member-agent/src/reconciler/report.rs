@@ -252,6 +252,7 @@ pub fn progress(progress: &Progress) -> kinds::Progress {
         bytes_total: progress.bytes_total,
         bytes_per_second: progress.bytes_per_second,
         eta_seconds: progress.eta_seconds,
+        bottleneck: progress.bottleneck,
     }
 }
 /// Builds a mount's status report.

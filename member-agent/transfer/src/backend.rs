@@ -278,6 +278,11 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Returns a copy target's current state.
     async fn target_state(&self) -> Result<TargetState, TransferError>;
 
+    /// Waits for the calls that an abandoned run has left behind, as [`StorageBackend::target_state`] does.
+    async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
+        self.target_state().await.map(drop)
+    }
+
     /// Makes everything durable and visible at once.
     async fn commit(&self) -> Result<(), TransferError>;
 }

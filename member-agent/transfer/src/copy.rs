@@ -4,8 +4,8 @@
 //! journal. What reaches the source after the listing belongs to the next pass. New copies, mirrors and checks differ only
 //! in their [`Mode`].
 //!
-//! Memory: in-flight data is at most `streams × part_size` bytes (default 16 × 8 MiB = 128 MiB), plus one buffer per
-//! local read-back. Every source read and read-back holds 64 KiB permits. Listings and the journal are on disk, paged
+//! Memory: in-flight data is at most [`CopyJob::memory`], plus one buffer per local read-back. Every source read
+//! and read-back is admitted by [`crate::flow`]. Listings and the journal are on disk, paged
 //! 1,000 entries at a time.
 //!
 //! Invariants: a new copy is never partially visible; each file is read at a single version; nothing counts as done until
@@ -99,8 +99,6 @@ async fn run(
         job.id = kept.unwrap_or(job.id);
         return pass::run(job, ctx, sources, target, buffered, nothing_there).await;
     }
-    // Also waits for calls that an abandoned run of this process left behind.
-    let state = target.target_state().await?;
     if job.mode == Mode::Check {
         // One operation checks several copies, and a repair skips only what was read of the same one.
         let checked = format!("{shown} {}", job.server());
@@ -110,8 +108,11 @@ async fn run(
         }
     }
     if job.mode.is_in_place() {
+        target.wait_for_pending_calls().await?;
         return pass::run(job, ctx, sources, target, buffered, false).await;
     }
+    // Also waits for calls that an abandoned run of this process left behind.
+    let state = target.target_state().await?;
     if (kept.is_some() || job.mode == Mode::Continue) && state == TargetState::Partial {
         if !ctx.journal.has_started(&job.id)? {
             ctx.journal.start(&job.id, &shown, job.source_root)?;

@@ -17,6 +17,7 @@ pub mod database;
 mod digest;
 mod environment;
 pub mod error;
+mod flow;
 pub mod identity_files;
 pub mod journal;
 pub mod kept;
@@ -26,6 +27,7 @@ mod metadata_services;
 mod open;
 pub mod remove;
 pub mod scan;
+mod signals;
 
 pub use blocks::BlockStore;
 pub use copy::{CopyContext, CopyJob, CopyReport, Phase, Progress, Verify, copy, discard};

@@ -5,22 +5,33 @@
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{Reason, ReportedFile, Summary};
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, Root, Totals, diff};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Tag};
 use crate::digest::read_digest;
-use crate::listing::{Listed, Listing, OpenMount, Rows, tag_in};
+use crate::flow::{End, Flow, Limits, Step};
+use crate::listing::{Listed, Listing, OpenMount, PAGE, Rows, tag_in};
 use crate::{BlockStore, TransferError};
 
-/// Objects that are asked about together: 1,600 per second at a 20 ms round trip.
-const CONCURRENT_LOOKUPS: usize = 32;
+/// From 32 up to 256 objects are asked about together.
+const LOOKUPS: Limits = Limits { streams: 8, most_streams: Some(64), memory: 32 << 20, part_size: 1 << 20 };
+/// Files that are read together, for their digests.
+const CONCURRENT_READS: usize = 32;
+
+/// What limits the calls to the sources.
+struct Admission {
+    lookups: Arc<Flow>,
+    reads: Semaphore,
+}
 
 /// What is known from before a scan.
 #[derive(Debug, Clone, Default)]
@@ -67,7 +78,10 @@ pub fn scan<'a>(
 
 async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> Result<Scan, TransferError> {
     let scratch = blocks.scratch()?;
-    let listed = Listing::of_sources(&scratch.path().join("listed"), mounts).await?;
+    let flow = Flow::new(LOOKUPS, End::Store, End::Local);
+    let listed = flow.observe(Step::Source, Listing::of_sources(&scratch.path().join("listed"), mounts)).await?;
+    flow.prepare(0);
+    let admission = Admission { lookups: flow, reads: Semaphore::new(CONCURRENT_READS) };
     let described = Listing::create(&scratch.path().join("described"))?;
     let previous = history.listing.as_ref().filter(|file| file.exists()).and_then(|file| Listing::open(file).ok());
     let mut after = None;
@@ -82,9 +96,11 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
         .await?;
         let Some((_, last)) = page.last() else { break };
         after = Some(last.path.clone());
-        let lookups: Vec<_> =
-            page.into_iter().map(|(known, row)| describe(&mounts[row.mount], &listed, row, known)).collect();
-        let rows: Vec<_> = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
+        let lookups: Vec<_> = page
+            .into_iter()
+            .map(|(known, row)| describe(&mounts[row.mount], &admission, &listed, row, known))
+            .collect();
+        let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
         let described = described.clone();
         blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
     }
@@ -125,6 +141,7 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
 /// A listed entry with all its metadata, and its revision for a tag; `None` if it has vanished.
 async fn describe(
     mount: &OpenMount,
+    admission: &Admission,
     listed: &Listing,
     mut row: Listed,
     known: Option<Listed>,
@@ -137,7 +154,7 @@ async fn describe(
     if let Some(known) = known.as_ref().filter(is_same).filter(|_| !revision.0.is_empty()) {
         return Ok(Some(known.clone()));
     }
-    match look_up(mount, &mut row, known).await {
+    match Box::pin(look_up(mount, admission, &mut row, known)).await {
         Ok(()) => return Ok(Some(Listed { tag: revision, ..row })),
         Err(TransferError::NotFound { .. }) => return Ok(None),
         Err(TransferError::Changed { .. }) => {}
@@ -151,14 +168,20 @@ async fn describe(
     Ok(Some(Listed { tag: Tag(String::new()), ..row }))
 }
 
-async fn look_up(mount: &OpenMount, row: &mut Listed, known: Option<Listed>) -> Result<(), TransferError> {
+async fn look_up(
+    mount: &OpenMount,
+    admission: &Admission,
+    row: &mut Listed,
+    known: Option<Listed>,
+) -> Result<(), TransferError> {
     let (backend, path) = (&*mount.backend, mount.below(&row.path));
     if backend.source_detail() == Detail::Tags {
         if !row.entry.is_directory() {
-            let found = backend.stat(&path).await?;
+            let found = admission.lookups.request(Step::Source, backend.stat(&path)).await?;
             (row.entry, row.tag) = (found.entry, found.tag);
         } else if !row.tag.0.is_empty() {
-            row.entry = Entry::Directory { mode: backend.directory_mode(&path).await?.unwrap_or(DIRECTORY_MODE) };
+            let mode = admission.lookups.request(Step::Source, backend.directory_mode(&path)).await?;
+            row.entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };
         }
     }
     if let (Entry::File(file), Some(Listed { entry: Entry::File(before), tag, .. })) = (&mut row.entry, known)
@@ -168,6 +191,7 @@ async fn look_up(mount: &OpenMount, row: &mut Listed, known: Option<Listed>) -> 
             file.digest = before.digest;
         } else if file.mode == before.mode || before.digest.is_some() {
             // A new mode would explain a new change time, so `chmod -R` does not read the dataset.
+            let _reading = admission.reads.acquire().await;
             file.digest = Some(read_digest(backend, &path, &row.tag, file.size).await?);
         }
     }

@@ -284,6 +284,7 @@ impl<'a> State<'a> {
         operation.end(phase, reason, message, now);
         if phase == OperationPhase::Complete {
             operation.progress.eta_seconds = None;
+            operation.progress.bottleneck = None;
             operation.progress.bytes_per_second = operation.average_rate(now);
         }
         Next::Idle

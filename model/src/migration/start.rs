@@ -10,7 +10,7 @@ use crate::kinds::{Dataset, MigrateVerify, OperationPhase, Progress, Storage};
 use crate::pricing::Prices;
 use crate::report::MigrateReport;
 use crate::route::{self, NoRoute, Route, Source};
-use crate::transfer::{Changes, DEFAULT_STREAMS, Payload, Traffic};
+use crate::transfer::{Changes, Payload, Traffic};
 use crate::uri::Uri;
 use crate::{bandwidth, chosen_version, features};
 
@@ -196,7 +196,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         sources: route.source.endpoints.clone(),
         shares_target: operation.target().is_none() && request.uri.is_object_store() && request.task == Task::Create,
         target: route::storage_endpoint(request.target, request.uri.clone()),
-        streams: operation.spec.parallelism.unwrap_or(DEFAULT_STREAMS),
+        streams: operation.spec.parallelism.unwrap_or(0),
         verify: request.verify,
         cancel: false,
         pass: (request.task != Task::Create || knows_passes(state, &route.executor)).then(|| Box::new(pass)),

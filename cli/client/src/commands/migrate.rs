@@ -85,7 +85,7 @@ pub(super) struct CopyArgs {
     /// How the copy is verified.
     #[arg(long, value_enum, default_value_t)]
     verify: Verify,
-    /// Parallel streams; 16 if not given.
+    /// A fixed number of parallel streams. Default: as many as the line and the stores take.
     #[arg(long)]
     parallelism: Option<u32>,
     /// The cost limit for all targets, at the prices of Links and Storages. An unknown cost does not pass it.

@@ -256,5 +256,13 @@ fn progress(meter: &Meter, started: Instant) -> kinds::Progress {
     let rate = if seconds > 0.0 { bytes_done as f64 / seconds } else { 0.0 };
     let rest = bytes_total.saturating_sub(bytes_done) as f64;
     let eta_seconds = (rate > 0.0 && rest > 0.0).then(|| rest / rate);
-    kinds::Progress { files_done, files_total, bytes_done, bytes_total, bytes_per_second: rate, eta_seconds }
+    kinds::Progress {
+        files_done,
+        files_total,
+        bytes_done,
+        bytes_total,
+        bytes_per_second: rate,
+        eta_seconds,
+        bottleneck: None,
+    }
 }

@@ -98,6 +98,7 @@ impl WorkContext {
             MigrateVerify::ReadBack => Verify::ReadBack,
         };
         job.memory = Some(self.env.memory.bytes_per_copy());
+        job.adapts = work.streams == 0;
         if work.streams > 0 {
             job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
         }

@@ -13,6 +13,7 @@ use crate::TransferError;
 use crate::connect::Trust;
 pub(super) use crate::connect::innermost;
 use crate::location::Location;
+use crate::signals::{self, Signal};
 
 /// Attempts per request. With the backoff below, a copy survives an outage of about 6 s.
 pub(super) const TRIES: u32 = 6;
@@ -97,14 +98,22 @@ where
     let mut pause = FIRST_PAUSE;
     let mut tried = 1;
     loop {
+        let began = tokio::time::Instant::now();
         let error = match request().await {
-            Ok(done) => return Ok(done),
+            Ok(done) => {
+                signals::send(Signal::Answered(began.elapsed()));
+                return Ok(done);
+            }
             Err(error) => error,
         };
         let tries = if error.is_throttled() { THROTTLED_TRIES } else { TRIES };
         if !error.is_transient() || matches!(error, TransferError::Changed { .. }) || tried >= tries {
+            if matches!(error, TransferError::NotFound { .. }) {
+                signals::send(Signal::Answered(began.elapsed()));
+            }
             return Err(error);
         }
+        signals::send(if error.is_throttled() { Signal::Throttled } else { Signal::Failed });
         tracing::debug!(error = &error as &dyn std::error::Error, tried, "request failed, trying again");
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
         pause = (pause * 2).min(MAX_PAUSE);

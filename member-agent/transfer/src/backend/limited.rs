@@ -21,6 +21,7 @@ use super::attributes::Attributes;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
+use crate::signals::{self, Signal};
 
 /// Burst allowance, so that millisecond-long reads of small files lose no throughput to timer granularity.
 const BURST: Duration = Duration::from_millis(50);
@@ -68,6 +69,7 @@ impl Limit {
 
     /// Waits until `bytes` may be read.
     async fn take(&self, bytes: u64) {
+        let began = Instant::now();
         let mut bucket = self.bucket.lock().await;
         loop {
             let now = Instant::now();
@@ -76,7 +78,7 @@ impl Limit {
                 return;
             };
             match bucket.take(bytes, rate, now) {
-                Ok(()) => return,
+                Ok(()) => return signals::send(Signal::Limited(now - began)),
                 Err(wait) => tokio::time::sleep(wait.clamp(Duration::from_millis(1), RECHECK_INTERVAL)).await,
             }
         }

@@ -394,6 +394,10 @@ impl StorageBackend for Objects {
         Ok(if self.is_empty().await? { TargetState::Absent } else { TargetState::Partial })
     }
 
+    async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
+        self.client.connection.wait_for_pending_calls().await
+    }
+
     async fn commit(&self) -> Result<(), TransferError> {
         Ok(())
     }

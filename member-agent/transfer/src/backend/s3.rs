@@ -648,6 +648,10 @@ impl StorageBackend for S3Backend {
         Ok(if page.contents.is_empty() { TargetState::Absent } else { TargetState::Partial })
     }
 
+    async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
+        self.client.sender.connection.wait_for_pending_calls().await
+    }
+
     async fn commit(&self) -> Result<(), TransferError> {
         Ok(())
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Digest, Entry, File};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::buffered::deliver;
 use super::job::Mode;
@@ -17,6 +16,7 @@ use super::reuse::Candidates;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Found, Tag, Written};
+use crate::flow::{Load, Slot, Step};
 use crate::kept::Method;
 use crate::listing::Listed;
 
@@ -99,22 +99,25 @@ impl Shared {
             return Ok(Outcome::Written);
         }
         if listed.size > self.part_size(listed.size) {
-            let Entry::File(file) = self.describe(row).await? else { return Err(FileError::Changed) };
-            let attributes = self.attributes(row).await?;
+            let _open = self.flow.open_large().await;
+            let described = async { tokio::try_join!(self.describe(row), self.attributes(row)) };
+            let (Entry::File(file), attributes) = self.flow.observe(Step::Source, described).await? else {
+                return Err(FileError::Changed);
+            };
             self.large(row, &file, &attributes).await?;
             self.report_dropped(row, &attributes)?;
             return Ok(Outcome::Written);
         }
-        let memory = self.memory(listed.size).await?;
+        let slot = self.flow.admit(Load::File, listed.size).await?;
         let (backend, path) = self.source(row);
         let (entry, attributes, data) = if backend.source_detail() == Detail::Tags {
             let read = backend.read_listed(&path, &row.tag, listed.size);
-            self.buffered.read(read).await.map_err(|error| self.source_error(error))?
+            slot.run(Step::Source, self.buffered.read(read)).await.map_err(|error| self.source_error(error))?
         } else {
-            (row.entry.clone(), Attributes::default(), self.read(row, 0, listed.size).await?)
+            (row.entry.clone(), Attributes::default(), slot.run(Step::Source, self.read(row, 0, listed.size)).await?)
         };
         let entry = if self.detail(row) == Detail::Full { row.entry.clone() } else { entry };
-        self.write_whole(row, entry, &attributes, (data, memory), candidates).await
+        self.write_whole(row, entry, &attributes, (data, slot), candidates).await
     }
 
     /// Copies the version that the source has now, and makes `row` describe it.
@@ -140,14 +143,14 @@ impl Shared {
         }
         // One call for the metadata and the contents leaves a busy writer the least time, and the file may have grown.
         let room = (row.size() * 2).max(64 << 10).min(part_size);
-        let memory = self.memory(room).await?;
+        let slot = self.flow.admit(Load::File, room).await?;
         let (Found { entry, tag, .. }, data) =
-            backend.fetch(&path, room).await.map_err(|error| self.source_error(error))?;
+            slot.run(Step::Source, backend.fetch(&path, room)).await.map_err(|error| self.source_error(error))?;
         (row.entry, row.tag) = (entry, tag);
         if data.len() as u64 != row.size() {
             return Err(FileError::Changed);
         }
-        self.write_whole(row, row.entry.clone(), &self.attributes(row).await?, (data, memory), candidates).await
+        self.write_whole(row, row.entry.clone(), &self.attributes(row).await?, (data, slot), candidates).await
     }
 
     /// Copies a file that grows faster than it can be read, such as a log, up to the length that it has now. That is one of its
@@ -179,9 +182,9 @@ impl Shared {
         if file.size > self.part_size(file.size) {
             return self.large(row, &file, &Attributes::default()).await.map(|()| Outcome::Written);
         }
-        let memory = self.memory(file.size).await?;
-        let data = self.read(row, 0, file.size).await?;
-        self.write_whole(row, row.entry.clone(), &Attributes::default(), (data, memory), candidates).await
+        let slot = self.flow.admit(Load::File, file.size).await?;
+        let data = slot.run(Step::Source, self.read(row, 0, file.size)).await?;
+        self.write_whole(row, row.entry.clone(), &Attributes::default(), (data, slot), candidates).await
     }
 
     /// Writes an entry that was read in one piece. An object may have turned out to be a symlink.
@@ -190,7 +193,7 @@ impl Shared {
         row: &Listed,
         entry: Entry,
         attributes: &Attributes,
-        (data, memory): (Bytes, OwnedSemaphorePermit),
+        (data, slot): (Bytes, Slot),
         candidates: &Candidates,
     ) -> Result<Outcome, FileError> {
         let Entry::File(file) = entry else {
@@ -198,7 +201,7 @@ impl Shared {
             return self.link(row, entry).await;
         };
         let _held = self.buffered.hold();
-        let digest = hash(data.clone(), Digest::of).await?;
+        let digest = self.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
         if file.digest.is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
         }
@@ -209,13 +212,13 @@ impl Shared {
         self.set_aside(&row.path, file.digest, Method::Link).await?;
         self.meter.copied(file.size);
         let put = || self.target.put_checked(&row.path, &file, attributes, data.clone());
-        let Written { tag, checked } = deliver(&self.meter, put).await?;
+        let Written { tag, checked } = slot.run(Step::Target, deliver(&self.meter, put)).await?;
         drop(data);
-        if !self.trusts(checked) && !self.reads_back(&row.path, &tag, &file).await? {
+        if !self.trusts(checked) && !slot.run(Step::Target, self.reads_back(&row.path, &tag, &file)).await? {
             return Err(self.mismatch(&row.path).into());
         }
-        // Release the memory permit before waiting for the journal.
-        drop(memory);
+        // The next file need not wait for the journal.
+        drop(slot);
         self.done(row, Entry::File(file), tag).await?;
         self.report_dropped(row, attributes)?;
         Ok(Outcome::Written)

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::progress::{Clock, Progress};
 use crate::backend::StorageBackend;
+use crate::flow::Limits;
 use crate::kept::{Inventory, Keep};
 use crate::location::{Location, SourceMount};
 use crate::{BlockStore, Journal, TransferError};
@@ -77,6 +78,8 @@ pub struct CopyJob {
     pub shares_target: bool,
     /// Maximum in-flight parts, subject to the memory limit.
     pub streams: usize,
+    /// Whether `streams` is only the starting point, from which the copy finds what the line and the stores take.
+    pub adapts: bool,
     /// The memory limit, raised to at least one part. Defaults to one part per stream.
     pub memory: Option<u64>,
     /// Bytes of a part: a power of two. Files with too many parts for the target get larger ones.
@@ -110,6 +113,7 @@ impl CopyJob {
             target,
             shares_target: false,
             streams: DEFAULT_STREAMS,
+            adapts: false,
             memory: None,
             part_size: DEFAULT_PART_SIZE,
             verify: Verify::default(),
@@ -128,6 +132,12 @@ impl CopyJob {
     /// As [`Location::open`].
     pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         if self.mode.is_in_place() { self.target.open_in_place() } else { self.target.open_target() }
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        let Self { streams, part_size, .. } = *self;
+        let memory = self.memory.unwrap_or(streams as u64 * part_size);
+        Limits { streams, most_streams: self.adapts.then_some(MAX_STREAMS), memory, part_size }
     }
 
     pub(super) fn is_read_only(&self) -> bool {

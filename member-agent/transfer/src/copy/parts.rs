@@ -11,6 +11,7 @@ use crate::TransferError;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use crate::backend::{Attributes, Tag, Written};
 use crate::digest::{merge, part_value};
+use crate::flow::{Load, Step};
 use crate::journal::{Done, DonePart, Upload};
 use crate::kept::Method;
 use crate::listing::Listed;
@@ -49,7 +50,7 @@ impl Shared {
         }
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
         let copied = self
-            .for_parts(missing, |shared, number| {
+            .for_parts(missing, self.flow.turn().await, |shared, number| {
                 let (row, upload) = (row.clone(), upload.clone());
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
                 async move {
@@ -86,7 +87,7 @@ impl Shared {
         };
         let again = if self.trusts(checked) { 0 } else { count };
         let same = self
-            .for_parts((0..again).collect(), |shared, number| {
+            .for_parts((0..again).collect(), None, |shared, number| {
                 let (path, tag, value) = (row.path.clone(), target_tag.clone(), values[number]);
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
                 async move { shared.same_part(&path, &tag, offset, length, value).await }
@@ -172,7 +173,7 @@ impl Shared {
         if self.target_is_store() {
             self.announce(&row.path, UNRECORDED_UPLOAD)?;
         }
-        let upload = self.target.begin(&row.path, file, attributes).await?;
+        let upload = self.flow.observe(Step::Target, self.target.begin(&row.path, file, attributes)).await?;
         let (path, source_tag) = (row.path.clone(), row.tag.clone());
         self.journal.begin(&self.job.id, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
         Ok((upload, Vec::new(), None))
@@ -187,18 +188,19 @@ impl Shared {
         offset: u64,
         length: u64,
     ) -> Result<DonePart, FileError> {
-        let _memory = self.memory(length).await?;
-        let data = self.read(row, offset, length).await?;
+        let slot = self.flow.admit(Load::Part, length).await?;
+        let data = slot.read_part(|at, length| self.read(row, offset + at, length)).await?;
         let _held = self.buffered.hold();
-        let value = hash(data.clone(), move |data| part_value(offset, data)).await?;
+        let value = self.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
         self.meter.copied(length);
         let number = u32::try_from(number).map_err(|_| TransferError::BadJob {
             what: format!("{:?} has too many parts; use a larger part size", row.path.as_str()),
         })?;
-        let receipt =
-            deliver(&self.meter, || self.target.put_part(&row.path, upload, number, offset, data.clone())).await?;
+        let put = deliver(&self.meter, || self.target.put_part(&row.path, upload, number, offset, data.clone()));
+        let receipt = slot.run(Step::Target, put).await?;
+        drop((data, slot));
         let part = DonePart { path: row.path.clone(), number, value, receipt };
-        self.recorder.record(Done::Part(part.clone())).await?;
+        self.flow.time(Step::Record, self.recorder.record(Done::Part(part.clone()))).await?;
         Ok(part)
     }
 
@@ -211,8 +213,8 @@ impl Shared {
         length: u64,
         value: ChainingValue,
     ) -> Result<bool, TransferError> {
-        let _memory = self.memory(length).await?;
-        let back = self.target.read(path, Some(tag), offset, length).await?;
+        let _memory = self.flow.memory(length).await?;
+        let back = self.flow.time(Step::Target, self.target.read(path, Some(tag), offset, length)).await?;
         Ok(back.len() as u64 == length && hash(back, move |data| part_value(offset, data)).await? == value)
     }
 }

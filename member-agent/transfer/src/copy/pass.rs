@@ -12,26 +12,24 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
+use super::directories::TopModes;
 use super::file::copy_entry;
 use super::job::{CopyContext, CopyJob, CopyReport, Mode};
 use super::listings::{listing_file, remove_listings};
 use super::progress::{Meter, Phase};
 use super::record::recorder;
-use super::shared::{MEMORY_UNIT, Previous, Shared, settle};
+use super::shared::{Previous, Shared, settle};
 use super::steps::Steps;
 use super::{directories, plan, removal, verify};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
+use crate::flow::{End, Flow, Step};
 use crate::journal::{Journal, Stage};
 use crate::kept::{Inventory, Keeper};
 use crate::listing::version::lacks_digests;
 use crate::listing::{Listing, OpenMount, built};
 use crate::{Access, Location, TransferError};
-
-/// Small files under way for each stream: they wait for round trips and syncs, not for bandwidth. Memory permits bound
-/// their bytes.
-const FILES_PER_STREAM: usize = 4;
 
 pub(super) async fn run(
     job: CopyJob,
@@ -46,21 +44,26 @@ pub(super) async fn run(
     let at_target = async {
         if nothing_there { Listing::create(&file("target")) } else { list_target(&target, file("target")).await }
     };
-    let (listing, at_target) = tokio::try_join!(list_source(&job, &ctx, &sources), at_target)?;
-    meter.start(listing.sums()?);
+    let source = sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
+    let flow = Flow::new(job.limits(), source, End::of(&*target));
+    let (listing, at_target, top_modes) = tokio::try_join!(
+        flow.observe(Step::Source, Box::pin(list_source(&job, &ctx, &sources))),
+        flow.observe(Step::Target, Box::pin(at_target)),
+        async { Ok(TopModes::ask_early(&job, &sources, &*target, &flow).await) },
+    )?;
+    let totals = listing.sums()?;
+    meter.start(totals);
+    flow.prepare(totals.bytes / totals.files.max(1));
 
-    let memory = (job.streams as u64).saturating_mul(job.part_size);
-    let memory = job.memory.map_or(memory, |max| memory.min(max.max(job.part_size)));
-    let memory_units = u32::try_from(memory.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX);
     let synced = (!job.is_read_only()).then(|| target.clone());
     let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced);
     let shared = Arc::new(Shared {
         steps: Steps::create(&file("steps"))?,
         keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
         previous: previous(&job, &ctx.journal)?,
-        streams: Arc::new(Semaphore::new(job.streams)),
-        memory: Arc::new(Semaphore::new(memory_units as usize)),
-        memory_units,
+        streams: Arc::new(Semaphore::new(flow.most_parts)),
+        flow,
+        top_modes,
         tally: Mutex::default(),
         journal: ctx.journal,
         blocks: ctx.blocks,
@@ -78,6 +81,7 @@ pub(super) async fn run(
         biased;
         Err(error) = record => Err(error),
         report = Box::pin(plan_and_apply(&shared)) => report,
+        never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
     };
     remove_listings(&shared.journal, &shared.job.id);
     report
@@ -236,7 +240,7 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
         shared.buffered.before_failing(created.as_ref().err()).await;
         created?;
         for row in files {
-            if set.len() >= job.streams * FILES_PER_STREAM
+            while set.len() >= shared.flow.open_files()
                 && let Some(joined) = set.join_next().await
             {
                 settle(joined)?;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use fluvial_base::manifest::Totals;
+use fluvial_base::transfer::Bottleneck;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -46,6 +47,8 @@ pub struct Progress {
     pub bytes_per_second: f64,
     /// Estimated seconds remaining, once the rate is known.
     pub eta_seconds: Option<f64>,
+    /// What limits the rate, while files are copied.
+    pub bottleneck: Option<Bottleneck>,
     /// The files that the plan has to leave out, in a line; empty if there are none.
     pub skipped: String,
     /// The error of the target, while the copy waits for it to come back.
@@ -83,7 +86,12 @@ impl Meter {
     }
 
     pub(super) fn phase(&self, phase: Phase) {
-        self.sender.send_modify(|progress| progress.phase = phase);
+        self.sender.send_modify(|progress| (progress.phase, progress.bottleneck) = (phase, None));
+    }
+
+    pub(super) fn limited_by(&self, bottleneck: Option<Bottleneck>) {
+        self.sender
+            .send_modify(|progress| progress.bottleneck = bottleneck.filter(|_| progress.phase == Phase::Copying));
     }
 
     pub(super) fn found(&self, skipped: String) {

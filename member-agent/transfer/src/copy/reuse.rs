@@ -14,6 +14,7 @@ use super::job::Mode;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Tag, Written};
+use crate::flow::Step;
 use crate::journal::DoneFile;
 use crate::kept::Method;
 use crate::listing::{Listed, tag_in};
@@ -290,6 +291,7 @@ impl Shared {
             return Ok(false);
         };
         let copied = self.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag);
+        let copied = self.flow.request(Step::Target, copied);
         let Some(written) = optional(self.inside_store(&row.path, file, copied).await)? else { return Ok(false) };
         if !self.is_verified(row, file, &written).await? {
             return Ok(false);
@@ -308,7 +310,7 @@ impl Shared {
             return Ok(false);
         }
         let copy = self.target.copy_server_side(&row.path, file, &**backend, &path, &row.tag);
-        let copied = self.inside_store(&row.path, file, copy).await;
+        let copied = self.inside_store(&row.path, file, self.flow.request(Step::Target, copy)).await;
         let Some(written) = copied.map_err(|error| self.source_error(error))? else { return Ok(false) };
         if !self.is_verified(row, file, &written).await? {
             return Err(self.mismatch(&row.path).into());

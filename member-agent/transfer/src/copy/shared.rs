@@ -8,10 +8,11 @@ use fluvial_base::causes::chain;
 use fluvial_base::file_report::{Reason, ReportedFile};
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use fluvial_base::transfer::Changes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
+use super::directories::TopModes;
 use super::job::{CopyJob, Verify};
 use super::progress::Meter;
 use super::record::Recorder;
@@ -19,13 +20,12 @@ use super::steps::Steps;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend, Tag};
 use crate::digest::{merge, part_value};
+use crate::flow::{Flow, Load, Step, Turn};
 use crate::journal::{Done, DoneFile, Journal};
 use crate::kept::{Keeper, Method};
 use crate::listing::{Listed, Listing, OpenMount};
 use crate::{Access, BlockStore, TransferError};
 
-/// Memory permits are counted in units of this size.
-pub(super) const MEMORY_UNIT: u64 = 64 << 10;
 /// Shorter data is hashed inline, which is cheaper than using a blocking thread.
 const HASH_INLINE: usize = 128 << 10;
 
@@ -61,8 +61,8 @@ pub(super) struct Shared {
     pub(super) meter: Meter,
     pub(super) buffered: Buffered,
     pub(super) streams: Arc<Semaphore>,
-    pub(super) memory: Arc<Semaphore>,
-    pub(super) memory_units: u32,
+    pub(super) flow: Arc<Flow>,
+    pub(super) top_modes: TopModes,
     pub(super) previous: Option<Previous>,
     /// The entries to copy. Its report is that of the pass.
     pub(super) listing: Listing,
@@ -82,13 +82,6 @@ impl Shared {
     ) -> Result<T, TransferError> {
         let shared = self.clone();
         blocking(move || call(&shared)).await
-    }
-
-    pub(super) async fn memory(&self, bytes: u64) -> Result<OwnedSemaphorePermit, TransferError> {
-        // A part larger than the whole budget takes all permits.
-        let units = u32::try_from(bytes.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX).clamp(1, self.memory_units);
-        let permit = self.memory.clone().acquire_many_owned(units).await;
-        permit.map_err(|_| TransferError::Cancelled { op: "copy" })
     }
 
     pub(super) fn tally(&self) -> MutexGuard<'_, Changes> {
@@ -158,7 +151,8 @@ impl Shared {
     /// Records that the target has `entry` for a row.
     pub(super) async fn done(&self, row: &Listed, entry: Entry, target_tag: Tag) -> Result<(), TransferError> {
         let (path, source_tag) = (row.path.clone(), row.revision(self.detail(row)));
-        self.recorder.record(Done::File(DoneFile { path, entry, source_tag, target_tag })).await?;
+        let done = Done::File(DoneFile { path, entry, source_tag, target_tag });
+        self.flow.time(Step::Record, self.recorder.record(done)).await?;
         self.meter.file_done();
         Ok(())
     }
@@ -201,20 +195,21 @@ impl Shared {
         tag: &Tag,
         size: u64,
     ) -> Result<Option<Digest>, TransferError> {
+        let end = if Arc::ptr_eq(backend, &self.target) { Step::Target } else { Step::Source };
         if size <= self.job.part_size {
-            let _memory = self.memory(size).await?;
-            let back = backend.read(path, version(tag), 0, size).await?;
+            let slot = self.flow.admit(Load::File, size).await?;
+            let back = slot.run(end, backend.read(path, version(tag), 0, size)).await?;
             return if back.len() as u64 == size { hash(back, Digest::of).await.map(Some) } else { Ok(None) };
         }
         let part_size = self.job.part_size;
         let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
         let values = self
-            .for_parts((0..count).collect(), |shared, number| {
+            .for_parts((0..count).collect(), None, |shared, number| {
                 let (backend, path, tag) = (backend.clone(), path.clone(), tag.clone());
                 let (offset, length) = (number as u64 * part_size, part_length(size, part_size, number));
                 async move {
-                    let _memory = shared.memory(length).await?;
-                    let back = backend.read(&path, version(&tag), offset, length).await?;
+                    let slot = shared.flow.admit(Load::Part, length).await?;
+                    let back = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;
                     let whole = back.len() as u64 == length;
                     Ok::<_, TransferError>((
                         number,
@@ -229,10 +224,11 @@ impl Shared {
         Ok(values.map(|values| merge(size, part_size, &values)))
     }
 
-    /// Runs a step for some parts, as many at once as there are streams.
+    /// Runs a step for some parts, as many at once as there are streams. The `turn` ends when the last has begun.
     pub(super) async fn for_parts<T: Send + 'static, E: From<TransferError> + Send + 'static, F>(
         self: &Arc<Self>,
         numbers: Vec<usize>,
+        turn: Option<Turn>,
         step: impl Fn(Arc<Self>, usize) -> F,
     ) -> Result<Vec<T>, E>
     where
@@ -253,6 +249,7 @@ impl Shared {
                 results.push(settle(joined)?);
             }
         }
+        drop(turn);
         while let Some(joined) = set.join_next().await {
             results.push(settle(joined)?);
         }

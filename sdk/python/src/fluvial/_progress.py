@@ -18,6 +18,8 @@ class Progress:
     files_total: int
     bytes_per_second: float
     eta_seconds: float | None
+    bottleneck: str | None = None
+    """What limits a running copy: source, line, target, disk or processor."""
 
 
 @contextmanager

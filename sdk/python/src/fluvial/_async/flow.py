@@ -56,7 +56,7 @@ class AsyncSteps(ABC):
                 exports there instead, and the hub does not track that copy.
             mode: `move` removes the copies in other storages afterwards. Sources are never deleted.
             verify: Trust the store's checksums, or read every byte back.
-            parallelism: The number of streams. Default: 16.
+            parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if all targets together cost more, or if the cost is unknown.
             max_delete: Keep the previous copy if more files have left the source. Default: half.
             options: See `StepOptions`.
@@ -91,7 +91,7 @@ class AsyncSteps(ABC):
             interval: The seconds between the passes of `follow`. Default: by how long a pass takes.
             max_delete: Stop if more files would be removed. Default: half.
             verify: Trust the store's checksums and the earlier passes, or read every byte back.
-            parallelism: The number of streams. Default: 16.
+            parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
             dry_run: Write nothing; the run's `report()` lists what would change.
             options: See `StepOptions`.

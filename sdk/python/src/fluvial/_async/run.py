@@ -59,6 +59,7 @@ class AsyncRun(AsyncResource):
             files_total=counts.get("filesTotal", 0),
             bytes_per_second=counts.get("bytesPerSecond", 0.0),
             eta_seconds=counts.get("etaSeconds"),
+            bottleneck=counts.get("bottleneck"),
         )
 
     async def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:

@@ -60,6 +60,7 @@ class Run(Resource):
             files_total=counts.get("filesTotal", 0),
             bytes_per_second=counts.get("bytesPerSecond", 0.0),
             eta_seconds=counts.get("etaSeconds"),
+            bottleneck=counts.get("bottleneck"),
         )
 
     def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:

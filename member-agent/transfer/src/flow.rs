@@ -1,0 +1,346 @@
+//! Flow control of copies and scans: admits transfers within a [`window`] and the memory limit, and times their steps.
+//!
+//! Whole files and parts have a window each, because their times cannot be compared. The decisions are in the pure modules
+//! below; this one has the clock and the waiting.
+//!
+//! Invariant: whoever holds a [`Slot`] or memory asks for neither again, which could deadlock.
+
+mod bottleneck;
+mod ranges;
+mod window;
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use fluvial_base::transfer::Bottleneck;
+use futures::TryStreamExt as _;
+use futures::stream::FuturesOrdered;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike as _;
+use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+use self::bottleneck::Accounts;
+pub(crate) use self::bottleneck::Step;
+use self::ranges::Ranges;
+use self::window::{Ticket, Window};
+use crate::TransferError;
+use crate::backend::StorageBackend;
+use crate::signals::{self, Signal};
+
+/// Memory permits are counted in units of this size.
+const MEMORY_UNIT: u64 = 64 << 10;
+/// The buffers of a file's connections, which count once there are hundreds.
+const CONNECTION_MEMORY: u64 = 128 << 10;
+/// Whole files under way for each stream: they wait for round trips and syncs, not for bandwidth.
+const FILES_PER_STREAM: usize = 4;
+/// Transfers of this size do not start together. They would share the line equally, end together, and leave it idle until
+/// the next requests have crossed it.
+const SPACED_FROM: u64 = 256 << 10;
+/// The longest time between two starts, so that one stalled round does not hold up the next.
+const MAX_SPACING: Duration = Duration::from_millis(50);
+/// How often the bottleneck is named.
+const PERIOD: Duration = Duration::from_secs(1);
+/// From this round trip on, small files get a head start.
+const FAR: Duration = Duration::from_millis(40);
+
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) streams: usize,
+    /// How far `streams` may grow; `None` fixes it.
+    pub(crate) most_streams: Option<usize>,
+    pub(crate) memory: u64,
+    pub(crate) part_size: u64,
+}
+
+/// The kind of a source or target. Of several sources, the last kind counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum End {
+    Local,
+    Store,
+    /// It has flow control of its own, and makes its batches from a full queue.
+    Relay,
+    /// It may have a small limit on open files, and does not say when it is overloaded.
+    FileServer,
+}
+
+impl End {
+    pub(crate) fn of(backend: &dyn StorageBackend) -> Self {
+        match backend.capabilities() {
+            it if it.is_local => Self::Local,
+            it if it.has_directories() => Self::FileServer,
+            _ => Self::Store,
+        }
+    }
+}
+
+/// One file's right to start its parts.
+pub(crate) type Turn = OwnedMutexGuard<()>;
+
+/// What a transfer carries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Load {
+    File,
+    Part,
+}
+
+struct State {
+    /// By [`Load`].
+    windows: [Window; 2],
+    ranges: Ranges,
+    accounts: Accounts,
+}
+
+/// The queue in front of a window.
+struct Gate {
+    /// When the next spaced transfer may start. Held by the first in the queue.
+    next_start: tokio::sync::Mutex<Instant>,
+    ended: Notify,
+}
+
+pub(crate) struct Flow {
+    state: Mutex<State>,
+    /// By [`Load`].
+    gates: [Gate; 2],
+    large_files: Semaphore,
+    turn: Arc<tokio::sync::Mutex<()>>,
+    memory: Arc<Semaphore>,
+    memory_units: u32,
+    part_size: u64,
+    adapts: bool,
+    /// The source and the target.
+    ends: [End; 2],
+    /// The most parts that are ever in flight.
+    pub(crate) most_parts: usize,
+}
+
+impl Flow {
+    pub(crate) fn new(limits: Limits, source: End, target: End) -> Arc<Self> {
+        let Limits { streams, part_size, .. } = limits;
+        let most = limits.most_streams.filter(|_| matches!(source.max(target), End::Store | End::Relay));
+        let memory = limits.memory.clamp(part_size, most.unwrap_or(streams) as u64 * part_size);
+        let (memory_units, parts) = (memory.div_ceil(MEMORY_UNIT) as u32, (memory / part_size) as u32);
+        let mut windows = [FILES_PER_STREAM, 1].map(|each| Window::new(streams * each, most.map(|most| most * each)));
+        if source == End::Relay {
+            windows.iter_mut().for_each(Window::open_fully);
+        }
+        let mut accounts = Accounts::default();
+        accounts.of(Step::Source).is_local = source == End::Local;
+        accounts.of(Step::Target).is_local = target == End::Local;
+        Arc::new(Self {
+            state: Mutex::new(State { windows, ranges: Ranges::new(parts), accounts }),
+            gates: [(); 2].map(|()| Gate { next_start: Instant::now().into(), ended: Notify::new() }),
+            large_files: Semaphore::new(streams * FILES_PER_STREAM),
+            turn: Arc::default(),
+            memory: Arc::new(Semaphore::new(memory_units as usize)),
+            memory_units,
+            part_size,
+            adapts: most.is_some(),
+            ends: [source, target],
+            most_parts: streams.max(parts as usize),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes what the listings have shown. A copy of small files may be over before a window has grown.
+    pub(crate) fn prepare(&self, mean_bytes: u64) {
+        let mut state = self.state();
+        let round_trip = state.accounts.round_trip();
+        if round_trip >= FAR && mean_bytes < SPACED_FROM {
+            // A transfer on a new connection takes two.
+            state.windows[Load::File as usize].head_start(2 * round_trip);
+        }
+    }
+
+    /// Bounds the unfinished uploads, however far small files have opened their window.
+    pub(crate) async fn open_large(&self) -> Option<SemaphorePermit<'_>> {
+        self.large_files.acquire().await.ok()
+    }
+
+    /// Large files cross a line one after another, so that each is completed and read back while the line is busy.
+    pub(crate) async fn turn(&self) -> Option<Turn> {
+        if self.adapts { Some(self.turn.clone().lock_owned().await) } else { None }
+    }
+
+    /// How many files to work on, including those that wait for a slot or for the journal.
+    pub(crate) fn open_files(&self) -> usize {
+        self.state().windows[Load::File as usize].limit() * if self.adapts { 2 } else { 1 }
+    }
+
+    /// Waits for memory alone. More than the whole budget takes all of it.
+    pub(crate) async fn memory(&self, bytes: u64) -> Result<OwnedSemaphorePermit, TransferError> {
+        let units = u32::try_from(bytes.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX).clamp(1, self.memory_units);
+        let permit = self.memory.clone().acquire_many_owned(units).await;
+        permit.map_err(|_| TransferError::Cancelled { op: "copy" })
+    }
+
+    /// Waits until a transfer may start.
+    pub(crate) async fn admit(self: &Arc<Self>, load: Load, bytes: u64) -> Result<Slot, TransferError> {
+        let gate = &self.gates[load as usize];
+        let mut next_start = gate.next_start.lock().await;
+        while !self.state().windows[load as usize].has_room() {
+            gate.ended.notified().await;
+        }
+        let buffers =
+            if self.adapts && load == Load::File && self.ends.contains(&End::Store) { CONNECTION_MEMORY } else { 0 };
+        let memory = self.memory(bytes + buffers).await?;
+        if self.adapts && bytes >= SPACED_FROM {
+            // A timer takes at least a millisecond, so shorter waits add up first.
+            if *next_start > Instant::now() + Duration::from_millis(2) {
+                tokio::time::sleep_until(*next_start).await;
+            }
+            *next_start = Instant::now().max(*next_start) + self.spacing(load, bytes);
+        }
+        let ticket = self.state().windows[load as usize].begin();
+        let (began, is_disturbed) = (Instant::now(), Arc::default());
+        Ok(Slot { flow: self.clone(), load, bytes, ticket, began, is_disturbed, _memory: memory })
+    }
+
+    /// Admits and runs a call that moves no data through this machine.
+    pub(crate) async fn request<T>(
+        self: &Arc<Self>,
+        end: Step,
+        call: impl Future<Output = Result<T, TransferError>>,
+    ) -> Result<T, TransferError> {
+        self.admit(Load::File, 0).await?.run(end, call).await
+    }
+
+    fn spacing(&self, load: Load, bytes: u64) -> Duration {
+        let state = self.state();
+        // Until a round has been timed, eight parts start in a round trip.
+        let first = state.accounts.round_trip().mul_f64(bytes as f64 / self.part_size as f64) / 8;
+        state.windows[load as usize].spacing().unwrap_or(first).min(MAX_SPACING)
+    }
+
+    /// Learns from a call that is not a transfer how far away an end is.
+    pub(crate) fn observe<F: Future>(self: &Arc<Self>, end: Step, call: F) -> impl Future<Output = F::Output> + use<F> {
+        let flow = self.clone();
+        signals::listen(move |signal| flow.note(end, signal), call)
+    }
+
+    fn note(&self, step: Step, signal: Signal) {
+        let State { accounts, ranges, .. } = &mut *self.state();
+        match signal {
+            Signal::Answered(time) => {
+                let quickest = accounts.of(step).quickest_answer.get_or_insert(time);
+                *quickest = time.min(*quickest);
+            }
+            Signal::Throttled | Signal::Failed => {
+                accounts.of(step).throttled += 1.0;
+                ranges.back_off();
+            }
+            Signal::Limited(time) => {
+                accounts.limited += time;
+                if time > PERIOD {
+                    ranges.back_off();
+                }
+            }
+        }
+    }
+
+    /// Counts the time of a call towards a step.
+    pub(crate) async fn time<T>(&self, step: Step, call: impl Future<Output = T>) -> T {
+        let began = Instant::now();
+        let result = call.await;
+        self.state().accounts.of(step).time += began.elapsed();
+        result
+    }
+
+    /// Keeps naming the bottleneck.
+    pub(crate) async fn watch(&self, show: impl Fn(Option<Bottleneck>)) -> Infallible {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from) as f64;
+        loop {
+            let (began, used) = (Instant::now(), processor_seconds());
+            tokio::time::sleep(PERIOD).await;
+            let load = (processor_seconds() - used) / began.elapsed().as_secs_f64() / processors;
+            let State { accounts, windows, ranges } = &mut *self.state();
+            let ([files, parts], bottleneck) = (windows.each_ref().map(Window::limit), accounts.bottleneck(load));
+            tracing::debug!(files, parts, ranges = ranges.count(), load, ?bottleneck, "flow of a copy");
+            show(bottleneck);
+            // On a slow line, many periods pass between two parts.
+            if accounts.transfers >= 1.0 {
+                accounts.age();
+            }
+        }
+    }
+}
+
+fn processor_seconds() -> f64 {
+    getrusage(UsageWho::RUSAGE_SELF).map_or(0, |it| (it.user_time() + it.system_time()).num_microseconds()) as f64 / 1e6
+}
+
+/// A transfer's place in its window, and its memory.
+pub(crate) struct Slot {
+    flow: Arc<Flow>,
+    load: Load,
+    bytes: u64,
+    ticket: Ticket,
+    began: Instant,
+    /// It failed or was throttled, so its time says nothing about the path.
+    is_disturbed: Arc<AtomicBool>,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl Slot {
+    /// Runs one step of the transfer.
+    pub(crate) async fn run<T, E>(&self, step: Step, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        let (flow, load, ticket, is_disturbed) = (self.flow.clone(), self.load, self.ticket, self.is_disturbed.clone());
+        let listener = move |signal| {
+            flow.note(step, signal);
+            if matches!(signal, Signal::Throttled | Signal::Failed) {
+                is_disturbed.store(true, Ordering::Relaxed);
+                flow.state().windows[load as usize].refused(ticket, matches!(signal, Signal::Throttled));
+            }
+        };
+        let result = self.flow.time(step, signals::listen(listener, Box::pin(call))).await;
+        self.is_disturbed.fetch_or(result.is_err(), Ordering::Relaxed);
+        result
+    }
+
+    /// Reads a part from the source in [`ranges`]. `read` takes an offset in the part and a length.
+    pub(crate) async fn read_part<E, F>(&self, read: impl Fn(u64, u64) -> F) -> Result<Bytes, E>
+    where
+        F: Future<Output = Result<Bytes, E>>,
+    {
+        let (flow, began) = (&self.flow, Instant::now());
+        let may_split = flow.adapts && self.bytes >= flow.part_size && flow.ends[0] == End::Store;
+        let count = if may_split { flow.state().ranges.count() } else { 1 };
+        let whole = async {
+            if count == 1 {
+                return read(0, self.bytes).await;
+            }
+            let start = |number| self.bytes * number / count;
+            let reads: FuturesOrdered<_> = (0..count).map(|at| read(start(at), start(at + 1) - start(at))).collect();
+            // Joined without waiting in between, so that at most one part for each thread is in memory twice.
+            let ranges: Vec<Bytes> = reads.try_collect().await?;
+            let mut part = BytesMut::with_capacity(self.bytes as usize);
+            part.extend(ranges);
+            Ok(part.freeze())
+        };
+        let data = self.run(Step::Source, whole).await?;
+        if may_split {
+            flow.state().ranges.read(count, began.elapsed());
+        }
+        Ok(data)
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let time = (!self.is_disturbed.load(Ordering::Relaxed)).then(|| self.began.elapsed());
+        let mut state = self.flow.state();
+        state.windows[self.load as usize].end(self.ticket, time);
+        state.accounts.transfers += 1.0;
+        state.accounts.bytes += self.bytes as f64;
+        self.flow.gates[self.load as usize].ended.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests;

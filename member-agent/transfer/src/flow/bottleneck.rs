@@ -1,0 +1,140 @@
+//! Names what limits a copy, from where its transfers have spent their time. Pure.
+
+use std::time::Duration;
+
+use fluvial_base::transfer::Bottleneck;
+
+/// The share of the agent's processors from which they are the limit.
+const BUSY: f64 = 0.8;
+/// A store that has answered this quickly is not behind a long line.
+const NEAR: Duration = Duration::from_millis(15);
+/// From this size on, a transfer's time goes into its bytes and not into its request.
+const LARGE: u64 = 1 << 20;
+
+/// What a transfer is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    Source,
+    Target,
+    Hash,
+    /// The journal, and the sync of a local target before it.
+    Record,
+}
+
+/// What is known of one [`Step`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Account {
+    pub(super) is_local: bool,
+    pub(super) quickest_answer: Option<Duration>,
+    pub(super) time: Duration,
+    pub(super) throttled: f64,
+}
+
+/// Sums over recent transfers.
+#[derive(Debug, Default)]
+pub(super) struct Accounts {
+    steps: [Account; 4],
+    /// The part of the source's time that was spent waiting for a Link.
+    pub(super) limited: Duration,
+    pub(super) transfers: f64,
+    pub(super) bytes: f64,
+}
+
+impl Accounts {
+    pub(super) fn of(&mut self, step: Step) -> &mut Account {
+        &mut self.steps[step as usize]
+    }
+
+    /// That to the source and that to the target together, as far as they are known.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.steps.iter().filter_map(|step| step.quickest_answer).sum()
+    }
+
+    /// Halves the weight of everything so far.
+    pub(super) fn age(&mut self) {
+        for account in &mut self.steps {
+            (account.time, account.throttled) = (account.time / 2, account.throttled / 2.0);
+        }
+        (self.limited, self.transfers, self.bytes) = (self.limited / 2, self.transfers / 2.0, self.bytes / 2.0);
+    }
+
+    /// `load` is the share of its processors that the agent uses.
+    pub(super) fn bottleneck(&self, load: f64) -> Option<Bottleneck> {
+        let [source, target, hash, record] = self.steps;
+        let ends = [(source, Bottleneck::Source), (target, Bottleneck::Target)];
+        if let Some((_, store)) = ends.iter().find(|(end, _)| end.throttled > self.transfers / 200.0) {
+            return Some(*store);
+        }
+        if load > BUSY {
+            return Some(Bottleneck::Processor);
+        }
+        let are_small = self.bytes < self.transfers * LARGE as f64;
+        let [at_source, at_target] = ends.map(|(end, store)| match end.quickest_answer {
+            _ if end.is_local => Bottleneck::Disk,
+            Some(answer) if answer < NEAR && are_small => store,
+            _ => Bottleneck::Line,
+        });
+        let times = [
+            (at_source, source.time.saturating_sub(self.limited)),
+            (at_target, target.time),
+            (Bottleneck::Line, self.limited),
+            (Bottleneck::Processor, hash.time),
+            (Bottleneck::Disk, record.time),
+        ];
+        let total = |name: &Bottleneck| times.iter().filter(|it| it.0 == *name).map(|it| it.1).sum::<Duration>();
+        times.iter().filter(|(_, time)| !time.is_zero()).map(|(name, _)| *name).max_by_key(total)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// 100 small files between two near stores, with most time in one step.
+    fn mostly(slow: Step) -> Accounts {
+        let account = Account { quickest_answer: Some(MS), time: 100 * MS, ..Account::default() };
+        let mut accounts = Accounts { steps: [account; 4], transfers: 100.0, bytes: 1e6, ..Accounts::default() };
+        accounts.of(slow).time *= 10;
+        accounts
+    }
+
+    #[test]
+    fn the_slowest_step_is_named_unless_the_processors_are_busy() {
+        assert_eq!(Accounts::default().bottleneck(0.0), None);
+        for (step, name) in [
+            (Step::Source, Bottleneck::Source),
+            (Step::Target, Bottleneck::Target),
+            (Step::Hash, Bottleneck::Processor),
+            (Step::Record, Bottleneck::Disk),
+        ] {
+            assert_eq!(mostly(step).bottleneck(0.3), Some(name));
+            assert_eq!(mostly(step).bottleneck(0.9), Some(Bottleneck::Processor));
+        }
+    }
+
+    #[test]
+    fn slow_reads_may_be_the_line_the_disk_or_a_link() {
+        assert_eq!(Accounts { bytes: 8e8, ..mostly(Step::Source) }.bottleneck(0.0), Some(Bottleneck::Line));
+        let mut accounts = mostly(Step::Source);
+        accounts.of(Step::Source).quickest_answer = Some(100 * MS);
+        assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Line));
+        accounts.of(Step::Source).is_local = true;
+        assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Disk));
+        accounts.limited = 900 * MS;
+        assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Line));
+    }
+
+    #[test]
+    fn a_store_is_named_while_it_throttles() {
+        let mut accounts = mostly(Step::Source);
+        accounts.of(Step::Target).throttled = 5.0;
+        assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Target));
+        for _ in 0..5 {
+            accounts.age();
+            accounts.transfers += 100.0;
+        }
+        assert_eq!(accounts.bottleneck(0.0), Some(Bottleneck::Source));
+    }
+}

@@ -1,0 +1,96 @@
+//! In how many ranges a part is read. Pure.
+//!
+//! Where each connection is slow, the parts that fit in memory are too few to fill the line. Smaller ranges give the same memory
+//! more connections, also in the middle of a file. Requests cost money, so they stay only if they make reads faster.
+
+use std::time::Duration;
+
+const MOST: u64 = 8;
+/// Quicker reads would gain less than further requests take.
+const SLOW: Duration = Duration::from_millis(600);
+/// A trial takes three rounds, which a shorter copy would not win back.
+const FIRST_TRIAL: Duration = Duration::from_secs(10);
+/// Twice the ranges must bring the time down to this share.
+const PAYS: f64 = 0.75;
+/// Rounds between a trial that failed and the next.
+const REST: u32 = 32;
+
+#[derive(Debug)]
+pub(super) struct Ranges {
+    count: u64,
+    /// The reads of a round.
+    samples: u32,
+    times: Vec<Duration>,
+    /// During a trial, the mean time with half as many ranges.
+    to_beat: Option<Duration>,
+    /// Rounds that are not judged.
+    resting: u32,
+    /// The sum of all rounds.
+    age: Duration,
+}
+
+impl Ranges {
+    /// For a copy with so many `parts` in flight.
+    pub(super) fn new(parts: u32) -> Self {
+        Self { count: 1, samples: parts, times: Vec::new(), to_beat: None, resting: 0, age: Duration::ZERO }
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// A store or a Link sets the pace, so more requests cannot help.
+    pub(super) fn back_off(&mut self) {
+        *self = Self { resting: REST, ..Self::new(self.samples) };
+    }
+
+    /// A whole part was read in `count` ranges.
+    pub(super) fn read(&mut self, count: u64, time: Duration) {
+        self.times.extend((count == self.count).then_some(time));
+        if self.times.len() < self.samples as usize {
+            return;
+        }
+        let mean = self.times.drain(..).sum::<Duration>() / self.samples;
+        self.age += mean;
+        if self.resting > 0 {
+            self.resting -= 1;
+        } else if self.to_beat.take().is_some_and(|before| mean > before.mul_f64(PAYS)) {
+            (self.count, self.resting) = (self.count / 2, REST);
+        } else if mean > SLOW && self.age >= FIRST_TRIAL && self.count < MOST {
+            // The first round of a trial takes bandwidth from the reads before it, and would look too good.
+            (self.count, self.to_beat, self.resting) = (self.count * 2, Some(mean), 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The mean number of ranges in a long copy with 14 parts of 8 MB in flight, at these MB/s.
+    fn mean_count(ranges: &mut Ranges, connection: f64, line: f64) -> f64 {
+        let counts = (0..5000).map(|_| {
+            let count = ranges.count();
+            ranges.read(count, Duration::from_secs_f64(0.1 + 8.0 / (connection * count as f64).min(line / 14.0)));
+            count as f64
+        });
+        counts.sum::<f64>() / 5000.0
+    }
+
+    #[test]
+    fn parts_are_split_until_the_line_is_full() {
+        for (connection, line, expected) in [(40.0, 50.0, 1.0), (2.0, 50.0, 2.0), (1.0, 50.0, 4.0), (0.1, 50.0, 8.0)] {
+            let mean = mean_count(&mut Ranges::new(14), connection, line);
+            assert!((mean / expected - 1.0).abs() < 0.1, "{connection} of {line}: {mean}");
+        }
+    }
+
+    #[test]
+    fn quick_or_throttled_reads_are_not_split() {
+        let mut ranges = Ranges::new(14);
+        assert_eq!(mean_count(&mut ranges, 90.0, 5000.0), 1.0);
+        mean_count(&mut ranges, 0.1, 50.0);
+        ranges.back_off();
+        assert_eq!(ranges.count(), 1);
+    }
+}

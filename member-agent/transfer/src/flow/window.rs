@@ -1,0 +1,152 @@
+//! How many transfers run at once. Pure: it is told when each begins and ends.
+//!
+//! While a path has room, more transfers take no longer each. Once it is full, they only queue, and by Little's law it holds
+//! `in flight × unloaded time ÷ time now` of them. The window aims at twice that, as BBR's does. It is set once a *round*, from
+//! the transfers that began under its current value.
+//!
+//! Invariant: only throttling takes it below its initial value, so misleading times cannot make a copy slower than a fixed one.
+
+use std::time::Duration;
+
+/// The window as a multiple of what the path holds.
+const HEADROOM: f64 = 2.0;
+/// Growth in a round until the first sign of a queue.
+const RAMP: f64 = 4.0;
+/// Transfers that take this many times their unloaded time have queued.
+const QUEUED: f64 = 1.25;
+/// No round trip takes this long, so there was a queue from the start.
+const SLOW: Duration = Duration::from_secs(2);
+/// Stores refuse a few requests at any load. Up to this share is ignored.
+const TOLERATED: f64 = 0.05;
+/// Growth in the first round after a store has throttled. It is twice that in the second, and so on.
+const RECOVERY: f64 = 1.0 / 128.0;
+const SMALLEST: f64 = 2.0;
+/// The fewest transfers to judge by.
+const SAMPLES: usize = 8;
+
+/// Names the round in which a transfer began.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket(u64);
+
+#[derive(Debug, Default)]
+struct Round {
+    ticket: Ticket,
+    most_in_flight: usize,
+    succeeded: usize,
+    refused: usize,
+    is_throttled: bool,
+    time: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct Window {
+    limit: f64,
+    initial: f64,
+    /// `None` for a fixed window.
+    largest: Option<f64>,
+    /// What a store that has throttled is expected to take.
+    ceiling: f64,
+    recovery: f64,
+    is_ramping: bool,
+    /// The shortest mean time of a round since the window was last at its initial value.
+    unloaded: Duration,
+    spacing: Option<Duration>,
+    in_flight: usize,
+    round: Round,
+}
+
+impl Window {
+    pub(super) fn new(initial: usize, largest: Option<usize>) -> Self {
+        Self {
+            limit: initial as f64,
+            initial: initial as f64,
+            largest: largest.map(|largest| largest.max(initial) as f64),
+            ceiling: f64::INFINITY,
+            recovery: 0.0,
+            is_ramping: true,
+            unloaded: Duration::MAX,
+            spacing: None,
+            in_flight: 0,
+            round: Round::default(),
+        }
+    }
+
+    /// Skips the first round, whose time is known.
+    pub(super) fn head_start(&mut self, unloaded: Duration) {
+        if let Some(largest) = self.largest {
+            (self.limit, self.unloaded) = (largest.min(self.initial * RAMP), unloaded);
+        }
+    }
+
+    pub(super) fn open_fully(&mut self) {
+        self.limit = self.largest.unwrap_or(self.limit);
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        self.limit as usize
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.in_flight < self.limit()
+    }
+
+    /// The time between two starts that still allows the fastest growth.
+    pub(super) fn spacing(&self) -> Option<Duration> {
+        self.spacing
+    }
+
+    pub(super) fn begin(&mut self) -> Ticket {
+        self.in_flight += 1;
+        self.round.most_in_flight = self.round.most_in_flight.max(self.in_flight);
+        self.round.ticket
+    }
+
+    /// A store has throttled or failed a transfer, which stays in flight and is tried again.
+    pub(super) fn refused(&mut self, ticket: Ticket, is_throttled: bool) {
+        if ticket == self.round.ticket {
+            self.round.refused += 1;
+            self.round.is_throttled |= is_throttled;
+            self.adjust();
+        }
+    }
+
+    /// A transfer has ended. It has a `time` unless it failed or was throttled.
+    pub(super) fn end(&mut self, ticket: Ticket, time: Option<Duration>) {
+        self.in_flight -= 1;
+        if let Some(time) = time.filter(|_| ticket == self.round.ticket) {
+            self.round.succeeded += 1;
+            self.round.time += time;
+            self.adjust();
+        }
+    }
+
+    fn adjust(&mut self) {
+        let Round { ticket, most_in_flight, succeeded, refused, is_throttled, time } = self.round;
+        let samples = succeeded + refused;
+        let Some(largest) = self.largest.filter(|_| samples >= SAMPLES.max(most_in_flight / 2)) else { return };
+        self.round = Round { ticket: Ticket(ticket.0 + 1), ..Round::default() };
+        let (used, refused) = (most_in_flight as f64, refused as f64 / samples as f64);
+        if refused > TOLERATED {
+            let smallest = if is_throttled { SMALLEST } else { self.initial.min(self.limit) };
+            self.ceiling = (used * (1.0 - refused).clamp(0.5, 0.8)).max(smallest);
+            (self.limit, self.recovery, self.is_ramping) = (self.ceiling, 0.0, false);
+            return;
+        }
+        self.recovery += RECOVERY;
+        self.ceiling *= 1.0 + self.recovery;
+
+        let mean = time.div_f64(succeeded as f64).max(Duration::from_micros(1));
+        // Larger files or a longer route look like a queue that does not drain. They bring the window down to here.
+        self.unloaded = if self.limit <= self.initial { mean } else { self.unloaded.min(mean) };
+        let slowdown = mean.div_duration_f64(self.unloaded);
+        self.is_ramping &= slowdown < QUEUED && mean < SLOW;
+        let aim = used * if self.is_ramping { RAMP } else { HEADROOM / slowdown };
+        // A window that was not used up is no reason for a smaller one.
+        let aim = if slowdown < HEADROOM { aim.max(self.limit) } else { aim };
+        self.limit = aim.clamp(self.initial, largest).min(self.ceiling);
+        self.spacing = Some(mean.div_f64(used.max(self.initial) * RAMP));
+    }
+}
+
+#[cfg(test)]
+mod tests;

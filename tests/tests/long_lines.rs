@@ -1,0 +1,50 @@
+//! Copies to a store at the end of a long line: their streams, requests and bottleneck.
+
+use std::fs;
+
+use fluvial_tests::federation::Up;
+use fluvial_tests::line::{Line, Shape};
+use fluvial_tests::memory_s3::{MemoryS3, Requests};
+
+/// A fleet with the dataset `d` of small local files, and the Storage `far`.
+fn far_store(files: usize) -> (Up, MemoryS3, Line) {
+    let (up, store) = (Up::start(1, &["a"]), MemoryS3::start());
+    let (line, source) = (Line::start(&store.endpoint(), Shape::new(100, 400)), up.folder().join("source"));
+    fs::create_dir(&source).unwrap();
+    for number in 0..files {
+        fs::write(source.join(number.to_string()), number.to_string()).unwrap();
+    }
+    up.api.path_dataset("d", &source);
+    let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://bucket", "--no-check"];
+    up.api.fluvial_with(&create, &MemoryS3::options(&line.endpoint())).unwrap();
+    (up, store, line)
+}
+
+#[test]
+fn parallelism_bounds_the_connections_and_a_change_costs_three_requests() {
+    let (up, store, line) = far_store(60);
+    up.api.fluvial(&["sync", "d", "--to=far", "--parallelism=1", "--wait"]).unwrap();
+    // Four files, each of which may open a connection and then find another one free.
+    let connections = line.take_traffic().connections;
+    assert!(connections <= 12, "{connections}");
+
+    store.take_requests();
+    fs::write(up.folder().join("source/7"), "changed").unwrap();
+    up.api.fluvial(&["sync", "d", "--to=far", "--wait"]).unwrap();
+    assert_eq!(store.take_requests(), Requests { list: 2, put: 1, ..Requests::default() });
+    assert_eq!(store.get_object("bucket", "d/7").unwrap(), "changed");
+}
+
+#[test]
+fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
+    let (up, store, _line) = far_store(400);
+    store.throttle(Some(5));
+    up.api.fluvial(&["sync", "d", "--to=far", "--name=copy"]).unwrap();
+    up.api.wait_until("datamigrate", "copy", "/status/progress/bottleneck", |name| name == "target");
+    store.throttle(None);
+    up.api.complete("copy");
+    assert!(up.api.get("datamigrate", "copy").unwrap()["status"]["progress"]["bottleneck"].is_null());
+    for number in 0..400 {
+        assert_eq!(store.get_object("bucket", &format!("d/{number}")).unwrap(), number.to_string());
+    }
+}
