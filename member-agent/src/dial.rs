@@ -18,9 +18,12 @@ use tonic::transport::{Channel, Endpoint};
 use crate::connect::{self, CONNECT_TIMEOUT};
 use crate::denied::Denials;
 
-/// HTTP/2 windows, sized for one in-flight file range on each of a few streams.
-const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u32 = 16 << 20;
+/// HTTP/2 windows: a whole part on a stream, and 1 Gbit/s at 250 ms on a connection, so that TCP's window is the limit.
+/// Callers reserve the memory for the contents that they ask for.
+const STREAM_WINDOW: u32 = 8 << 20;
+const CONNECTION_WINDOW: u32 = 32 << 20;
+/// Each frame costs its sender a system call. The default is 16 KiB.
+const MAX_FRAME: u32 = 64 << 10;
 /// Keepalive settings for detecting dead peers.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,6 +87,7 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, connect::Error> {
         .map_err(|source| connect::Error::Connect { address: address.to_owned(), source })?
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(MAX_FRAME)
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
     Ok(endpoint)

@@ -12,7 +12,7 @@
 //! connections and blocks new ones; connections and requests are bounded.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -27,14 +27,16 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
 use crate::denied::Denials;
 use crate::dial::Dialler;
-use crate::relay::ReverseConnections;
+use crate::relay::reverse::{CONNECTIONS, ReverseConnections};
 
 /// Initial redial backoff.
-const INITIAL_DIAL_DELAY: Duration = Duration::from_millis(500);
+const INITIAL_DIAL_DELAY: Duration = Duration::from_millis(100);
 /// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
 const MAX_DIAL_DELAY: Duration = Duration::from_secs(10);
 /// Connection limit: each node of the cluster, twice while it reconnects, plus some peers.
@@ -192,26 +194,69 @@ impl RequestHandler for AgentHandler {
     }
 }
 
-/// Dials the agent of `cluster` at `address` for one operation and serves its requests indefinitely.
-pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
-    let identity = Identity::Cluster { name: cluster.to_owned() };
-    let guard = Arc::new(handler.guard.clone());
-    let handler: Arc<dyn RequestHandler> = Arc::new(handler.clone());
-    let mut pause = INITIAL_DIAL_DELAY;
-    loop {
-        let answered = async {
-            let stream = dialler.dial(address, &identity, ALPN_REVERSE).await?;
-            reverse::answer(stream, operation, guard.clone(), handler.clone()).await
-        };
-        match answered.await {
-            Ok(true) => pause = INITIAL_DIAL_DELAY,
-            Ok(false) => tracing::debug!(cluster, operation, "the reverse connection was not expected"),
-            Err(error) => tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data"),
-        }
-        // Jitter, so that agents that failed together do not retry together.
-        tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-        pause = (pause * 2).min(MAX_DIAL_DELAY);
+/// Serves one reverse connection, and counts it in `batching` from its first batch until it closes.
+struct DialledHandler {
+    handler: AgentHandler,
+    batching: watch::Sender<usize>,
+    counted: Once,
+}
+
+impl RequestHandler for DialledHandler {
+    fn limits(&self, peer: &Peer) -> Limits {
+        self.handler.limits(peer)
     }
+
+    fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer {
+        if request.uri().path().ends_with("/ReadBatch") {
+            self.counted.call_once(|| self.batching.send_modify(|count| *count += 1));
+        }
+        self.handler.answer(peer, request)
+    }
+}
+
+impl Drop for DialledHandler {
+    fn drop(&mut self) {
+        if self.counted.is_completed() {
+            self.batching.send_modify(|count| *count -= 1);
+        }
+    }
+}
+
+/// Dials the agent of `cluster` at `address` for one operation and serves its requests indefinitely. Further connections
+/// are redialled only while that agent reads batches over one: an older agent, or one that dials itself, expects none.
+pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
+    let (batching, mut dialling) = (watch::Sender::new(0), JoinSet::new());
+    for number in 0..CONNECTIONS {
+        let (dialler, handler, batching) = (dialler.clone(), handler.clone(), batching.clone());
+        let [cluster, address, operation] = [cluster, address, operation].map(str::to_owned);
+        // A task for each, so that they encrypt on several cores.
+        dialling.spawn(async move {
+            let (identity, guard) = (Identity::Cluster { name: cluster.clone() }, Arc::new(handler.guard.clone()));
+            let (mut pause, mut count) = (INITIAL_DIAL_DELAY, batching.subscribe());
+            // Without a port it is sure to be needed, and waiting for the first batch would cost three round trips.
+            let mut dials_unasked = number == 0 || !handler.awaited.port;
+            while count.wait_for(|count| dials_unasked || *count > 0).await.is_ok() {
+                dials_unasked = number == 0;
+                let answered = async {
+                    let stream = dialler.dial(&address, &identity, ALPN_REVERSE).await?;
+                    let handler =
+                        DialledHandler { handler: handler.clone(), batching: batching.clone(), counted: Once::new() };
+                    reverse::answer(stream, &operation, guard.clone(), Arc::new(handler)).await
+                };
+                match answered.await {
+                    Ok(true) => pause = INITIAL_DIAL_DELAY,
+                    Ok(false) => tracing::debug!(cluster, operation, "the reverse connection was not expected"),
+                    Err(error) => {
+                        tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data")
+                    }
+                }
+                // Jitter, so that agents that failed together do not retry together.
+                tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+                pause = (pause * 2).min(MAX_DIAL_DELAY);
+            }
+        });
+    }
+    dialling.join_all().await;
 }
 
 #[cfg(test)]

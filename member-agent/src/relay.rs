@@ -2,7 +2,8 @@
 //!
 //! The hub assigns the source agent to serve one migration's sources to one cluster ([`serve`]). The target agent reads
 //! them as a storage backend ([`backend`]), so copy, resume and verification work as usual. If only the target agent
-//! listens, the source agent dials it and serves over that connection ([`reverse`]).
+//! listens, the source agent dials it and serves over that connection ([`reverse`]). Reads travel in [`batches`] of
+//! compressed [`frames`], over several [`connections`].
 //!
 //! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an exporter
 //! pod, and host directories through a node.
@@ -12,13 +13,18 @@
 //! listed.
 
 pub mod backend;
+mod batches;
+mod connections;
 mod export_request;
 pub mod exported;
+mod frames;
 pub mod reverse;
 pub mod serve;
+mod source;
 mod wire;
 
 pub use backend::RelayBackend;
+pub use connections::Connections;
 pub use exported::ExportedBackend;
 pub use reverse::ReverseConnections;
 pub use serve::{Claims, Relays, StaticExports};

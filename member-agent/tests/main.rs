@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod agent;
+mod batches;
 mod exports;
 mod peers;
 mod relayed;

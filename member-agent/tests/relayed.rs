@@ -103,8 +103,8 @@ async fn relayed(routes: Option<Routes>, check: impl AsyncFnOnce(RelayBackend)) 
     }
     let _served = source.relays.serve(OPERATION, "target", vec![Arc::new(ReadOnly(Bucket::default()))]);
     let (_server, address) = source.listen().await;
-    let channel = target.handler.awaited.channel(&target.dialler, "source", &address, OPERATION).unwrap();
-    check(RelayBackend::new(channel, "the source".to_owned(), OPERATION, 0).with_scheme("s3")).await;
+    let connections = target.handler.awaited.connections(&target.dialler, "source", &address, OPERATION).unwrap();
+    check(RelayBackend::new(connections, "the source".to_owned(), 0).with_scheme("s3")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,17 +1,21 @@
 //! Relays over reverse connections with real TLS: authorization and disconnection.
 
+use std::collections::HashMap;
 use std::fs;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use fluvial_certs::listen::RunningServer;
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use fluvial_certs::listen::{Peer, RunningServer};
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair, Reloadable, TrustDomain};
 use fluvial_member_agent::denied::Denials;
 use fluvial_member_agent::dial::Dialler;
 use fluvial_member_agent::listener::keep_dialling;
 use fluvial_member_agent::listener::{self, AgentHandler, Port, Rules};
-use fluvial_member_agent::relay::{RelayBackend, Relays, ReverseConnections};
+use fluvial_member_agent::relay::reverse::CONNECTIONS;
+use fluvial_member_agent::relay::{Connections, RelayBackend, Relays, ReverseConnections};
 use fluvial_model::manifest::RelativePath;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
@@ -21,7 +25,6 @@ use jiff::Timestamp;
 use tempfile::TempDir;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
-use tonic::transport::Channel;
 
 /// Generous: the machine may have other work.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -90,9 +93,9 @@ impl Agent {
         AbortOnDropHandle::new(tokio::spawn(dialling))
     }
 
-    /// A channel to `cluster`'s agent, which has no listen address.
-    fn channel(&self, cluster: &str) -> Channel {
-        self.handler.awaited.channel(&self.dialler, cluster, "", OPERATION).unwrap()
+    /// The connections to `cluster`'s agent, which has no listen address.
+    fn connections(&self, cluster: &str) -> Arc<Connections> {
+        self.handler.awaited.connections(&self.dialler, cluster, "", OPERATION).unwrap()
     }
 
     fn deny(&self, cluster: &str) {
@@ -102,17 +105,17 @@ impl Agent {
     }
 }
 
-async fn read(channel: &Channel, operation: &str) -> Result<String, TransferError> {
-    let backend = RelayBackend::new(channel.clone(), "the source".to_owned(), operation, 0);
+async fn read(connections: &Arc<Connections>) -> Result<String, TransferError> {
+    let backend = RelayBackend::new(connections.clone(), "the source".to_owned(), 0);
     let (_, data) = backend.fetch(&RelativePath::parse("file").unwrap(), 4).await?;
     Ok(String::from_utf8(data.to_vec()).unwrap())
 }
 
 /// Reads until it succeeds.
-async fn read_at_last(channel: &Channel) -> String {
+async fn read_at_last(connections: &Arc<Connections>) -> String {
     let started = Instant::now();
     loop {
-        match read(channel, OPERATION).await {
+        match read(connections).await {
             Ok(read) => return read,
             Err(error) => assert!(started.elapsed() < DEADLINE && error.is_transient(), "{error}"),
         }
@@ -121,10 +124,10 @@ async fn read_at_last(channel: &Channel) -> String {
 }
 
 /// Reads until it fails.
-async fn cut(channel: &Channel) -> TransferError {
+async fn cut(connections: &Arc<Connections>) -> TransferError {
     let started = Instant::now();
     loop {
-        if let Err(error) = read(channel, OPERATION).await {
+        if let Err(error) = read(connections).await {
             return error;
         }
         assert!(started.elapsed() < DEADLINE, "the connection was not closed");
@@ -139,21 +142,22 @@ async fn unreachable_source_is_read_over_reverse_connection() {
     let (server, address) = b.listen().await;
     let _served = a.serve(OPERATION, "b");
     let _for_another = a.serve("op-2", "c");
-    let channel = b.channel("a");
+    let connections = b.connections("a");
     let dialling = a.dialling("b", &address, OPERATION);
-    assert_eq!(read_at_last(&channel).await, "of a");
+    assert_eq!(read_at_last(&connections).await, "of a");
 
     // The peer is authenticated, so it cannot read another cluster's operation.
-    let refused = read(&channel, "op-2").await.unwrap_err();
+    let _offered = a.dialling("b", &address, "op-2");
+    let refused = read(&b.handler.awaited.connections(&b.dialler, "a", "", "op-2").unwrap()).await.unwrap_err();
     assert!(refused.to_string().contains("op-2 is not served to this caller"), "{refused}");
 
     // The connection recovers after a break.
     drop(dialling);
-    cut(&channel).await;
+    cut(&connections).await;
     let _dialling = a.dialling("b", &address, OPERATION);
-    assert_eq!(read_at_last(&channel).await, "of a");
+    assert_eq!(read_at_last(&connections).await, "of a");
     server.shutdown(Duration::ZERO).await;
-    cut(&channel).await;
+    cut(&connections).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,13 +168,13 @@ async fn reverse_connections_from_impostors_are_rejected() {
     let (_server, address) = b.listen().await;
     // All of them would serve the operation.
     let _served = [&a, &c, &stranger].map(|agent| agent.serve(OPERATION, "b"));
-    let channel = b.channel("a");
+    let connections = b.connections("a");
     let _impostors = [&c, &stranger].map(|agent| agent.dialling("b", &address, OPERATION));
     let _wrong = a.dialling("b", &address, "op-2");
-    let silent = read(&channel, OPERATION).await.unwrap_err();
+    let silent = read(&connections).await.unwrap_err();
     assert!(silent.is_transient(), "{silent}");
     let _dialling = a.dialling("b", &address, OPERATION);
-    assert_eq!(read_at_last(&channel).await, "of a");
+    assert_eq!(read_at_last(&connections).await, "of a");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,17 +184,46 @@ async fn revocation_at_either_end_closes_the_connection() {
         let (a, b) = (Agent::new(&authority, "a"), Agent::new(&authority, "b"));
         let (_server, address) = b.listen().await;
         let _served = a.serve(OPERATION, "b");
-        let channel = b.channel("a");
+        let connections = b.connections("a");
         let _dialling = a.dialling("b", &address, OPERATION);
-        assert_eq!(read_at_last(&channel).await, "of a");
+        assert_eq!(read_at_last(&connections).await, "of a");
         if revoking == "a" {
             a.deny("b")
         } else {
             b.deny("a")
         }
-        cut(&channel).await;
+        cut(&connections).await;
         // A redial happens within a second, so there is no need for the reader's full timeout.
-        let still = tokio::time::timeout(Duration::from_secs(5), read(&channel, OPERATION)).await;
+        let still = tokio::time::timeout(Duration::from_secs(5), read(&connections)).await;
         assert!(!matches!(still, Ok(Ok(_))), "{revoking} revoked its peer, but the peer reconnected");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
+    for is_reversed in [false, true] {
+        let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
+        let (mut a, b) = (Agent::new(&authority, "a"), Agent::new(&authority, "b"));
+        let calls = Arc::new(Mutex::new(HashMap::<usize, u32>::new()));
+        let counted = calls.clone();
+        a.handler.services = a.handler.services.layer(from_fn(move |request: Request, next: Next| {
+            // Reverse connections all have the same address, but each has this flag of its own.
+            let connection = Arc::as_ptr(&request.extensions().get::<Peer>().unwrap().known).addr();
+            *counted.lock().unwrap().entry(connection).or_default() += 1;
+            next.run(request)
+        }));
+        let _served = a.serve(OPERATION, "b");
+        fs::File::create(a.disk.path().join("source/file")).unwrap().set_len(24 << 20).unwrap();
+        let (_server, address) = if is_reversed { &b } else { &a }.listen().await;
+        let _dialling = is_reversed.then(|| a.dialling("b", &address, OPERATION));
+        let address = if is_reversed { "" } else { &address };
+        let connections = b.handler.awaited.connections(&b.dialler, "a", address, OPERATION).unwrap();
+        let (backend, started) = (RelayBackend::new(connections, "the source".to_owned(), 0), Instant::now());
+        // A connection's first call is an empty batch.
+        while calls.lock().unwrap().values().filter(|calls| **calls > 1).count() < CONNECTIONS {
+            assert!(started.elapsed() < DEADLINE, "{calls:?}");
+            backend.read(&RelativePath::parse("file").unwrap(), None, 0, 24 << 20).await.unwrap();
+        }
+        assert_eq!(calls.lock().unwrap().len(), CONNECTIONS);
     }
 }

@@ -1,5 +1,7 @@
 //! Migrations between two machines that share nothing: one agent reads through the other.
 
+mod traffic;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;

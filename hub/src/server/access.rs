@@ -71,6 +71,8 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.RelayService/GetAttributes", Rule::Nobody),
     ("/fluvial.v1.RelayService/Digest", Rule::Nobody),
     ("/fluvial.v1.RelayService/Read", Rule::Nobody),
+    ("/fluvial.v1.RelayService/ReadBatch", Rule::Nobody),
+    ("/fluvial.v1.RelayService/Cut", Rule::Nobody),
     ("/fluvial.v1.ShareService/ReadShared", Rule::Nobody),
 ];
 

@@ -1,7 +1,7 @@
 //! The client side of a relay: a source read through another agent.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,29 +9,37 @@ use bytes::{Bytes, BytesMut};
 use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, RelativePath};
-use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::limited::Rate;
 use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::relay::{ChunkRequest, Chunks, Relay};
 use fluvial_transfer::backend::skipped::SkipLog;
 use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
+use futures::StreamExt as _;
 use tokio::sync::mpsc;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::wire::{attributes_from_wire, error_of, from_wire, skipped_from_wire};
+use super::batches::Batches;
+use super::connections::Connections;
+use super::wire::{
+    attributes_from_wire, chunks_from_wire, error_of, from_wire, range_to_wire, size_on_wire, skipped_from_wire,
+    with_framing,
+};
+use crate::memory::CHUNK;
 
 /// Timeout for one response: a stat, or a 1 MiB chunk from a slow disk over a slow link.
 const ANSWER: Duration = Duration::from_secs(30);
 /// Timeout for the next listing page, which can be slow in a large tree.
 const NEXT_PAGE: Duration = Duration::from_secs(120);
+/// Ranges of one read that are asked for at a time.
+const RANGES_AT_ONCE: usize = 64;
 
 /// One source of a migration, read through another agent.
-#[derive(Debug, Clone)]
 pub struct RelayBackend {
     name: String,
-    client: RelayServiceClient,
-    operation: String,
+    connections: Arc<Connections>,
+    batches: OnceLock<Batches>,
     source: u32,
     /// Those of the source, as far as they are known.
     capabilities: Capabilities,
@@ -41,13 +49,13 @@ pub struct RelayBackend {
 }
 
 impl RelayBackend {
-    /// Source number `source` of `operation`, with `name` for display.
+    /// Source number `source` of an operation, with `name` for display.
     #[must_use]
-    pub fn new(channel: Channel, name: String, operation: &str, source: u32) -> Self {
+    pub fn new(connections: Arc<Connections>, name: String, source: u32) -> Self {
         Self {
             name,
-            client: RelayServiceClient::new(channel),
-            operation: operation.to_owned(),
+            connections,
+            batches: OnceLock::new(),
             source,
             capabilities: Capabilities::TREE,
             skipped: SkipLog::default(),
@@ -82,7 +90,7 @@ impl RelayBackend {
 
     fn stat_request(&self, path: &RelativePath, directory: bool) -> v1::RelayStatRequest {
         v1::RelayStatRequest {
-            operation: self.operation.clone(),
+            operation: self.connections.operation.clone(),
             source: self.source,
             path: path.to_string(),
             directory,
@@ -91,7 +99,7 @@ impl RelayBackend {
 
     fn read_request(&self, path: &RelativePath, tag: Option<&Tag>, length: u64) -> v1::RelayReadRequest {
         v1::RelayReadRequest {
-            operation: self.operation.clone(),
+            operation: self.connections.operation.clone(),
             source: self.source,
             path: path.to_string(),
             tag: tag.map(|tag| tag.0.clone()).unwrap_or_default(),
@@ -102,17 +110,13 @@ impl RelayBackend {
 
     async fn stat_entry(&self, path: &RelativePath, directory: bool) -> Result<Found, TransferError> {
         const OP: &str = "stat";
-        let mut client = self.client.clone();
+        let mut client = self.connections.client();
         let entry = self.call(OP, path, client.stat(self.stat_request(path, directory))).await?;
         from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))
     }
 
     fn failed(&self, op: &'static str, path: &RelativePath, status: &Status) -> TransferError {
         error_of(op, self.name.clone(), path.to_string(), status)
-    }
-
-    fn timeout_error(&self, op: &'static str, within: Duration) -> TransferError {
-        TransferError::Unreachable { op, backend: self.name.clone(), why: format!("no answer within {within:?}") }
     }
 
     fn invalid_entry(&self, op: &'static str, path: &RelativePath) -> TransferError {
@@ -127,7 +131,7 @@ impl RelayBackend {
         path: &RelativePath,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, TransferError> {
-        let answer = tokio::time::timeout(ANSWER, call).await.map_err(|_| self.timeout_error(op, ANSWER))?;
+        let answer = self.connections.wait(ANSWER, call).await;
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed(op, path, &status))
     }
 
@@ -138,11 +142,77 @@ impl RelayBackend {
         answers: &mut Streaming<T>,
         within: Duration,
     ) -> Result<Option<T>, TransferError> {
-        let next = tokio::time::timeout(within, answers.message()).await.map_err(|_| self.timeout_error(op, within))?;
+        let next = self.connections.wait(within, answers.message()).await;
         next.map_err(|status| self.failed(op, path, &status))
     }
 
-    /// Returns up to `length` bytes, and the file's metadata if requested.
+    /// Returns `None` if the other agent serves no batches.
+    async fn batches(&self, path: &RelativePath) -> Result<Option<&Batches>, TransferError> {
+        self.connections.open_all();
+        let are_served =
+            self.connections.serves_batches().await.map_err(|status| self.failed("read", path, &status))?;
+        Ok(are_served.then(|| self.batches.get_or_init(|| Batches::start(self.connections.clone(), self.source))))
+    }
+
+    /// Reads a range of any length in batches. Returns `None` if the other agent serves none.
+    async fn read_batched(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<Bytes>, TransferError> {
+        let Some(batches) = self.batches(path).await? else { return Ok(None) };
+        let end = offset.saturating_add(length);
+        let ranges = (offset..end).step_by(CHUNK as usize).map(|at| range_to_wire(path, tag, at, CHUNK.min(end - at)));
+        let mut answers = futures::stream::iter(ranges).map(|range| batches.read(range)).buffered(RANGES_AT_ONCE);
+        let mut data = Vec::new();
+        while let Some(answer) = answers.next().await {
+            let Some((result, piece)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))?
+            else {
+                return Ok(None);
+            };
+            if length <= CHUNK {
+                return Ok(Some(piece));
+            }
+            data.reserve_exact(length as usize - data.len());
+            data.extend_from_slice(&piece);
+            if result.length < CHUNK {
+                break;
+            }
+        }
+        Ok(Some(data.into()))
+    }
+
+    /// Like [`Self::read_batched`], for a whole file with its metadata.
+    async fn read_listed_batched(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<Option<(Entry, Attributes, Bytes)>, TransferError> {
+        let Some(batches) = self.batches(path).await? else { return Ok(None) };
+        if size > CHUNK {
+            let (found, attributes, data) =
+                tokio::try_join!(self.stat(path), self.attributes(path), self.read(path, Some(tag), 0, size))?;
+            return Ok(Some((self.entry_of_version(found, tag)?, attributes, data)));
+        }
+        let answer = batches.read(v1::RelayRange { listed: true, ..range_to_wire(path, Some(tag), 0, size) }).await;
+        let Some((result, data)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))? else {
+            return Ok(None);
+        };
+        let found = result.found.and_then(from_wire).ok_or_else(|| self.invalid_entry("read", path))?;
+        Ok(Some((found.entry, self.attributes_of(result.attributes), data)))
+    }
+
+    fn entry_of_version(&self, found: Found, tag: &Tag) -> Result<Entry, TransferError> {
+        if found.tag != *tag {
+            return Err(TransferError::Changed { backend: self.name.clone(), path: found.path.to_string() });
+        }
+        Ok(found.entry)
+    }
+
+    /// Returns up to `length` bytes, and the file's metadata if requested, from a call of its own.
     async fn read_all(
         &self,
         path: &RelativePath,
@@ -150,7 +220,8 @@ impl RelayBackend {
     ) -> Result<(Option<(Found, Attributes)>, Bytes), TransferError> {
         const OP: &str = "read";
         let length = usize::try_from(request.length).unwrap_or(usize::MAX);
-        let mut client = self.client.clone();
+        self.connections.charge(with_framing(request.length)).await;
+        let mut client = self.connections.client();
         let mut answers = self.call(OP, path, client.read(request)).await?;
         let (mut found, mut data) = (None, BytesMut::new());
         while let Some(chunk) = self.next(OP, path, &mut answers, ANSWER).await? {
@@ -182,9 +253,42 @@ fn if_implemented<T>(result: Result<T, TransferError>) -> Result<Option<T>, Tran
 }
 
 #[async_trait]
+impl Relay for RelayBackend {
+    fn limit(&self, rate: Rate) {
+        self.connections.limit(rate);
+    }
+
+    async fn chunks(&self, asked: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
+        const OP: &str = "hash";
+        let ChunkRequest { path, tag, range, average_size, part_size } = asked;
+        let request = v1::RelayCutRequest {
+            operation: self.connections.operation.clone(),
+            source: self.source,
+            range: Some(range_to_wire(path, tag.as_ref(), range.start, range.end - range.start)),
+            average_size: *average_size,
+            part_size: *part_size,
+        };
+        let mut client = self.connections.client();
+        let Some(mut answers) = if_implemented(self.call(OP, path, client.cut(request)).await)? else {
+            return Ok(None);
+        };
+        let mut all = Chunks::default();
+        while let Some(cuts) = self.next(OP, path, &mut answers, NEXT_PAGE).await? {
+            self.connections.charge(size_on_wire(&cuts)).await;
+            all.append(chunks_from_wire(cuts).ok_or_else(|| self.invalid_entry(OP, path))?, asked);
+        }
+        Ok(Some(all))
+    }
+}
+
+#[async_trait]
 impl Source for RelayBackend {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        Some(self)
     }
 
     async fn probe(&self) -> Result<(), TransferError> {
@@ -193,19 +297,21 @@ impl Source for RelayBackend {
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         const OP: &str = "list";
+        self.connections.open_all();
         let root = RelativePath::root();
         let prefer_tags = detail == Detail::Tags;
         self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let request = v1::RelayListRequest {
-            operation: self.operation.clone(),
+            operation: self.connections.operation.clone(),
             source: self.source,
             tags_only: prefer_tags && !self.is_object_store(),
             prefer_tags,
             with_skipped: true,
         };
-        let mut client = self.client.clone();
+        let mut client = self.connections.client();
         let mut pages = self.call(OP, &root, client.list(request)).await?;
         while let Some(page) = self.next(OP, &root, &mut pages, NEXT_PAGE).await? {
+            self.connections.charge(size_on_wire(&page)).await;
             self.skipped.extend(page.skipped.into_iter().map(skipped_from_wire));
             for entry in page.entries {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, &root))?;
@@ -254,7 +360,7 @@ impl Source for RelayBackend {
         if !self.is_object_store() {
             return Ok(Attributes::default());
         }
-        let mut client = self.client.clone();
+        let mut client = self.connections.client();
         let sent = self.call("stat", path, client.get_attributes(self.stat_request(path, false))).await;
         Ok(self.attributes_of(if_implemented(sent)?))
     }
@@ -262,17 +368,18 @@ impl Source for RelayBackend {
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
         const OP: &str = "hash";
         let request = v1::RelayDigestRequest {
-            operation: self.operation.clone(),
+            operation: self.connections.operation.clone(),
             source: self.source,
             path: path.to_string(),
             tag: tag.0.clone(),
             size,
         };
-        let mut client = self.client.clone();
+        let mut client = self.connections.client();
         let Some(mut answers) = if_implemented(self.call(OP, path, client.digest(request)).await)? else {
             return Ok(None);
         };
         while let Some(answer) = self.next(OP, path, &mut answers, ANSWER).await? {
+            self.connections.charge(size_on_wire(&answer)).await;
             if let Ok(digest) = answer.blake3[..].try_into() {
                 return Ok(Some(Digest::from_bytes(digest)));
             }
@@ -286,14 +393,14 @@ impl Source for RelayBackend {
         tag: &Tag,
         size: u64,
     ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        if let Some(read) = self.read_listed_batched(path, tag, size).await? {
+            return Ok(read);
+        }
         let request = v1::RelayReadRequest { look: true, listed: true, ..self.read_request(path, Some(tag), size) };
         let (found, data) = self.read_all(path, request).await?;
         let (found, attributes) = found.ok_or_else(|| self.invalid_entry("read", path))?;
         // An older agent reads whichever version it finds.
-        if found.tag != *tag {
-            return Err(TransferError::Changed { backend: self.name.clone(), path: path.to_string() });
-        }
-        Ok((found.entry, attributes, data))
+        Ok((self.entry_of_version(found, tag)?, attributes, data))
     }
 
     async fn read(
@@ -303,6 +410,9 @@ impl Source for RelayBackend {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
+        if let Some(data) = self.read_batched(path, tag, offset, length).await? {
+            return Ok(data);
+        }
         let request = v1::RelayReadRequest { offset, ..self.read_request(path, tag, length) };
         self.read_all(path, request).await.map(|(_, data)| data)
     }

@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::RelayBackend;
+use super::connections::Connections;
 use super::export_request::ExportRequest;
 use super::serve::ENGINE_EXPORT;
 use crate::share::{Sharing, UNRESPONSIVE_BACKOFF};
@@ -128,7 +129,8 @@ impl ExportedBackend {
             why: none.to_owned(),
         })?;
         let request = self.request_for(&exporter, is_listing)?;
-        Ok((exporter, RelayBackend::new(channel, self.name.clone(), &request, 0).with_skip_log(self.skipped.clone())))
+        let connections = Arc::new(Connections::single(&request, channel));
+        Ok((exporter, RelayBackend::new(connections, self.name.clone(), 0).with_skip_log(self.skipped.clone())))
     }
 
     /// Retries a request while no exporter is reachable, up to the timeout.

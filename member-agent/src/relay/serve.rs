@@ -7,22 +7,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_model::file_report::Reason;
 use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
-use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::backend::relay::ChunkRequest;
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use fluvial_transfer::chunks::Chunker;
 use futures::TryStreamExt as _;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
 use super::export_request::ExportRequest;
-use super::wire::{attributes_to_wire, skipped_to_wire, status, to_wire};
+use super::source::{Buffers, Source, changed};
+use super::wire::{attributes_to_wire, path_from_wire, status, tag_from_wire, to_wire};
 use crate::engines::{EngineBackend, Engines};
 use crate::locate::is_below;
 use crate::memory::{CHUNK, MemoryLimit};
@@ -31,14 +32,13 @@ use crate::memory::{CHUNK, MemoryLimit};
 pub(super) const ENGINE_EXPORT: &str = "engine:";
 /// Entries per listing page, at about 200 bytes each.
 const PAGE: usize = 1000;
-/// Skipped entries per page. Their paths and messages can take several KiB each.
-const SKIPPED_PAGE: usize = 100;
 
 /// What is served for one migration.
 struct Serving {
     peer: String,
     sources: Vec<Arc<dyn StorageBackend>>,
     over: CancellationToken,
+    buffers: Buffers,
 }
 
 /// The PVCs that a pod exports.
@@ -97,7 +97,7 @@ impl StaticExports {
 pub struct Relays {
     given: StaticExports,
     serving: Arc<Mutex<HashMap<String, Arc<Serving>>>>,
-    reads: Arc<Semaphore>,
+    buffers: Buffers,
 }
 
 impl Default for Relays {
@@ -124,10 +124,10 @@ impl Drop for Served {
 }
 
 impl Relays {
-    /// Creates the service, with at most `chunks` concurrent reads across all peers.
+    /// Creates the service, which buffers at most `chunks` MiB across all peers.
     #[must_use]
     pub fn new(chunks: usize, given: StaticExports) -> Self {
-        Self { given, serving: Arc::default(), reads: Arc::new(Semaphore::new(chunks)) }
+        Self { given, serving: Arc::default(), buffers: Buffers::new(chunks) }
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
@@ -137,7 +137,12 @@ impl Relays {
     /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.
     #[must_use]
     pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn StorageBackend>>) -> Served {
-        let serving = Arc::new(Serving { peer: peer.to_owned(), sources, over: CancellationToken::new() });
+        let serving = Arc::new(Serving {
+            peer: peer.to_owned(),
+            sources,
+            over: CancellationToken::new(),
+            buffers: self.buffers.half(),
+        });
         let before = self.all().insert(operation.to_owned(), serving.clone());
         if let Some(before) = before {
             before.over.cancel();
@@ -148,7 +153,7 @@ impl Relays {
     /// The source that a call is about, if the caller may read it.
     fn source<T>(&self, request: &Request<T>, operation: &str, source: u32) -> Result<Source, Status> {
         if let Some(backend) = self.given.open(&ExportRequest::decode(operation)?) {
-            return Ok(Source { backend: backend?, over: CancellationToken::new(), reads: self.reads.clone() });
+            return Ok(Source { backend: backend?, over: CancellationToken::new(), buffers: self.buffers.clone() });
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let caller = peer.map(|verified| &verified.identity);
@@ -161,64 +166,8 @@ impl Relays {
         }
         let backend = usize::try_from(source).ok().and_then(|at| serving.sources.get(at)).cloned();
         let backend = backend.ok_or_else(|| Status::invalid_argument(format!("there is no source {source}")))?;
-        Ok(Source { backend, over: serving.over.clone(), reads: self.reads.clone() })
+        Ok(Source { backend, over: serving.over.clone(), buffers: serving.buffers.clone() })
     }
-}
-
-/// One source that the caller may read.
-struct Source {
-    backend: Arc<dyn StorageBackend>,
-    over: CancellationToken,
-    reads: Arc<Semaphore>,
-}
-
-impl Source {
-    /// Runs a backend call, aborting it if serving stops.
-    async fn during<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
-        tokio::select! {
-            biased;
-            () = self.over.cancelled() => Err(Status::unavailable("the operation is no longer served")),
-            done = call => done.map_err(|error| status(&error)),
-        }
-    }
-
-    /// Runs a call that reads at most one chunk, within the limit on concurrent reads.
-    async fn reading<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
-        let Ok(_permit) = self.reads.acquire().await else {
-            return Err(Status::unavailable("the agent is shutting down"));
-        };
-        self.during(call).await
-    }
-
-    async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, Status> {
-        self.reading(self.backend.read(path, tag, offset, length)).await
-    }
-
-    /// The pages for what a listing has skipped meanwhile, and for `found`.
-    fn pages(&self, found: Vec<Found>, with_skipped: bool) -> Result<Vec<v1::RelayEntries>, Status> {
-        let skipped = self.backend.take_skipped();
-        // Such a caller would take an unreadable directory for an empty one.
-        if !with_skipped && let Some(file) = skipped.iter().find(|file| file.reason == Reason::Unreadable) {
-            return Err(Status::permission_denied(format!("{:?} cannot be read: {}", file.path, file.message)));
-        }
-        let skipped = skipped.chunks(SKIPPED_PAGE).map(|files| v1::RelayEntries {
-            entries: Vec::new(),
-            skipped: files.iter().map(skipped_to_wire).collect(),
-        });
-        let found = v1::RelayEntries { entries: found.into_iter().map(to_wire).collect(), skipped: Vec::new() };
-        Ok(skipped.chain([found]).collect())
-    }
-}
-
-fn changed(path: &RelativePath) -> Status {
-    Status::aborted(format!("{:?} changed since it was listed", path.as_str()))
-}
-
-fn path(text: &str) -> Result<RelativePath, Status> {
-    if text.is_empty() {
-        return Ok(RelativePath::root());
-    }
-    RelativePath::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// The state of an in-flight read.
@@ -274,6 +223,8 @@ impl RelayService for Relays {
     type ListStream = ResponseStream<v1::RelayEntries>;
     type ReadStream = ResponseStream<v1::RelayChunk>;
     type DigestStream = ResponseStream<v1::RelayDigest>;
+    type ReadBatchStream = ResponseStream<v1::RelayFrame>;
+    type CutStream = ResponseStream<v1::RelayCuts>;
 
     async fn list(&self, request: Request<v1::RelayListRequest>) -> Result<Response<Self::ListStream>, Status> {
         let asked = request.get_ref();
@@ -305,7 +256,7 @@ impl RelayService for Relays {
     async fn stat(&self, request: Request<v1::RelayStatRequest>) -> Result<Response<v1::RelayEntry>, Status> {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
-        let path = path(&asked.path)?;
+        let path = path_from_wire(&asked.path)?;
         let mode = if path.is_root() || asked.directory {
             source.during(source.backend.directory_mode(&path)).await?
         } else {
@@ -322,8 +273,8 @@ impl RelayService for Relays {
     async fn read(&self, request: Request<v1::RelayReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
-        let path = path(&asked.path)?;
-        let mut tag = Some(Tag(asked.tag.clone())).filter(|tag| !tag.0.is_empty());
+        let path = path_from_wire(&asked.path)?;
+        let mut tag = tag_from_wire(&asked.tag);
         if let Some(tag) = tag.clone().filter(|_| asked.listed && asked.length <= CHUNK) {
             let (entry, attributes, data) =
                 source.reading(source.backend.read_listed(&path, &tag, asked.length)).await?;
@@ -351,20 +302,43 @@ impl RelayService for Relays {
         Ok(Response::new(Box::pin(futures::stream::try_unfold(reading, Reading::next))))
     }
 
+    async fn read_batch(
+        &self,
+        request: Request<v1::RelayBatchRequest>,
+    ) -> Result<Response<Self::ReadBatchStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        source.read_batch(request.into_inner().ranges).await.map(Response::new)
+    }
+
+    async fn cut(&self, request: Request<v1::RelayCutRequest>) -> Result<Response<Self::CutStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let range = asked.range.as_ref().ok_or_else(|| Status::invalid_argument("the request names no range"))?;
+        let chunker = Chunker::new(ChunkRequest {
+            path: path_from_wire(&range.path)?,
+            tag: tag_from_wire(&range.tag),
+            range: range.offset..range.offset.saturating_add(range.length),
+            average_size: asked.average_size,
+            part_size: asked.part_size,
+        });
+        Ok(Response::new(source.cut(chunker.map_err(|error| status(&error))?)))
+    }
+
     async fn get_attributes(
         &self,
         request: Request<v1::RelayStatRequest>,
     ) -> Result<Response<v1::RelayAttributes>, Status> {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
-        let attributes = source.during(source.backend.attributes(&path(&asked.path)?)).await?;
+        let attributes = source.during(source.backend.attributes(&path_from_wire(&asked.path)?)).await?;
         Ok(Response::new(attributes_to_wire(attributes)))
     }
 
     async fn digest(&self, request: Request<v1::RelayDigestRequest>) -> Result<Response<Self::DigestStream>, Status> {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
-        let (path, tag) = (path(&asked.path)?, Some(Tag(asked.tag.clone())));
+        let (path, tag) = (path_from_wire(&asked.path)?, Some(Tag(asked.tag.clone())));
         let reading = Reading { source, path, tag, found: None, attributes: None, at: 0, left: asked.size };
         let progress = futures::stream::try_unfold(Some((reading, Box::default())), |state| async move {
             let Some((reading, hasher)) = state else { return Ok(None) };

@@ -1,13 +1,64 @@
-//! ⑤ Converts listing entries, attributes and errors to and from their wire format.
+//! ⑤ Converts listing entries, attributes, chunks and errors to and from their wire format.
 
 use fluvial_model::causes::chain;
 use fluvial_model::file_report::{Reason, ReportedFile};
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::relay::{Chunk, Chunks};
 use fluvial_transfer::backend::{Attributes, Found, Tag, advice};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
+
+/// The most ranges in a batch.
+pub(super) const BATCH_RANGES: usize = 64;
+
+/// Adds what gRPC, HTTP/2 and TLS put around a message, rounded up.
+pub(super) const fn with_framing(bytes: u64) -> u64 {
+    bytes + bytes / 512 + 128
+}
+
+pub(super) fn size_on_wire(message: &impl prost::Message) -> u64 {
+    with_framing(message.encoded_len() as u64)
+}
+
+pub(super) fn path_from_wire(text: &str) -> Result<RelativePath, Status> {
+    if text.is_empty() {
+        return Ok(RelativePath::root());
+    }
+    RelativePath::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// An empty tag stands for any version.
+pub(super) fn tag_from_wire(text: &str) -> Option<Tag> {
+    (!text.is_empty()).then(|| Tag(text.to_owned()))
+}
+
+pub(super) fn range_to_wire(path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> v1::RelayRange {
+    let tag = tag.map(|tag| tag.0.clone()).unwrap_or_default();
+    v1::RelayRange { path: path.to_string(), tag, offset, length, listed: false }
+}
+
+pub(super) fn chunks_to_wire(found: &Chunks) -> v1::RelayCuts {
+    let (lengths, hashes) = found.chunks.iter().map(|chunk| (chunk.length, chunk.hash)).unzip();
+    let part_digests = found.parts.iter().map(|digest| digest.as_bytes().to_vec().into()).collect();
+    v1::RelayCuts { lengths, hashes, part_digests }
+}
+
+pub(super) fn chunks_from_wire(cuts: v1::RelayCuts) -> Option<Chunks> {
+    let chunks = cuts.lengths.into_iter().zip(cuts.hashes).map(|(length, hash)| Chunk { hash, length }).collect();
+    let parts = cuts.part_digests.iter().map(|digest| digest[..].try_into().ok().map(Digest::from_bytes));
+    Some(Chunks { chunks, parts: parts.collect::<Option<_>>()? })
+}
+
+pub(super) fn failure_to_wire(status: &Status) -> v1::RelayFailure {
+    let (message, details) = (status.message().to_owned(), status.details().to_vec().into());
+    v1::RelayFailure { code: status.code().into(), message, details }
+}
+
+pub(super) fn failure_from_wire(failure: v1::RelayFailure) -> Status {
+    Status::with_details(failure.code.into(), failure.message, failure.details)
+}
 
 pub(super) fn to_wire(found: Found) -> v1::RelayEntry {
     let entry = match found.entry {

@@ -16,6 +16,7 @@ pub mod limited;
 pub mod local;
 pub(crate) mod objects;
 pub mod readonly;
+pub mod relay;
 pub mod s3;
 mod selector;
 pub(crate) mod sftp;
@@ -73,6 +74,11 @@ pub trait StorageBackend: Send + Sync + 'static {
 
     /// The concrete backend, by which another of its type recognizes it as the source of a server-side copy or a link.
     fn as_any(&self) -> Option<&dyn Any> {
+        None
+    }
+
+    /// The relay, if this source is read through the agent of another cluster.
+    fn as_relay(&self) -> Option<&dyn relay::Relay> {
         None
     }
 

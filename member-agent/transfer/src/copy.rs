@@ -13,6 +13,7 @@
 //! durable.
 
 mod buffered;
+mod delta;
 mod directories;
 mod discard;
 mod file;

@@ -70,6 +70,7 @@ pub(crate) enum End {
 impl End {
     pub(crate) fn of(backend: &dyn StorageBackend) -> Self {
         match backend.capabilities() {
+            _ if backend.as_relay().is_some() => Self::Relay,
             it if it.is_local => Self::Local,
             it if it.has_directories() => Self::FileServer,
             _ => Self::Store,

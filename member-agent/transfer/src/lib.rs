@@ -10,6 +10,7 @@
 pub mod backend;
 pub mod blocks;
 pub mod check;
+pub mod chunks;
 mod connect;
 pub mod copy;
 pub mod credentials;

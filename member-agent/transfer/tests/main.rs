@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod azure;
+mod changed_chunks;
 mod checksums;
 mod clouds;
 mod contract;

@@ -10,7 +10,7 @@ use fluvial_model::kinds::{self, MigrateVerify};
 use fluvial_model::manifest::Root;
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
 use fluvial_model::transfer;
-use fluvial_transfer::backend::limited::{Limit, Limited};
+use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
 use fluvial_transfer::copy::{Mode, abort_uploads, copy_between, discard, discard_from_shared, forget};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Location, Progress, TransferError, Verify};
@@ -55,12 +55,18 @@ fn check_overlap(work: &MigrateWork) -> Result<(), WorkError> {
 }
 
 impl WorkContext {
-    /// Throttles sources to the operation's Link rate allocation.
+    /// Throttles sources to the operation's Link rate allocation. A relay counts its own bytes, after compression.
     async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> Vec<OpenMount> {
         let rate = self.env.rates.of(operation).await;
-        let limit = Arc::new(Limit::new(Arc::new(move || rate.now())));
-        let limited =
-            |OpenMount { path, backend }| OpenMount { path, backend: Arc::new(Limited::new(backend, limit.clone())) };
+        let rate: Rate = Arc::new(move || rate.now());
+        let limit = Arc::new(Limit::new(rate.clone()));
+        let limited = |mut mount: OpenMount| {
+            match mount.backend.as_relay() {
+                Some(relay) => relay.limit(rate.clone()),
+                None => mount.backend = Arc::new(Limited::new(mount.backend, limit.clone())),
+            }
+            mount
+        };
         sources.into_iter().map(limited).collect()
     }
 

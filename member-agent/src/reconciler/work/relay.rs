@@ -103,19 +103,19 @@ impl WorkContext {
             return Ok((mounts, open));
         };
         let awaited = &self.env.handler.awaited;
-        let channel = awaited.channel(&self.env.dialler, cluster, address, &work.operation).map_err(|error| {
-            let message = fluvial_model::causes::chain(&error);
-            WorkError::Problem(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
-        })?;
+        let connections =
+            awaited.connections(&self.env.dialler, cluster, address, &work.operation).map_err(|error| {
+                let message = fluvial_model::causes::chain(&error);
+                WorkError::Problem(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
+            })?;
         let (mut mounts, mut open) = (Vec::new(), Vec::new());
         for (number, endpoint) in (0..).zip(&work.sources) {
             let uri = endpoint.uri.to_string();
             let path =
                 locate::path(&endpoint.path).map_err(|source| locate::Error::Path { uri: uri.clone(), source })?;
             let name = format!("{uri} through the agent of {cluster}");
-            let backend = ReadOnly(
-                RelayBackend::new(channel.clone(), name, &work.operation, number).with_scheme(endpoint.uri.scheme()),
-            );
+            let backend =
+                ReadOnly(RelayBackend::new(connections.clone(), name, number).with_scheme(endpoint.uri.scheme()));
             let backend: Arc<dyn StorageBackend> = Arc::new(backend);
             open.push(OpenMount { path: path.clone(), backend });
             mounts.push(SourceMount { path, location: Location::new(uri) });

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::StorageBackend;
 use super::attributes::Attributes;
+pub use super::types::Rate;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
@@ -27,9 +28,6 @@ use crate::signals::{self, Signal};
 const BURST: Duration = Duration::from_millis(50);
 /// How often a waiting reader rechecks the rate.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Bytes per second at this moment; `None` for no limit.
-pub type Rate = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// A rate limit shared by several backends.
 pub struct Limit {
@@ -68,7 +66,7 @@ impl Limit {
     }
 
     /// Waits until `bytes` may be read.
-    async fn take(&self, bytes: u64) {
+    pub async fn take(&self, bytes: u64) {
         let began = Instant::now();
         let mut bucket = self.bucket.lock().await;
         loop {

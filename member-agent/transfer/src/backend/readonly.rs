@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::StorageBackend;
 use super::attributes::Attributes;
+use super::relay::Relay;
 use super::types::{Detail, Found, PartLimits, Tag, TargetState};
 use crate::TransferError;
 use crate::location::Access;
@@ -24,6 +25,10 @@ pub trait Source: Send + Sync + 'static {
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
     /// [`StorageBackend::stat`].
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
+    /// [`StorageBackend::as_relay`].
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        None
+    }
     /// [`StorageBackend::directory_mode`].
     async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
         Ok(None)
@@ -92,6 +97,10 @@ impl<S: Source> ReadOnly<S> {
 impl<S: Source> StorageBackend for ReadOnly<S> {
     fn name(&self) -> &str {
         self.0.name()
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        self.0.as_relay()
     }
 
     async fn probe(&self, access: Access) -> Result<(), TransferError> {

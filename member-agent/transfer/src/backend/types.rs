@@ -1,5 +1,7 @@
 //! The values that backends exchange with their callers, and helpers for all backends.
 
+use std::sync::Arc;
+
 use fluvial_base::manifest::block::MAX_TARGET_BYTES;
 use fluvial_base::manifest::{Entry, RelativePath};
 
@@ -8,6 +10,9 @@ use crate::TransferError;
 /// A file's backend-specific version token: ETag and size, or size, times and inode.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Tag(pub String);
+
+/// Bytes per second at this moment; `None` for no limit.
+pub type Rate = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// The result of writing a file.
 #[derive(Debug, Clone, PartialEq, Eq)]

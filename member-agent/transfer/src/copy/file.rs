@@ -4,6 +4,7 @@
 //! back if the target has none or the job requires it. A file that has changed since the listing is copied as it is now.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Digest, Entry, File};
 
 use super::buffered::deliver;
+use super::delta::Delta;
 use super::job::Mode;
 use super::reuse::Candidates;
 use super::shared::{FileError, Shared, hash};
@@ -27,6 +29,8 @@ const ATTEMPTS_WHOLE: u32 = 12;
 /// How the target came by a file.
 enum Outcome {
     Written,
+    /// Written, with this many bytes taken from its old version.
+    Patched(u64),
     Reused,
 }
 
@@ -53,7 +57,8 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
     }
     match outcome {
         Ok(Outcome::Reused) => return Ok(()),
-        Ok(Outcome::Written) => return shared.count_written(&row, &candidates),
+        Ok(Outcome::Written) => return shared.count_written(&row, &candidates, 0),
+        Ok(Outcome::Patched(reused)) => return shared.count_written(&row, &candidates, reused),
         Err(FileError::Skipped(reason, message)) if shared.job.mode != Mode::Check || shared.job.is_read_only() => {
             shared.report(&row.path, reason, &message)?;
         }
@@ -75,9 +80,9 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
 }
 
 impl Shared {
-    fn count_written(&self, row: &Listed, candidates: &Candidates) -> Result<(), TransferError> {
+    fn count_written(&self, row: &Listed, candidates: &Candidates, reused: u64) -> Result<(), TransferError> {
         let mut tally = self.tally();
-        tally.bytes += row.entry.totals().bytes;
+        tally.bytes += row.entry.totals().bytes.saturating_sub(reused);
         if candidates.there.is_some() || candidates.in_previous.is_some() {
             tally.changed += 1;
         } else {
@@ -98,13 +103,16 @@ impl Shared {
         if self.try_server_side_copy(row, &listed).await? {
             return Ok(Outcome::Written);
         }
+        if let Some(delta) = Box::pin(self.delta(row, candidates)).await? {
+            return Box::pin(self.patch(row, &delta, candidates)).await;
+        }
         if listed.size > self.part_size(listed.size) {
             let _open = self.flow.open_large().await;
             let described = async { tokio::try_join!(self.describe(row), self.attributes(row)) };
             let (Entry::File(file), attributes) = self.flow.observe(Step::Source, described).await? else {
                 return Err(FileError::Changed);
             };
-            self.large(row, &file, &attributes).await?;
+            self.large(row, &file, &attributes, None).await?;
             self.report_dropped(row, &attributes)?;
             return Ok(Outcome::Written);
         }
@@ -118,6 +126,29 @@ impl Shared {
         };
         let entry = if self.detail(row) == Detail::Full { row.entry.clone() } else { entry };
         self.write_whole(row, entry, &attributes, (data, slot), candidates).await
+    }
+
+    /// Copies the listed version, of which the target has some chunks already.
+    async fn patch(
+        self: &Arc<Self>,
+        row: &Listed,
+        delta: &Arc<Delta>,
+        candidates: &Candidates,
+    ) -> Result<Outcome, FileError> {
+        let Entry::File(file) = self.describe(row).await? else { return Err(FileError::Changed) };
+        let attributes = self.attributes(row).await?;
+        if file.size > self.part_size(file.size) {
+            self.large(row, &file, &attributes, Some(delta)).await?;
+            self.report_dropped(row, &attributes)?;
+        } else {
+            let read = self.read_changed(row, delta, 0, file.size).await?;
+            let outcome = self.write_whole(row, Entry::File(file), &attributes, read, candidates).await?;
+            if matches!(outcome, Outcome::Reused) {
+                return Ok(outcome);
+            }
+        }
+        self.meter.unchanged.fetch_add(delta.reused().min(file.size), Ordering::Relaxed);
+        Ok(Outcome::Patched(delta.reused()))
     }
 
     /// Copies the version that the source has now, and makes `row` describe it.
@@ -180,7 +211,7 @@ impl Shared {
         }
         (row.entry, row.tag) = (Entry::File(file), any);
         if file.size > self.part_size(file.size) {
-            return self.large(row, &file, &Attributes::default()).await.map(|()| Outcome::Written);
+            return self.large(row, &file, &Attributes::default(), None).await.map(|()| Outcome::Written);
         }
         let slot = self.flow.admit(Load::File, file.size).await?;
         let data = slot.run(Step::Source, self.read(row, 0, file.size)).await?;

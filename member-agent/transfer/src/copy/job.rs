@@ -211,7 +211,7 @@ pub struct CopyReport {
     /// The portion of `bytes_copied` that was copied server-side.
     #[serde(default)]
     pub bytes_server_side: u64,
-    /// Bytes that the last run took from the previous copy of its series.
+    /// Bytes that the last run took from the previous copy of its series, or from the old versions of changed files.
     #[serde(default)]
     pub bytes_unchanged: u64,
     /// Bytes that earlier runs had copied.

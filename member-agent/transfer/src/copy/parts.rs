@@ -6,6 +6,7 @@ use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
 use super::buffered::deliver;
+use super::delta::Delta;
 use super::shared::{FileError, Shared, hash, part_length};
 use crate::TransferError;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
@@ -23,18 +24,25 @@ impl Shared {
         row: &Listed,
         file: &File,
         attributes: &Attributes,
+        delta: Option<&Arc<Delta>>,
     ) -> Result<(), FileError> {
-        match self.in_parts(row, file, attributes).await {
+        match self.in_parts(row, file, attributes, delta).await {
             // The store dropped the upload, or a late part from an earlier run overwrote ours.
             Err(FileError::Other(error)) if error.lost_part() => {
                 self.give_up_any(&row.path).await?;
-                self.in_parts(row, file, attributes).await
+                self.in_parts(row, file, attributes, delta).await
             }
             done => done,
         }
     }
 
-    async fn in_parts(self: &Arc<Self>, row: &Listed, file: &File, attributes: &Attributes) -> Result<(), FileError> {
+    async fn in_parts(
+        self: &Arc<Self>,
+        row: &Listed,
+        file: &File,
+        attributes: &Attributes,
+        delta: Option<&Arc<Delta>>,
+    ) -> Result<(), FileError> {
         let part_size = self.part_size(file.size);
         let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
         let (upload, known, adopt) = self.open_upload(row, file, attributes, count).await?;
@@ -51,10 +59,10 @@ impl Shared {
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
         let copied = self
             .for_parts(missing, self.flow.turn().await, |shared, number| {
-                let (row, upload) = (row.clone(), upload.clone());
+                let (row, upload, delta) = (row.clone(), upload.clone(), delta.cloned());
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
                 async move {
-                    let copied = shared.copy_part(&row, &upload, number, offset, length).await;
+                    let copied = shared.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
                     if let Err(FileError::Other(error)) = &copied {
                         shared.buffered.before_failing(Some(error)).await;
                     }
@@ -183,13 +191,18 @@ impl Shared {
     async fn copy_part(
         &self,
         row: &Listed,
+        delta: Option<&Delta>,
         upload: &str,
         number: usize,
         offset: u64,
         length: u64,
     ) -> Result<DonePart, FileError> {
-        let slot = self.flow.admit(Load::Part, length).await?;
-        let data = slot.read_part(|at, length| self.read(row, offset + at, length)).await?;
+        let (data, slot) = if let Some(delta) = delta {
+            self.read_changed(row, delta, offset, length).await?
+        } else {
+            let slot = self.flow.admit(Load::Part, length).await?;
+            (slot.read_part(|at, length| self.read(row, offset + at, length)).await?, slot)
+        };
         let _held = self.buffered.hold();
         let value = self.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
         self.meter.copied(length);

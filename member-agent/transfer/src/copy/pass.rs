@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
+use super::delta::DELTAS;
 use super::directories::TopModes;
 use super::file::copy_entry;
 use super::job::{CopyContext, CopyJob, CopyReport, Mode};
@@ -64,6 +65,7 @@ pub(super) async fn run(
         streams: Arc::new(Semaphore::new(flow.most_parts)),
         flow,
         top_modes,
+        deltas: Arc::new(Semaphore::new(DELTAS)),
         tally: Mutex::default(),
         journal: ctx.journal,
         blocks: ctx.blocks,

@@ -63,6 +63,8 @@ pub(super) struct Shared {
     pub(super) streams: Arc<Semaphore>,
     pub(super) flow: Arc<Flow>,
     pub(super) top_modes: TopModes,
+    /// One permit for each file that is compared with its old version, or assembled from it.
+    pub(super) deltas: Arc<Semaphore>,
     pub(super) previous: Option<Previous>,
     /// The entries to copy. Its report is that of the pass.
     pub(super) listing: Listing,
@@ -258,7 +260,7 @@ impl Shared {
 }
 
 /// The version to read. An empty tag takes any, for a caller that checks the digest.
-fn version(tag: &Tag) -> Option<&Tag> {
+pub(super) fn version(tag: &Tag) -> Option<&Tag> {
     (!tag.0.is_empty()).then_some(tag)
 }
 

@@ -57,6 +57,8 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("RelayService/GetAttributes", NONE, Code::Unimplemented),
     ("RelayService/Digest", NONE, Code::Unimplemented),
     ("RelayService/Read", NONE, Code::Unimplemented),
+    ("RelayService/ReadBatch", NONE, Code::Unimplemented),
+    ("RelayService/Cut", NONE, Code::Unimplemented),
     ("ShareService/ReadShared", NONE, Code::Unimplemented),
     // Nonexistent methods.
     ("AgentService/Unknown", NONE, Code::Unimplemented),

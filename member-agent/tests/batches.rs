@@ -1,0 +1,215 @@
+//! Batches and changed chunks over a relay with real TLS, counted in calls at the serving agent.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use fluvial_certs::{Authority, Identity};
+use fluvial_member_agent::relay::{Claims, Connections, RelayBackend, Relays, StaticExports};
+use fluvial_model::manifest::RelativePath;
+use fluvial_proto::v1;
+use fluvial_proto::v1::relay_service_server::RelayService as _;
+use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::backend::{StorageBackend, Tag};
+use fluvial_transfer::copy::{Mode, copy_between};
+use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, SourceMount, TransferError};
+use futures::future::join_all;
+use futures::{FutureExt as _, TryStreamExt as _};
+use jiff::Timestamp;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+
+use crate::reverse::{Agent, OPERATION, domain};
+
+const MIB: usize = 1 << 20;
+
+fn path(text: impl ToString) -> RelativePath {
+    RelativePath::parse(&text.to_string()).unwrap()
+}
+
+fn location(folder: &Path) -> Location {
+    fs::create_dir_all(folder).unwrap();
+    Location::new(format!("file://{}", folder.display()))
+}
+
+fn noise(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    bytes
+}
+
+/// A relay to the directory `source` in `folder`.
+struct Bed {
+    folder: PathBuf,
+    relay: Arc<dyn StorageBackend>,
+    calls: Arc<Mutex<Vec<String>>>,
+}
+
+impl Bed {
+    /// `serves` gets the folder and the name of each call before it is served, and says whether the agent has that call.
+    async fn run(serves: fn(&Path, &str) -> bool, check: impl AsyncFnOnce(Self)) {
+        let (disk, authority) =
+            (tempfile::tempdir().unwrap(), Authority::generate(domain(), Timestamp::now()).unwrap());
+        let (mut source, target) = (Agent::new(&authority, "source"), Agent::new(&authority, "target"));
+        let (folder, calls) = (disk.path().to_owned(), Arc::new(Mutex::new(Vec::new())));
+        let seen = calls.clone();
+        source.handler.services = source.handler.services.layer(from_fn(move |request: Request, next: Next| {
+            let call = request.uri().path().rsplit('/').next().unwrap().to_owned();
+            let is_served = serves(&folder, &call);
+            seen.lock().unwrap().push(call);
+            async move { if is_served { next.run(request).await } else { Status::unimplemented("").into_http() } }
+        }));
+        let _served =
+            source.relays.serve(OPERATION, "target", vec![location(&disk.path().join("source")).open().unwrap()]);
+        let (_server, address) = source.listen().await;
+        let channel = target.dialler.channel(&address, &Identity::Cluster { name: "source".to_owned() }).unwrap();
+        let connections = Arc::new(Connections::new(OPERATION, channel, Vec::new()));
+        let relay = Arc::new(ReadOnly(RelayBackend::new(connections, "the source".to_owned(), 0).with_scheme("file")));
+        check(Self { folder: disk.path().to_owned(), relay, calls }).await;
+    }
+
+    fn count(&self, call: &str) -> usize {
+        self.calls.lock().unwrap().iter().filter(|seen| *seen == call).count()
+    }
+
+    /// Mirrors a file into a directory that has its old version. Returns the bytes that count as transferred.
+    async fn replace(&self, old: &[u8], new: &[u8]) -> usize {
+        let at = |name: &str| self.folder.join(name);
+        let source = SourceMount { path: RelativePath::root(), location: location(&at("source")) };
+        let mut job = CopyJob::new("mirror", vec![source], location(&at("target")));
+        job.mode = Mode::Mirror { previous: None, max_delete: None };
+        fs::write(at("target/file"), old).unwrap();
+        fs::write(at("source/file"), new).unwrap();
+        let state = tempfile::tempdir().unwrap();
+        let journal = Journal::open(state.path().join("journal")).unwrap();
+        let blocks = BlockStore::open(state.path().join("blocks")).unwrap();
+        let context = CopyContext::new(journal, blocks, watch::Sender::default(), CancellationToken::new());
+        let sources = vec![OpenMount { path: RelativePath::root(), backend: self.relay.clone() }];
+        let report = copy_between(job.clone(), context, sources, job.open_target().unwrap()).await.unwrap();
+        assert!(fs::read(at("target/file")).unwrap() == new);
+        report.changes.bytes as usize
+    }
+}
+
+#[tokio::test]
+async fn small_files_share_calls_and_a_bad_one_fails_alone() {
+    Bed::run(
+        |_, _| true,
+        async |bed| {
+            for number in (0..640).filter(|number| *number != 100) {
+                fs::write(bed.folder.join(format!("source/{number}")), number.to_string()).unwrap();
+            }
+            let (relay, stale) = (&bed.relay, &Tag("stale".into()));
+            let read = |number| async move { relay.read(&path(number), (number == 101).then_some(stale), 0, 9).await };
+            for (number, read) in join_all((0..640).map(read)).await.into_iter().enumerate() {
+                match number {
+                    100 => assert!(matches!(read, Err(TransferError::NotFound { .. })), "{read:?}"),
+                    101 => assert!(matches!(read, Err(TransferError::Changed { .. })), "{read:?}"),
+                    _ => assert_eq!(read.unwrap(), number.to_string()),
+                }
+            }
+            assert!(bed.count("Read") == 0 && bed.count("ReadBatch") < 80, "{}", bed.count("ReadBatch"));
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_long_range_ends_with_its_file() {
+    Bed::run(
+        |_, _| true,
+        async |bed| {
+            let data = noise(2 * MIB);
+            fs::write(bed.folder.join("source/file"), &data).unwrap();
+            for (offset, length) in [(0, 0), (1, MIB + 1), (0, 2 * MIB + 1), (7, 5 * MIB), (2 * MIB, 3 * MIB)] {
+                let read = bed.relay.read(&path("file"), None, offset as u64, length as u64).await.unwrap();
+                assert!(read == data[offset..data.len().min(offset + length)], "{offset}, {length}");
+            }
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn only_the_changed_chunks_are_read() {
+    Bed::run(
+        |_, _| true,
+        async |bed| {
+            for size in [5 * MIB, 17 * MIB] {
+                let old = noise(size);
+                let (head, tail) = old.split_at(MIB);
+                let edits: [&[&[u8]]; 5] = [
+                    &[head, b"inserted", tail],
+                    &[head, b"over", &tail[4..]],
+                    &[&old[9..]],
+                    &[&old, b"appended"],
+                    &[tail, head],
+                ];
+                for (number, edit) in edits.into_iter().enumerate() {
+                    let transferred = bed.replace(&old, &edit.concat()).await;
+                    assert!((1..MIB / 2).contains(&transferred), "edit {number} of {size} bytes took {transferred}");
+                }
+            }
+            assert_eq!(bed.replace(&vec![0; 5 * MIB], &noise(5 * MIB)).await, 5 * MIB);
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn an_old_version_that_is_damaged_after_the_comparison_does_no_harm() {
+    // With a single connection, the first batch follows the comparison.
+    let damage = |folder: &Path, call: &str| {
+        if call == "ReadBatch" && fs::create_dir(folder.join("damaged")).is_ok() {
+            fs::write(folder.join("target/file"), vec![0; 15 * MIB]).unwrap();
+        }
+        true
+    };
+    Bed::run(damage, async |bed| {
+        // More pieces than are read at once, so some of the old ones wait for the first batch.
+        let old = noise(15 * MIB);
+        let new = old.chunks(200_000).collect::<Vec<_>>().join(&0);
+        assert!(bed.replace(&old, &new).await > 8 * MIB);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_older_agent_is_asked_once_for_a_batch_and_sends_whole_files() {
+    Bed::run(
+        |_, call| !["ReadBatch", "Cut"].contains(&call),
+        async |bed| {
+            let data = noise(9 * MIB);
+            assert_eq!(bed.replace(&data[1..], &data).await, data.len());
+            let tag = bed.relay.stat(&path("file")).await.unwrap().tag;
+            assert!(bed.relay.read_listed(&path("file"), &tag, data.len() as u64).await.unwrap().2 == data);
+            assert_eq!((bed.count("ReadBatch"), bed.count("Cut")), (1, 1));
+        },
+    )
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_are_bounded_and_hold_their_memory_until_they_are_sent() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("claim")).unwrap();
+    let claims = Claims { folder: folder.path().to_owned(), given: ["claim".to_owned()].into() };
+    let relays = Relays::new(1, StaticExports::Claims(claims));
+    let batch = |count, length| {
+        let ranges = vec![v1::RelayRange { path: "../outside".to_owned(), length, ..Default::default() }; count];
+        let request = v1::RelayBatchRequest { operation: "claim".to_owned(), source: 0, ranges };
+        relays.read_batch(tonic::Request::new(request)).map(|response| response.map_err(|status| status.code()))
+    };
+    for (count, length) in [(65, 1), (2, MIB as u64), (2, u64::MAX)] {
+        assert_eq!(batch(count, length).await.err(), Some(Code::InvalidArgument));
+    }
+    let unsent = batch(1, 1).await.unwrap().into_inner();
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(60), batch(1, 1)).await.is_err());
+    let frames: Vec<_> = unsent.try_collect().await.unwrap();
+    assert_eq!(frames[0].results[0].failure.as_ref().unwrap().code, i32::from(Code::InvalidArgument));
+    assert!(batch(1, 1).await.is_ok());
+}

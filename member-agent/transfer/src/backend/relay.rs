@@ -1,0 +1,66 @@
+//! What a source can do beyond a plain backend if another agent reads it for this one.
+
+use std::ops::Range;
+
+use async_trait::async_trait;
+use fluvial_base::manifest::{Digest, RelativePath};
+
+use super::types::{Rate, Tag};
+use crate::TransferError;
+
+/// A source behind another agent. It gathers concurrent reads into batches, so it is fastest with many of them.
+#[async_trait]
+pub trait Relay: Send + Sync {
+    /// Limits the bytes on the wire, for all sources of the operation together. Only the first call counts.
+    fn limit(&self, rate: Rate);
+
+    /// Has the other agent cut a range into [`crate::chunks`]. Returns `None` if it is too old for that.
+    async fn chunks(&self, request: &ChunkRequest) -> Result<Option<Chunks>, TransferError>;
+}
+
+/// What to cut into chunks.
+#[derive(Debug, Clone)]
+pub struct ChunkRequest {
+    pub path: RelativePath,
+    /// The version; `None` for any.
+    pub tag: Option<Tag>,
+    pub range: Range<u64>,
+    pub average_size: u32,
+    /// Also hash the range in parts that end at the multiples of this size.
+    pub part_size: Option<u64>,
+}
+
+impl ChunkRequest {
+    /// How many chunks are kept. Only unusual contents have more, and the rest of them is transferred.
+    pub(crate) fn most_chunks(&self) -> usize {
+        self.pieces_of(u64::from(self.average_size / 2))
+    }
+
+    fn pieces_of(&self, size: u64) -> usize {
+        usize::try_from((self.range.end - self.range.start).div_ceil(size)).unwrap_or(usize::MAX)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Chunk {
+    /// The first eight bytes of its BLAKE3 digest.
+    pub hash: u64,
+    pub length: u32,
+}
+
+/// Consecutive chunks, and the digests of consecutive parts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Chunks {
+    pub chunks: Vec<Chunk>,
+    pub parts: Vec<Digest>,
+}
+
+impl Chunks {
+    /// Appends a step's result, within the bounds that follow from the request.
+    pub fn append(&mut self, step: Self, request: &ChunkRequest) {
+        self.chunks.extend(step.chunks);
+        self.chunks.truncate(request.most_chunks());
+        self.parts.extend(step.parts);
+        self.parts.truncate(request.part_size.map_or(0, |size| request.pieces_of(size)));
+    }
+}
