@@ -760,6 +760,9 @@ spec:
                   etaSeconds:
                     type: number
                     format: double
+                  bottleneck:
+                    type: string
+                    description: What limits the rate of a running copy.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
@@ -995,6 +998,9 @@ spec:
                         etaSeconds:
                           type: number
                           format: double
+                        bottleneck:
+                          description: What limits the rate of a running copy.
+                          type: string
                       x-kubernetes-preserve-unknown-fields: true
                     pageCacheBytes:
                       description: Bytes that were brought into the page cache.

@@ -60,6 +60,20 @@ spec:
                           The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
                           or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
                     description: A Storage by name.
+                  storages:
+                    type: array
+                    items:
+                      description: A Storage by name.
+                      type: object
+                      properties:
+                        name:
+                          type: string
+                        path:
+                          description: |-
+                            The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
+                            or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+                          type: string
+                    description: Several targets, in place of `storage`.
                   externalStorage:
                     type: object
                     properties:
@@ -101,6 +115,12 @@ spec:
                           required:
                           - name
                         description: Options from Secrets of the operation's namespace.
+                      cloud:
+                        type: string
+                        description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      region:
+                        type: string
+                        description: Its region in that cloud.
                     description: |-
                       An external location that is not a Storage. As a target it must not exist yet, and does not become a home of the
                       dataset.
@@ -133,6 +153,20 @@ spec:
                           The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
                           or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
                     description: A Storage by name.
+                  storages:
+                    type: array
+                    items:
+                      description: A Storage by name.
+                      type: object
+                      properties:
+                        name:
+                          type: string
+                        path:
+                          description: |-
+                            The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
+                            or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+                          type: string
+                    description: Several targets, in place of `storage`.
                   externalStorage:
                     type: object
                     properties:
@@ -174,6 +208,12 @@ spec:
                           required:
                           - name
                         description: Options from Secrets of the operation's namespace.
+                      cloud:
+                        type: string
+                        description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      region:
+                        type: string
+                        description: Its region in that cloud.
                     description: |-
                       An external location that is not a Storage. As a target it must not exist yet, and does not become a home of the
                       dataset.
@@ -203,7 +243,7 @@ spec:
               maxCost:
                 type: number
                 format: double
-                description: The cost limit, based on Link prices. If the estimate is higher, the migration fails without copying anything.
+                description: The cost limit for all targets together. If the estimate is higher or unknown, nothing is copied.
               maxDelete:
                 type: integer
                 format: int64
@@ -248,7 +288,7 @@ spec:
                 type: integer
                 format: int64
                 minimum: 0
-                description: Parallel streams; 16 if not given. The API server of a cluster fills in Fluid's 1, which counts pods there.
+                description: Parallel streams; automatic if not given. The API server of a cluster fills in Fluid's 1, which counts pods there.
                 default: 1
                 maximum: 4294967295
               priority:
@@ -901,7 +941,7 @@ spec:
                       x-kubernetes-int-or-string: true
                       pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
             description: |-
-              Fluid's fields, plus `to.storage`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
+              Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
               `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`.
             required:
             - from
@@ -944,6 +984,9 @@ spec:
                   etaSeconds:
                     type: number
                     format: double
+                  bottleneck:
+                    type: string
+                    description: What limits the rate of a running copy.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
@@ -1154,7 +1197,7 @@ spec:
                     description: |-
                       `pull` (the target's agent reads the source), `server-side` (source and target are one
                       store with the same keys, which copies by itself), `push` (the source's agent writes the target), `local`, or `relay`
-                      (the target's agent reads through the source's).
+                      (the target's agent reads through the source's). With several targets it is `fan-out`, and this is the sum of their plans.
                   executor:
                     type: string
                     description: The cluster whose agent moves the bytes.
@@ -1182,7 +1225,83 @@ spec:
                   cost:
                     type: number
                     format: double
-                    description: The estimated cost given the prices of the Links on the path; absent if none has a price.
+                    description: The estimated cost of the legs and the requests; absent if it is unknown.
+                  unpriced:
+                    type: array
+                    items:
+                      type: string
+                    description: What has to be declared for the cost to be known.
+                  legs:
+                    type: array
+                    items:
+                      description: Bytes that go from one site to another.
+                      type: object
+                      properties:
+                        kind:
+                          description: Which part of the way a leg is.
+                          type: string
+                        from:
+                          description: A place. Whatever is not known of it is empty.
+                          type: object
+                          properties:
+                            cluster:
+                              type: string
+                            cloud:
+                              type: string
+                            region:
+                              type: string
+                            assumed:
+                              description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                              type: boolean
+                          x-kubernetes-preserve-unknown-fields: true
+                        to:
+                          description: A place. Whatever is not known of it is empty.
+                          type: object
+                          properties:
+                            cluster:
+                              type: string
+                            cloud:
+                              type: string
+                            region:
+                              type: string
+                            assumed:
+                              description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                              type: boolean
+                          x-kubernetes-preserve-unknown-fields: true
+                        bytes:
+                          type: integer
+                          format: int64
+                        link:
+                          description: The Link whose price applies.
+                          type: string
+                        pricePerGB:
+                          description: Absent if it is unknown, as is the cost.
+                          type: number
+                          format: double
+                        cost:
+                          type: number
+                          format: double
+                      x-kubernetes-preserve-unknown-fields: true
+                  requests:
+                    type: array
+                    items:
+                      description: The requests to one object store.
+                      type: object
+                      properties:
+                        uri:
+                          type: string
+                        reads:
+                          type: integer
+                          format: int64
+                        writes:
+                          description: Copies and listings included.
+                          type: integer
+                          format: int64
+                        cost:
+                          description: Absent if no Storage has prices for them.
+                          type: number
+                          format: double
+                      x-kubernetes-preserve-unknown-fields: true
                   reasons:
                     type: array
                     items:
@@ -1254,6 +1373,219 @@ spec:
                     description: Identifies the notifications and rescans that the last pass covers.
                 description: How far behind its source a followed mirror is.
                 x-kubernetes-preserve-unknown-fields: true
+              targets:
+                type: array
+                items:
+                  description: One of several targets.
+                  type: object
+                  properties:
+                    storage:
+                      type: string
+                    operation:
+                      description: The DataMigrate that copies to it, once that has been created.
+                      type: string
+                    after:
+                      description: The target whose copy it waits for and reads, because that costs less.
+                      type: string
+                    phase:
+                      description: The phase of an operation.
+                      type: string
+                    reason:
+                      type: string
+                    message:
+                      type: string
+                    maxCost:
+                      description: Its share of `spec.maxCost`.
+                      type: number
+                      format: double
+                    plan:
+                      description: The chosen route and the reasons for it.
+                      type: object
+                      properties:
+                        route:
+                          description: |-
+                            `pull` (the target's agent reads the source), `server-side` (source and target are one
+                            store with the same keys, which copies by itself), `push` (the source's agent writes the target), `local`, or `relay`
+                            (the target's agent reads through the source's). With several targets it is `fan-out`, and this is the sum of their plans.
+                          type: string
+                        executor:
+                          description: The cluster whose agent moves the bytes.
+                          type: string
+                        through:
+                          description: 'With `relay`: the cluster through whose agent they are read.'
+                          type: string
+                        fromUri:
+                          type: string
+                        fromCluster:
+                          type: string
+                        toUri:
+                          type: string
+                        toCluster:
+                          type: string
+                        bytes:
+                          type: integer
+                          format: int64
+                        files:
+                          type: integer
+                          format: int64
+                        seconds:
+                          description: The minimum duration given the caps of the Links on the path; absent if none has a cap.
+                          type: number
+                          format: double
+                        cost:
+                          description: The estimated cost of the legs and the requests; absent if it is unknown.
+                          type: number
+                          format: double
+                        unpriced:
+                          description: What has to be declared for the cost to be known.
+                          type: array
+                          items:
+                            type: string
+                        legs:
+                          type: array
+                          items:
+                            description: Bytes that go from one site to another.
+                            type: object
+                            properties:
+                              kind:
+                                description: Which part of the way a leg is.
+                                type: string
+                              from:
+                                description: A place. Whatever is not known of it is empty.
+                                type: object
+                                properties:
+                                  cluster:
+                                    type: string
+                                  cloud:
+                                    type: string
+                                  region:
+                                    type: string
+                                  assumed:
+                                    description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                                    type: boolean
+                                x-kubernetes-preserve-unknown-fields: true
+                              to:
+                                description: A place. Whatever is not known of it is empty.
+                                type: object
+                                properties:
+                                  cluster:
+                                    type: string
+                                  cloud:
+                                    type: string
+                                  region:
+                                    type: string
+                                  assumed:
+                                    description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                                    type: boolean
+                                x-kubernetes-preserve-unknown-fields: true
+                              bytes:
+                                type: integer
+                                format: int64
+                              link:
+                                description: The Link whose price applies.
+                                type: string
+                              pricePerGB:
+                                description: Absent if it is unknown, as is the cost.
+                                type: number
+                                format: double
+                              cost:
+                                type: number
+                                format: double
+                            x-kubernetes-preserve-unknown-fields: true
+                        requests:
+                          type: array
+                          items:
+                            description: The requests to one object store.
+                            type: object
+                            properties:
+                              uri:
+                                type: string
+                              reads:
+                                type: integer
+                                format: int64
+                              writes:
+                                description: Copies and listings included.
+                                type: integer
+                                format: int64
+                              cost:
+                                description: Absent if no Storage has prices for them.
+                                type: number
+                                format: double
+                            x-kubernetes-preserve-unknown-fields: true
+                        reasons:
+                          description: Why this route, and why not the others.
+                          type: array
+                          items:
+                            type: string
+                      x-kubernetes-preserve-unknown-fields: true
+                    changes:
+                      description: 'How a copy differs from its source, in files and links: what a pass would do, or has done.'
+                      type: object
+                      properties:
+                        added:
+                          type: integer
+                          format: int64
+                        changed:
+                          type: integer
+                          format: int64
+                        renamed:
+                          description: Moved inside the target, without a transfer.
+                          type: integer
+                          format: int64
+                        removed:
+                          type: integer
+                          format: int64
+                        compared:
+                          description: 'In a plan: at the target with the right size, and yet to be compared. In a result: found equal, and not written.'
+                          type: integer
+                          format: int64
+                        unchanged:
+                          type: integer
+                          format: int64
+                        bytes:
+                          description: The size of the added and changed files.
+                          type: integer
+                          format: int64
+                        comparedBytes:
+                          description: 'In a plan: the bytes that comparing reads from the source at most.'
+                          type: integer
+                          format: int64
+                        previousFiles:
+                          description: The files of the dataset that the target had before.
+                          type: integer
+                          format: int64
+                      x-kubernetes-preserve-unknown-fields: true
+                    progress:
+                      description: The progress of an operation, in files, bytes and seconds.
+                      type: object
+                      properties:
+                        filesDone:
+                          type: integer
+                          format: int64
+                        filesTotal:
+                          type: integer
+                          format: int64
+                        bytesDone:
+                          type: integer
+                          format: int64
+                        bytesTotal:
+                          type: integer
+                          format: int64
+                        bytesPerSecond:
+                          type: number
+                          format: double
+                        etaSeconds:
+                          type: number
+                          format: double
+                        bottleneck:
+                          description: What limits the rate of a running copy.
+                          type: string
+                      x-kubernetes-preserve-unknown-fields: true
+                    root:
+                      description: The manifest root of its copy.
+                      type: string
+                  x-kubernetes-preserve-unknown-fields: true
+                description: 'With `to.storages`: each of them.'
               copies:
                 type: array
                 items:
@@ -1318,6 +1650,73 @@ spec:
                   estimated:
                     type: boolean
                     description: Whether `status.changes` is an estimate for the next pass.
+                  traffic:
+                    type: object
+                    properties:
+                      read:
+                        type: array
+                        items:
+                          description: Contents of files, and the requests that carry them.
+                          type: object
+                          properties:
+                            bytes:
+                              type: integer
+                              format: int64
+                            requests:
+                              type: integer
+                              format: int64
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: From each source to the agent.
+                      written:
+                        type: object
+                        properties:
+                          bytes:
+                            type: integer
+                            format: int64
+                          requests:
+                            type: integer
+                            format: int64
+                        description: From the agent to the target.
+                        x-kubernetes-preserve-unknown-fields: true
+                      compared:
+                        type: object
+                        properties:
+                          bytes:
+                            type: integer
+                            format: int64
+                          requests:
+                            type: integer
+                            format: int64
+                        description: From the target to the agent, to compare files that are there already.
+                        x-kubernetes-preserve-unknown-fields: true
+                      copied:
+                        type: object
+                        properties:
+                          bytes:
+                            type: integer
+                            format: int64
+                          requests:
+                            type: integer
+                            format: int64
+                        description: From the source to the target, by their store.
+                        x-kubernetes-preserve-unknown-fields: true
+                      reused:
+                        type: object
+                        properties:
+                          bytes:
+                            type: integer
+                            format: int64
+                          requests:
+                            type: integer
+                            format: int64
+                        description: 'Inside the target''s Storage: renamed, or taken from the previous copy.'
+                        x-kubernetes-preserve-unknown-fields: true
+                    description: What that pass would move.
+                    x-kubernetes-preserve-unknown-fields: true
+                  roundTime:
+                    type: string
+                    format: date-time
+                    description: When the current round over several targets began.
                   sourceProblem:
                     type: string
                     description: Why the sources could not be listed, so that the next pass reads a copy.

@@ -4716,6 +4716,9 @@ spec:
                   etaSeconds:
                     type: number
                     format: double
+                  bottleneck:
+                    type: string
+                    description: What limits the rate of a running copy.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:

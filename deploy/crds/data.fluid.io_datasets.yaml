@@ -99,6 +99,12 @@ spec:
                     followLinks:
                       description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
                       type: boolean
+                    cloud:
+                      description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      type: string
+                    region:
+                      description: Its region in that cloud.
+                      type: string
                   required:
                   - mountPoint
               sharedOptions:
@@ -546,6 +552,12 @@ spec:
                       followLinks:
                         type: boolean
                         description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
+                      cloud:
+                        type: string
+                        description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      region:
+                        type: string
+                        description: Its region in that cloud.
                     description: The mirror, with the options and Secrets of its Storage.
                     x-kubernetes-preserve-unknown-fields: true
                   replaces:
@@ -713,6 +725,23 @@ spec:
                           x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
+              sourceSites:
+                type: object
+                description: Where the sources that are on servers are known to be, by their path in the dataset.
+                additionalProperties:
+                  type: object
+                  properties:
+                    cluster:
+                      type: string
+                    cloud:
+                      type: string
+                    region:
+                      type: string
+                    assumed:
+                      type: boolean
+                      description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                  description: A place. Whatever is not known of it is empty.
+                  x-kubernetes-preserve-unknown-fields: true
               engines:
                 type: array
                 items:
@@ -868,6 +897,12 @@ spec:
                     followLinks:
                       description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
                       type: boolean
+                    cloud:
+                      description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      type: string
+                    region:
+                      description: Its region in that cloud.
+                      type: string
                   x-kubernetes-preserve-unknown-fields: true
               runtimes:
                 type: array

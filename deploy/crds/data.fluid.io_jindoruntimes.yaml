@@ -2229,6 +2229,12 @@ spec:
                     followLinks:
                       description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
                       type: boolean
+                    cloud:
+                      description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      type: string
+                    region:
+                      description: Its region in that cloud.
+                      type: string
                   x-kubernetes-preserve-unknown-fields: true
               cacheAffinity:
                 type: object
