@@ -28,6 +28,7 @@ mod removal;
 mod reuse;
 mod shared;
 mod steps;
+mod top_modes;
 mod traffic;
 mod verify;
 

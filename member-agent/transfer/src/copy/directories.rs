@@ -7,15 +7,13 @@ use std::sync::Arc;
 
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::sync::OnceCell;
 
-use super::job::{CopyJob, Mode};
+use super::job::Mode;
 use super::shared::Shared;
 use crate::TransferError;
-use crate::backend::{Detail, StorageBackend, Tag};
-use crate::flow::{Flow, Step};
+use crate::backend::{Detail, Tag};
 use crate::journal::{Done, DoneFile};
-use crate::listing::{Listed, OpenMount, top_mode};
+use crate::listing::{Listed, top_mode};
 
 /// Read, write and search for the owner.
 const OWNER: u32 = 0o700;
@@ -32,30 +30,6 @@ fn has_real_directories(shared: &Shared) -> bool {
 pub(super) fn final_mode(shared: &Shared, mode: u32) -> u32 {
     let kept = if shared.target.capabilities().is_local { 0o500 } else { OWNER };
     if matches!(shared.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
-}
-
-/// The modes of the top directories, once they are known.
-pub(super) struct TopModes {
-    source: OnceCell<Option<u32>>,
-    target: OnceCell<Option<u32>>,
-}
-
-impl TopModes {
-    /// Saves a first pass two round trips if it runs beside the listings. After an error, [`create_top`] asks again.
-    pub(super) async fn ask_early(
-        job: &CopyJob,
-        sources: &[OpenMount],
-        target: &dyn StorageBackend,
-        flow: &Arc<Flow>,
-    ) -> Self {
-        let is_first = !job.dry_run && !matches!(job.mode, Mode::Check | Mode::Mirror { previous: Some(_), .. });
-        let is_far_mirror = is_first && job.mode.is_in_place() && !target.capabilities().is_local;
-        let source = async { if is_first { top_mode(sources).await.ok() } else { None } };
-        let target =
-            async { if is_far_mirror { target.directory_mode(&RelativePath::root()).await.ok() } else { None } };
-        let (source, target) = tokio::join!(flow.observe(Step::Source, source), flow.observe(Step::Target, target));
-        Self { source: OnceCell::new_with(source), target: OnceCell::new_with(target) }
-    }
 }
 
 /// Gives the top directory, which no manifest describes, the mode of the source's. One that exists is never opened wider.

@@ -13,7 +13,6 @@ use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
 use super::delta::DELTAS;
-use super::directories::TopModes;
 use super::file::copy_entry;
 use super::job::{CopyContext, CopyJob, CopyReport, Mode};
 use super::listings::{listing_file, remove_listings};
@@ -21,6 +20,7 @@ use super::progress::{Meter, Phase};
 use super::record::recorder;
 use super::shared::{Previous, Shared, settle};
 use super::steps::Steps;
+use super::top_modes::TopModes;
 use super::{directories, plan, removal, verify};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};

@@ -12,11 +12,11 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
-use super::directories::TopModes;
 use super::job::{CopyJob, Verify};
 use super::progress::Meter;
 use super::record::Recorder;
 use super::steps::Steps;
+use super::top_modes::TopModes;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend, Tag};
 use crate::digest::{merge, part_value};

@@ -1,0 +1,35 @@
+//! Asks for the modes of the source's and the target's top directory, which no listing has.
+
+use std::sync::Arc;
+
+use fluvial_base::manifest::RelativePath;
+use tokio::sync::OnceCell;
+
+use super::job::{CopyJob, Mode};
+use crate::backend::StorageBackend;
+use crate::flow::{Flow, Step};
+use crate::listing::{OpenMount, top_mode};
+
+/// The modes of the top directories, once they are known.
+pub(super) struct TopModes {
+    pub(super) source: OnceCell<Option<u32>>,
+    pub(super) target: OnceCell<Option<u32>>,
+}
+
+impl TopModes {
+    /// Saves a first pass two round trips if it runs beside the listings. After an error, the mode stays unknown.
+    pub(super) async fn ask_early(
+        job: &CopyJob,
+        sources: &[OpenMount],
+        target: &dyn StorageBackend,
+        flow: &Arc<Flow>,
+    ) -> Self {
+        let is_first = !job.dry_run && !matches!(job.mode, Mode::Check | Mode::Mirror { previous: Some(_), .. });
+        let is_far_mirror = is_first && job.mode.is_in_place() && !target.capabilities().is_local;
+        let source = async { if is_first { top_mode(sources).await.ok() } else { None } };
+        let target =
+            async { if is_far_mirror { target.directory_mode(&RelativePath::root()).await.ok() } else { None } };
+        let (source, target) = tokio::join!(flow.observe(Step::Source, source), flow.observe(Step::Target, target));
+        Self { source: OnceCell::new_with(source), target: OnceCell::new_with(target) }
+    }
+}
