@@ -245,9 +245,6 @@ mod tests {
             };
             connections.wait(Duration::from_secs(30), response).await.is_ok()
         };
-        assert_eq!(
-            futures::future::join_all([20, 50, 80, 200].map(|s| answered_after(s))).await,
-            [true, true, true, false]
-        );
+        assert_eq!(futures::future::join_all([20, 50, 80, 200].map(answered_after)).await, [true, true, true, false]);
     }
 }
