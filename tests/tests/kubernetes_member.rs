@@ -258,6 +258,8 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
     member.cluster.wait_long(DEADLINE, "dataprocess", "unpinned", "/status/reason", |now| now == "Running");
     publish("and a fourth\n");
     member.cluster.wait_long(2 * DEADLINE, "dataprocess", "unpinned", "/status/reason", |now| now == "DatasetChanged");
+    // Even a finished pod keeps its claim.
+    member.cluster.kubectl(&["delete", "pod", "-l", "job-name=unpinned-processor-job"]).unwrap();
     api.fluvial(&["op", "wait", "job", "--timeout", "60s"]).unwrap();
     assert_eq!(api.fluvial(&["op", "logs", "job"]).unwrap(), "the third\nthe third\nsecond\n");
     api.fluvial(&["op", "delete", "job"]).unwrap();
