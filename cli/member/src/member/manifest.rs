@@ -265,7 +265,9 @@ mod tests {
     fn chart_defaults_match_the_option_defaults() {
         let values: Value = serde_yaml_ng::from_str(include_str!("../../../../deploy/chart/values.yaml")).unwrap();
         let options = Options { hub: String::new(), token: String::new(), ..options() };
-        for (name, value) in values.as_object().unwrap() {
+        assert_eq!((&values["serviceAccount"], &values["podLabels"]), (&json!({ "annotations": {} }), &json!({})));
+        let is_substituted = |(name, _): &(&String, &Value)| !["serviceAccount", "podLabels"].contains(&name.as_str());
+        for (name, value) in values.as_object().unwrap().iter().filter(is_substituted) {
             let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             assert_eq!(options.value(&format!(".Values.{name}")), Some(value), "{name}");
         }
