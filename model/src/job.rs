@@ -107,8 +107,9 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         return wait(status, "waiting until the dataset's sources are listed".to_owned());
     }
     let mut refused = Vec::new();
-    let mut eligible = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
-    let chosen = eligible.find(|candidate| match refusal(inputs, candidate) {
+    let eligible = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
+    let (near, far): (Vec<_>, Vec<_>) = eligible.partition(|at| volumes::reaches_named_versions(inputs, &at.cluster));
+    let chosen = near.into_iter().chain(far).find(|candidate| match refusal(inputs, candidate) {
         Some(why) => {
             refused.push(format!("{}: {why}", candidate.cluster));
             false

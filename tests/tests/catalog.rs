@@ -101,7 +101,9 @@ fn the_manual_answers_the_usual_questions() {
     run(api, "repository create vault --cluster a --password secret --uri", &[&file_uri(&up.folder().join("vault"))]);
     run(api, "backup images --repository vault --name safe --wait", &[]);
     let job = "process images --name train --mount-path /mnt --volume model=/media --wait --";
-    run(api, job, &["cp", "/mnt/train/cat.jpg", "/media/weights"]);
+    // A scan while the job runs would make a version of a half-written file, but leaves out this name.
+    let script = format!("cd /media; cp /mnt/train/cat.jpg .fluvial-tmp-{0:032}; mv .fluvial-tmp-{0:032} weights", 0);
+    run(api, job, &["sh", "-c", &script]);
     run(api, "dataset cat model weights", &[]);
 
     let (page, stranger) = (page(), user(&up, "bob"));

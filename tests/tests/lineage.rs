@@ -61,6 +61,22 @@ fn a_job_sees_one_version_or_fails() {
     }
 }
 
+#[test]
+fn a_job_runs_where_its_version_is_kept() {
+    let up = Up::start(1, &["a", "b"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    api.path_storage("mirror", "b", &up.folder().join("mirror"));
+    fs::create_dir(&source).unwrap();
+    api.path_dataset("notes", &source);
+    for text in ["old", "newer"] {
+        fs::write(source.join("note"), text).unwrap();
+        run(api, "sync notes --to mirror --wait");
+        run(api, &format!("dataset tag notes {text}"));
+    }
+    run(api, "placement create current --dataset notes --cluster a --wait");
+    job(api, "notes@old --wait", "grep -qx old /mnt/note").unwrap();
+}
+
 /// An OpenLineage server that refuses its first request.
 fn lineage_server() -> (String, mpsc::Receiver<Value>) {
     let (listener, (events, received)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
@@ -93,8 +109,11 @@ fn results_are_readable_at_once_and_their_lineage_outlives_the_jobs() {
         fs::write(source.join("seed"), name).unwrap();
         run(api, &format!("dataset create {name} --mount {} --access-mode ReadWriteMany --wait", source.display()));
     }
-    job(api, "raw@1 --name wash --volume clean=/srv --wait", "cat /mnt/seed > /srv/rows").unwrap();
-    job(api, "clean --name train --volume model=/srv --wait", "cat /mnt/rows > /srv/weights").unwrap();
+    // A scan while the job runs would make a version of a half-written file, but leaves out this name.
+    let publish =
+        |from, to| format!("cd /srv; cat /mnt/{from} > .fluvial-tmp-{0:032}; mv .fluvial-tmp-{0:032} {to}", 0);
+    job(api, "raw@1 --name wash --volume clean=/srv --wait", &publish("seed", "rows")).unwrap();
+    job(api, "clean --name train --volume model=/srv --wait", &publish("rows", "weights")).unwrap();
     assert_eq!(run(api, "dataset cat model weights"), "raw");
 
     let events = [(); 4].map(|()| events.recv_timeout(DEADLINE).unwrap());

@@ -67,6 +67,7 @@ impl Fixture {
             datasets: &[("d".to_owned(), self.dataset.clone())].into(),
             write_tokens: &self.write_tokens,
             clusters: &self.clusters,
+            storages: &BTreeMap::new(),
             ranked: &ranked,
             caches: &self.caches,
             mounts: &self.mount.iter().collect::<Vec<_>>(),

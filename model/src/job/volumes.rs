@@ -9,7 +9,7 @@ use crate::kinds::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
 use crate::kinds::dataset::history::VersionId;
 use crate::kinds::{Cluster, Dataset};
 use crate::reads::NO_SUCH_VERSION;
-use crate::{features, registration, route, versions};
+use crate::{features, reads, registration, route, versions};
 
 /// Why a job does not start.
 pub(super) enum Unresolved {
@@ -80,6 +80,19 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
         write_token: None,
         awaited_scan: None,
     })
+}
+
+/// Whether a cluster reaches a copy of each version that the job names. The ranking knows only its dataset's current one.
+pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool {
+    let spec = &inputs.operation.spec;
+    let reaches = |(name, reference): (String, Option<String>)| {
+        let dataset = inputs.datasets.get(&name)?;
+        let root = dataset.status.as_ref()?.resolve(&reference?).ok()?.root.parse().ok()?;
+        let holders = reads::sources(dataset, inputs.storages, root);
+        Some(route::nearest(&route::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
+    };
+    let claims = spec.claims().into_iter().map(|claim| (claim.dataset, claim.version));
+    claims.chain([(spec.dataset.name.clone(), spec.dataset.version.clone())]).all(|claim| reaches(claim) != Some(false))
 }
 
 fn is_writable(dataset: &Dataset, cluster: &Cluster, is_native: bool) -> bool {

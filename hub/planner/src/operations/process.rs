@@ -57,6 +57,7 @@ impl Handler for DataProcess {
             operation: self,
             datasets: &datasets,
             clusters: &informer.clusters,
+            storages: &informer.storages,
             ranked: &ranked.unwrap_or_default(),
             caches: &cached.collect(),
             write_tokens: &write_tokens(informer, mounts.iter().filter(|_| !is_running).map(|at| &at.value)),
