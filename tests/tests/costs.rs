@@ -186,7 +186,7 @@ fn a_second_operation_reads_the_copy_that_the_first_is_making() {
     clouds.minio.hang();
     run(api, "migrate d --to one --to two --name first", 0, "");
     let has = |text: &'static str| move |message: &Value| message.as_str().is_some_and(|it| it.contains(text));
-    api.wait_until("datamigrate", "first", "/status/message", has("one: waiting"));
+    api.wait_until("datamigrate", "first", "/status/targets/0/reason", has("Planning"));
     api.begin_migration("second", "d", "disk");
     api.wait_until("datamigrate", "second", "/status/message", has("will be cheaper to read"));
     run(api, "migrate d --to two", 1, "is being migrated");
