@@ -1,4 +1,4 @@
-//! How many transfers run at once. Pure: it is told when each begins and ends.
+//! Adaptive concurrency limit, computed from the start and end times of transfers. Pure.
 //!
 //! While a path has room, more transfers take no longer each. Once it is full, they only queue, and by Little's law it holds
 //! `in flight × unloaded time ÷ time now` of them. The window aims at twice that, as BBR's does. It is set once a *round*, from
