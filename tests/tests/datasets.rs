@@ -57,7 +57,8 @@ fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
     eprintln!("{all} blocks on each hub");
     // Whichever hub received the push, only one copy remains.
     for hub in [1, 2] {
-        fs::remove_dir_all(federation.hub_dir(hub).join("blocks")).unwrap();
+        // In one step, because a running hub fetches missing blocks again.
+        fs::rename(federation.hub_dir(hub).join("blocks"), federation.folder().join(format!("lost-{hub}"))).unwrap();
     }
     let kubeconfig = federation.folder().join("third.kubeconfig");
     let text = fs::read_to_string(&federation.api.kubeconfig).unwrap();
