@@ -20,7 +20,7 @@ pub const ALL: &str = "*";
 pub const LOCAL_ANNOTATION: &str = "fluvial.io/local-identity";
 
 /// The plain options in which a user may differ from a grant.
-const FREE: &[&str] = &[OPTION, "storage_class", "skip_unsupported"];
+const FREE: &[&str] = &[OPTION, "storage_class", "skip_unsupported", "metadata"];
 /// The options that may come from a Secret.
 const FREE_SECRETS: &[&str] = &["password", dialect::UNTRIMMED_PASSWORD, "sse_customer_key"];
 

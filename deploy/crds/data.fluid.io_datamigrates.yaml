@@ -259,8 +259,8 @@ spec:
                     format: int64
                     minimum: 0
                     description: |-
-                      The pause between passes. By default five times as long as the last pass took, from 10 s to 10 min. A change
-                      notification or a rescan ends it early.
+                      The pause between full passes. By default five times as long as the last one took, from 10 s to 10 min. A rescan
+                      ends it early, and change notifications cause passes in between.
                     maximum: 4294967295
                 description: With mode `sync`.
               repair:
@@ -1370,7 +1370,18 @@ spec:
                     maximum: 4294967295
                   seen:
                     type: string
-                    description: Identifies the notifications and rescans that the last pass covers.
+                    description: Identifies the edits and rescans that the last pass covers.
+                  seenChanges:
+                    type: integer
+                    format: int64
+                    description: The dataset's `listedChanges` when that pass became due, and when the last complete one began.
+                  copiedChanges:
+                    type: integer
+                    format: int64
+                  fullPassTime:
+                    type: string
+                    format: date-time
+                    description: Until then, a pass lists only what notifications have named.
                 description: How far behind its source a followed mirror is.
                 x-kubernetes-preserve-unknown-fields: true
               targets:

@@ -452,6 +452,26 @@ spec:
                 type: integer
                 format: int64
                 description: The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
+              reportedChanges:
+                type: array
+                items:
+                  description: The notifications that count as one value of `sourceChanges`.
+                  type: object
+                  properties:
+                    number:
+                      type: integer
+                      format: int64
+                    prefixes:
+                      description: Each changed path of the dataset begins with one of these.
+                      type: array
+                      items:
+                        type: string
+                  x-kubernetes-preserve-unknown-fields: true
+                description: Where the latest of those changes are. One that is missing here may be anywhere.
+              fullScanTime:
+                type: string
+                format: date-time
+                description: When the sources were last listed in full, if scans since have listed only the reported changes.
               scansRequested:
                 type: integer
                 format: int64

@@ -1,8 +1,8 @@
 //! ① Webhook for object store change notifications: `POST …/namespaces/NS/sourcehooks/NAME/notifications`.
 //!
 //! Callers authenticate with the SourceHook's bearer token instead of a certificate. A notification is counted in the
-//! status of each affected dataset ([`rescan::record_change`]); the planner then rescans their sources to find what
-//! changed. Stores call once per object, so one task batches the queued notifications and lists each namespace once per
+//! status of each affected dataset with its paths ([`rescan::record_paths`]); the planner then has these
+//! scanned. Stores call once per object, so one task batches the queued notifications and lists each namespace once per
 //! batch.
 //!
 //! Invariants: a notification is acknowledged only once stored, and retrying it repeats no work; callers without a
@@ -26,7 +26,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::Dataset;
 use fluvial_model::names::printable;
-use fluvial_model::notification::{affects, changed_objects, subscription_url};
+use fluvial_model::notification::{changed_objects, changed_paths, subscription_url};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
@@ -141,11 +141,11 @@ async fn count(
         let page = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
         for item in &page.items {
             let dataset = objects.decode::<Dataset>(item)?;
-            let about = |(_, notice): &(usize, &Notice)| affects(&dataset.object, &notice.changed);
-            let numbers: Vec<usize> = notices.iter().enumerate().filter(about).map(|(index, _)| index).collect();
+            let paths: Vec<_> = notices.iter().map(|notice| changed_paths(&dataset.object, &notice.changed)).collect();
+            let numbers: Vec<usize> = (0..paths.len()).filter(|index| !paths[*index].is_empty()).collect();
             if !numbers.is_empty() {
                 let name = dataset.object.metadata.name.clone();
-                record_change(objects, dataset).await?;
+                record_change(objects, dataset, &paths.concat()).await?;
                 concerned.push((name, numbers));
             }
         }
@@ -157,12 +157,12 @@ async fn count(
 }
 
 /// Counts a change for one dataset.
-async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>) -> Result<(), ObjectError> {
+async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>, paths: &[String]) -> Result<(), ObjectError> {
     let (namespace, name) = (dataset.object.metadata.namespace.clone(), dataset.object.metadata.name.clone());
     for _ in 0..MAX_ATTEMPTS {
         // A dataset without a status will be scanned anyway.
         let Some(status) = &mut dataset.object.status else { return Ok(()) };
-        if !rescan::record_change(status) {
+        if !rescan::record_paths(status, paths) {
             return Ok(());
         }
         let value = objects.encode(&dataset.object)?;

@@ -70,6 +70,7 @@ impl Bed {
             request: String::new(),
             sources: vec![self.endpoint("source")],
             current_root: None,
+            changes: None,
         })
     }
 
@@ -353,6 +354,7 @@ async fn permanent_failure_is_reported_with_a_reason() {
         request: String::new(),
         sources: vec![bed.endpoint("missing")],
         current_root: None,
+        changes: None,
     };
     let id = bed.hub.assign(Work::Scan(work));
     let failed = |report: &Report| matches!(report, Report::Scan(scan) if scan.problem.is_some());

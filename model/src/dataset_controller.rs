@@ -30,6 +30,7 @@ use crate::{registration, route};
 
 mod areas;
 mod caches;
+pub(crate) mod changes;
 mod context;
 pub mod hold;
 mod identities;
@@ -106,6 +107,10 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     }
     let Some(request) = rescan::request(dataset, inputs.now) else { return };
     rescan::begin(&mut next.status);
+    let changes = rescan::partial(dataset, &next.status, inputs.now).filter(|_| engine.is_none());
+    // The report of a partial scan must not answer a full one that becomes due meanwhile.
+    let request = if changes.is_some() { request + "/partial" } else { request };
+    let full_scan_time = changes.as_ref().and(next.status.full_scan_time.or(next.status.scanned_time));
     let known = next.status.observed_generation == generation && next.status.root.is_some();
     if let Some(engine) = engine.as_ref().filter(|engine| !engine.ready) {
         if !known {
@@ -122,6 +127,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         sources: endpoints,
         allow_empty,
         current_root: next.status.root.clone().filter(|_| known && next.status.digested),
+        changes,
     });
     let (mut reported, mut waiting) = (Vec::new(), false);
     let scanners = engine.map_or_else(|| scanners(inputs, work.sources()), |engine| Ok(vec![engine.cluster]));
@@ -140,7 +146,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 let status = &mut next.status;
                 rescan::end(status);
                 status.rescan_handled = rescan::requested(dataset);
-                status.scanned_time = Some(inputs.now);
+                (status.scanned_time, status.full_scan_time) = (Some(inputs.now), full_scan_time);
                 let (reason, message) = (scanned::SOURCE_UNREADABLE, UNEXPECTEDLY_EMPTY);
                 condition(inputs, status, scanned::CONDITION, ConditionStatus::False, reason, message);
                 condition(inputs, status, rescan::AWAITING_FILES, ConditionStatus::True, "Empty", message);
@@ -165,7 +171,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 status.rescan_handled = rescan::requested(dataset);
                 rescan::end(status);
                 status.source_cluster = Some(cluster.clone());
-                status.scanned_time = Some(inputs.now);
+                (status.scanned_time, status.full_scan_time) = (Some(inputs.now), full_scan_time);
                 let has_appeared = !known && is_unreadable(status);
                 let separator = if skipped.is_empty() { "" } else { "; " };
                 let message = format!("listed by {cluster}{separator}{skipped}");

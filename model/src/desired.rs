@@ -6,6 +6,7 @@
 //! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
 //! never has different content.
 
+mod follows;
 mod pinned;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ pub use fluvial_base::cache::{DatasetKey, caches_of};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
@@ -60,6 +62,9 @@ pub struct ScanWork {
     /// The dataset's version, if it has digests. It is the result if the sources still have its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_root: Option<String>,
+    /// The root of the last scan, and the prefixes of the paths that have changed since. An agent may list everything instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<(String, Vec<String>)>,
 }
 
 /// Keep a dataset in the cache.
@@ -226,6 +231,8 @@ pub struct Pass {
     pub assigned: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<Keep>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<Follows>,
 }
 
 /// The versions that a pass over a mirror must not lose, or that a check reads too.

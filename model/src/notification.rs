@@ -7,7 +7,7 @@
 //!
 //! Invariant: an unparsable message is an error, never "nothing changed".
 //!
-//! Deliberately absent: details of the change. A notification triggers a scan, which finds them.
+//! Deliberately absent: the kind of change. Events arrive late and out of order, so a scan asks the store about their keys.
 
 use serde_json::Value;
 use thiserror::Error;
@@ -100,19 +100,23 @@ fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationErr
     String::from_utf8(bytes).map_err(|_| bad())
 }
 
-/// Whether any changed object is under one of the dataset's mounts. Notifications omit the endpoint, so equal bucket
-/// names in two stores cause an unnecessary scan.
+/// The paths that the changed objects have in the dataset. Notifications omit the endpoint, so equal bucket names in two stores
+/// cause an unnecessary scan.
 #[must_use]
-pub fn affects(dataset: &Dataset, changed: &[ChangedObject]) -> bool {
-    let mounts = dataset.sources().iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok());
-    let mut places = mounts.filter(|uri| uri.scheme() == "s3");
-    places.any(|uri| {
-        let prefix = uri.path().trim_start_matches('/');
-        let below = |key: &str| {
-            prefix.is_empty() || key.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        changed.iter().any(|object| object.bucket == uri.authority() && below(&object.key))
-    })
+pub fn changed_paths(dataset: &Dataset, changed: &[ChangedObject]) -> Vec<String> {
+    let mut paths = Vec::new();
+    for mount in dataset.sources().iter() {
+        let Some(uri) = Uri::parse(&mount.mount_point).ok().filter(|uri| uri.scheme() == "s3") else { continue };
+        let (prefix, top) = (uri.path().trim_matches('/'), mount.tree_path());
+        for ChangedObject { key, .. } in changed.iter().filter(|object| object.bucket == uri.authority()) {
+            let below = match key.strip_prefix(prefix) {
+                Some(rest) if prefix.is_empty() || rest.is_empty() => Some(rest),
+                rest => rest.and_then(|rest| rest.strip_prefix('/')),
+            };
+            paths.extend(below.map(|below| if top.is_empty() { below.to_owned() } else { format!("{top}/{below}") }));
+        }
+    }
+    paths
 }
 
 #[cfg(test)]
@@ -175,19 +179,23 @@ mod tests {
 
     #[test]
     fn notifications_match_datasets_by_bucket_and_prefix() {
-        let mount = |uri: &str| Mount { mount_point: uri.into(), ..Mount::default() };
-        let mounts = vec![mount("file:///data"), mount("oss://odd/uri"), mount("s3://bucket/a/b"), mount("s3://whole")];
-        let dataset = Dataset::new("default", "d", DatasetSpec { mounts, ..DatasetSpec::default() });
+        let mount =
+            |(path, uri): (&str, &str)| Mount { mount_point: uri.into(), name: path.into(), ..Mount::default() };
+        let mounts =
+            [("f", "file:///data"), ("o", "oss://odd/uri"), ("part", "s3://bucket/a/b"), ("all", "s3://whole")];
+        let spec = DatasetSpec { mounts: mounts.map(mount).into(), ..DatasetSpec::default() };
+        let dataset = Dataset::new("default", "d", spec);
         for (bucket, key, expected) in [
-            ("bucket", "a/b/c", true),
-            ("bucket", "a/b", true),
-            ("bucket", "a/bc", false),
-            ("bucket", "a", false),
-            ("bucket", "", false),
-            ("whole", "anything", true),
-            ("other", "a/b/c", false),
+            ("bucket", "a/b/c", Some("part/c")),
+            ("bucket", "a/b", Some("part/")),
+            ("bucket", "a/bc", None),
+            ("bucket", "a", None),
+            ("bucket", "", None),
+            ("whole", "any/thing", Some("all/any/thing")),
+            ("other", "a/b/c", None),
         ] {
-            assert_eq!(affects(&dataset, &[object("x", "y"), object(bucket, key)]), expected, "{bucket}/{key}");
+            let paths = changed_paths(&dataset, &[object("x", "y"), object(bucket, key)]);
+            assert_eq!(paths, expected.as_slice(), "{bucket}/{key}");
         }
     }
 }

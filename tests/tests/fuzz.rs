@@ -18,7 +18,7 @@ use fluvial_model::audit::{Entry, Head};
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::{Dataset, KINDS};
 use fluvial_model::manifest::{self, RelativePath};
-use fluvial_model::notification::{affects, changed_objects};
+use fluvial_model::notification::{changed_objects, changed_paths};
 use fluvial_model::report::{AgentReport, Report};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::selector::LabelSelector;
@@ -275,7 +275,7 @@ fn notifications() {
     run("notifications", corpus, |bytes| {
         let Ok(message) = serde_json::from_slice::<Value>(bytes) else { return };
         if let Ok(changed) = changed_objects(&message) {
-            let _ = affects(&dataset, &changed);
+            let _ = changed_paths(&dataset, &changed);
         }
     });
 }

@@ -1,6 +1,7 @@
 //! ① Dataset: what the data is, where it came from, and where its copies of record are.
 
 pub mod annotations;
+pub mod changes;
 pub mod history;
 mod home;
 pub mod scanned;
@@ -236,6 +237,13 @@ pub struct DatasetStatus {
     /// The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
     #[serde(skip_serializing_if = "is_zero")]
     pub listed_changes: u64,
+    /// Where the latest of those changes are. One that is missing here may be anywhere.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reported_changes: Vec<changes::ReportedChange>,
+    /// When the sources were last listed in full, if scans since have listed only the reported changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub full_scan_time: Option<Timestamp>,
     /// Counts the scans that operations have asked for.
     #[serde(skip_serializing_if = "is_zero")]
     pub scans_requested: u64,

@@ -29,6 +29,8 @@ pub struct Capabilities {
     pub is_local: bool,
     /// Modification times are unsigned 32-bit seconds instead of nanoseconds.
     pub has_whole_seconds: bool,
+    /// The option `metadata=listing`: every object is a file with the default mode and its upload time, except to a copy.
+    pub has_listed_metadata: bool,
 }
 
 impl Capabilities {
@@ -38,6 +40,7 @@ impl Capabilities {
         content_tags: ContentTags::None,
         is_local: false,
         has_whole_seconds: false,
+        has_listed_metadata: false,
     };
     /// An object store, of which nothing more is known.
     pub const OBJECTS: Self = Self { layout: Layout::Objects, ..Self::TREE };

@@ -45,6 +45,7 @@ const S3_PROTOCOL: &[BackendOption] = &[
     plain("server_side_encryption_aws_kms_key_id"),
     secret("sse_customer_key"),
     plain("storage_class"),
+    plain("metadata"),
 ];
 
 /// Options of Datasets that were written for other engines, and `sharedOptions` that are meant for other mounts.
@@ -139,6 +140,7 @@ pub const OSS: Backend = Backend {
             secret_everywhere("access_key_id"),
             secret_everywhere("access_key_secret"),
             secret_everywhere("security_token"),
+            plain("metadata"),
         ],
         ROLES,
         TLS,
@@ -163,6 +165,7 @@ pub const GS: Backend = Backend {
             plain("credentials"),
             plain("impersonate_service_account"),
             secret("sse_customer_key"),
+            plain("metadata"),
         ],
         TLS,
     ],
@@ -191,6 +194,7 @@ pub const AZBLOB: Backend = Backend {
             secret_everywhere("client_secret"),
             server("authority_host"),
             secret("sse_customer_key"),
+            plain("metadata"),
         ],
         TLS,
     ],

@@ -228,7 +228,10 @@ impl RelativePath {
 
 impl Ord for RelativePath {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.components().map(str::as_bytes).cmp(other.components().map(str::as_bytes))
+        // The order of `sort_key`, which depends only on the first byte that differs.
+        let rank = |byte: u8| if byte == b'/' { 0 } else { byte };
+        let differing = self.0.bytes().zip(other.0.bytes()).find(|(one, other)| one != other);
+        differing.map_or_else(|| self.0.len().cmp(&other.0.len()), |(one, other)| rank(one).cmp(&rank(other)))
     }
 }
 

@@ -25,6 +25,7 @@ fn scan(name: &str, assignment_generation: u64, content: i64) -> Assignment {
         request: String::new(),
         sources: Vec::new(),
         current_root: None,
+        changes: None,
     });
     Assignment {
         id: work.id(),

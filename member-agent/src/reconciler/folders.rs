@@ -92,6 +92,7 @@ mod tests {
                 request: String::new(),
                 sources: sources(uri),
                 current_root: None,
+                changes: None,
             })
         };
         let reason = |work: &Work, caches| refused(work, Some(&allowed), caches).map(|problem| problem.reason);

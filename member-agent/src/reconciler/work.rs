@@ -23,7 +23,7 @@ mod relay;
 use std::path::Path;
 use std::time::Duration;
 
-use fluvial_model::desired::{PausedWork, RestoreWork, ScanWork, Work};
+use fluvial_model::desired::{Endpoint, PausedWork, RestoreWork, ScanWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::report::{
     BackupReport, CachePhase, CacheReport, KeepReport, LeaveReport, MigratePhase, MigrateReport, MountReport, Problem,
@@ -313,10 +313,16 @@ impl WorkContext {
         let current = self.pulled(work.current_root.as_deref()).await?;
         // The tags of an engine's files change whenever it is mounted again.
         let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
-        let places: Vec<_> =
-            work.sources.iter().map(|source| format!("{} {} {}", source.path, source.uri, source.server())).collect();
+        let place = |source: &Endpoint| {
+            let metadata = source.options.get("metadata").map(|value| format!(" {value}")).unwrap_or_default();
+            format!("{} {} {}{metadata}", source.path, source.uri, source.server())
+        };
+        let places: Vec<_> = work.sources.iter().map(place).collect();
         let listing = self.blocks.scan_listing(&format!("{} {}", work.dataset.uid, places.join(" ")))?;
-        let history = ScanHistory { listing: has_stable_tags.then_some(listing), current };
+        // The kept listing numbers its mounts, of which some may have been left out just now.
+        let changes = work.changes.clone().filter(|_| mounts.len() == work.sources.len());
+        let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
+        let history = ScanHistory { listing: has_stable_tags.then_some(listing), current, changes };
         let (found, top_mode) = {
             let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
             let scan = fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone());

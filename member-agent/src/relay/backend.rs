@@ -70,6 +70,12 @@ impl RelayBackend {
         Self { capabilities: Capabilities { is_local: false, ..of_source }, ..self }
     }
 
+    /// Says that the source has the option `metadata=listing`.
+    #[must_use]
+    pub fn with_listed_metadata(self, has_listed_metadata: bool) -> Self {
+        Self { capabilities: Capabilities { has_listed_metadata, ..self.capabilities }, ..self }
+    }
+
     /// Records what listings skip in `skipped`.
     pub(super) fn with_skip_log(self, skipped: SkipLog) -> Self {
         Self { skipped, ..self }

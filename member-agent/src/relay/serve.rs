@@ -265,7 +265,7 @@ impl RelayService for Relays {
         let found = match mode {
             Some(mode) => Found { path, entry: Entry::Directory { mode }, tag: Tag(String::new()) },
             None if asked.directory => return Err(Status::not_found("the source records no mode for it")),
-            None => source.during(source.backend.stat(&path)).await?,
+            None => source.during(source.backend.describe(&path)).await?,
         };
         Ok(Response::new(to_wire(found)))
     }
@@ -287,7 +287,7 @@ impl RelayService for Relays {
         }
         let (mut found, mut attributes) = (None, None);
         if asked.look {
-            let seen = source.during(source.backend.stat(&path)).await?;
+            let seen = source.during(source.backend.describe(&path)).await?;
             if asked.listed {
                 if tag.as_ref() != Some(&seen.tag) {
                     return Err(changed(&path));

@@ -12,6 +12,7 @@ mod exchange;
 pub(crate) mod hf;
 mod http;
 mod in_place;
+mod key_ranges;
 pub mod limited;
 pub mod local;
 pub(crate) mod objects;
@@ -56,6 +57,12 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// [`TransferError::NotFound`]. Returns `Ok` early if the receiver is dropped.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
 
+    /// Like [`StorageBackend::list`] with [`Detail::Tags`], for the paths that begin with one of `prefixes`, of which none begins
+    /// with another. Returns `false` if only a full listing can show them.
+    async fn list_prefixes(&self, _prefixes: &[&str], _found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
     /// What listings have left out or found unreadable since the last call. A file that exists but cannot be read is
     /// both listed and named here; so is a directory whose contents are unknown.
     fn take_skipped(&self) -> Vec<ReportedFile> {
@@ -85,6 +92,11 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Returns an entry's full metadata, or [`TransferError::NotFound`]. Implicit directories may be reported as not
     /// found.
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
+
+    /// Like [`StorageBackend::stat`], with the metadata that a copy takes even if [`Capabilities::has_listed_metadata`].
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.stat(path).await
+    }
 
     /// Reads a whole file of about `size` bytes, with the [`StorageBackend::stat`] result for exactly that version.
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {

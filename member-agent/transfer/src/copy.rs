@@ -16,6 +16,7 @@ mod buffered;
 mod delta;
 mod directories;
 mod discard;
+mod ends;
 mod file;
 mod job;
 mod listings;

@@ -16,7 +16,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use crate::TransferError;
 use crate::backend::Tag;
 use crate::database::{Durability, open_exclusive};
-use crate::listing::{columns, entry_at, path_at};
+use crate::listing::{Cursor, HasPath, PAGE, columns, entry_at, path_at};
 
 /// The journal of an agent. Clones share one connection; calls block the thread, shortly.
 #[derive(Clone)]
@@ -49,6 +49,12 @@ pub(crate) struct DoneFile {
     pub(crate) entry: Entry,
     pub(crate) source_tag: Tag,
     pub(crate) target_tag: Tag,
+}
+
+impl HasPath for DoneFile {
+    fn path(&self) -> &RelativePath {
+        &self.path
+    }
 }
 
 /// An in-flight multipart upload.
@@ -328,6 +334,18 @@ impl Journal {
                 )?
                 .query_row(params![job, path.sort_key()], done_file)
                 .optional()
+        })
+    }
+
+    /// The files that are done, in path order.
+    pub(crate) fn done_files<'a>(&'a self, job: &'a str) -> Cursor<'a, DoneFile> {
+        Cursor::new(None, move |after| {
+            self.with("read progress", |connection| {
+                let sql = "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
+                           FROM files WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
+                let key = after.map(RelativePath::sort_key).unwrap_or_default();
+                connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], done_file)?.collect()
+            })
         })
     }
 

@@ -1,9 +1,10 @@
 //! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
 
+mod cursor;
+mod partial;
 mod reported;
 pub(crate) mod version;
 
-use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,12 +17,29 @@ use futures::future::BoxFuture;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 use tokio::sync::mpsc;
 
+pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use crate::{BlockStore, TransferError};
 
-/// Entries that are read or written together: a few hundred KiB.
-pub(crate) const PAGE: usize = 1000;
+/// The entries of a listing one by one.
+pub(crate) type Rows<'a> = Cursor<'a, Listed>;
+
+impl<'a> Rows<'a> {
+    pub(crate) fn of(listing: &'a Listing) -> Self {
+        Self::after(listing, None)
+    }
+
+    pub(crate) fn after(listing: &'a Listing, last: Option<RelativePath>) -> Self {
+        Self::new(last, |after| listing.page(after))
+    }
+}
+
+impl HasPath for Listed {
+    fn path(&self) -> &RelativePath {
+        &self.path
+    }
+}
 
 /// An opened backend and its path in the dataset.
 #[derive(Clone)]
@@ -120,10 +138,8 @@ impl Listing {
         }
         let listing = Self::open(file)?;
         listing.with("create listing", |connection| {
-            // No syncing: a listing lost in a crash is rebuilt.
             connection.execute_batch(
-                "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;
-                 CREATE TABLE entries (
+                "CREATE TABLE entries (
                    key BLOB PRIMARY KEY, path TEXT NOT NULL, kind INTEGER NOT NULL, size INTEGER NOT NULL,
                    mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, tag TEXT NOT NULL,
                    mount INTEGER NOT NULL, digest BLOB
@@ -139,7 +155,13 @@ impl Listing {
     /// # Errors
     /// When the file cannot be opened.
     pub fn open(file: &Path) -> Result<Self, TransferError> {
-        let connection = Connection::open(file).map_err(|source| TransferError::Journal {
+        let open = || {
+            let connection = Connection::open(file)?;
+            // No syncing: a listing lost in a crash is rebuilt.
+            connection.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
+            Ok(connection)
+        };
+        let connection = open().map_err(|source| TransferError::Journal {
             op: "open listing",
             file: file.display().to_string(),
             source,
@@ -201,22 +223,27 @@ impl Listing {
                         Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
                     listing.clone().store(mount, number, vec![own]).await?;
                 }
-                let (sender, mut receiver) = mpsc::channel(LISTING_QUEUE);
-                let backend = mount.backend.clone();
-                let list = async move { backend.list(detail.unwrap_or_else(|| backend.source_detail()), sender).await };
-                let store = async {
-                    let mut batch = Vec::with_capacity(PAGE);
-                    while receiver.recv_many(&mut batch, PAGE).await > 0 {
-                        listing.clone().store(mount, number, std::mem::take(&mut batch)).await?;
-                    }
-                    Ok(())
-                };
-                futures::try_join!(list.boxed(), store.boxed())?;
-                listing.clone().store(mount, number, Vec::new()).await?;
+                let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
+                let list = mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender);
+                futures::try_join!(list, listing.receive(mount, number, receiver))?;
             }
             blocking(move || listing.make_tree().map(|()| listing)).await
         }
         .boxed()
+    }
+
+    /// Stores what a mount's backend lists.
+    async fn receive(
+        &self,
+        mount: &OpenMount,
+        number: usize,
+        mut found: mpsc::Receiver<Found>,
+    ) -> Result<(), TransferError> {
+        let mut batch = Vec::new();
+        while found.recv_many(&mut batch, LISTING_QUEUE).await > 0 {
+            self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
+        }
+        self.clone().store(mount, number, Vec::new()).await
     }
 
     /// Stores a batch of entries, and what the backend has skipped so far.
@@ -374,51 +401,6 @@ pub(crate) fn built(error: BuildError<TransferError>) -> TransferError {
         BuildError::Sink(error) => error,
         BuildError::NotADirectory { path } => TransferError::MountConflict { path: path.to_string() },
         error => TransferError::Build { why: error.to_string() },
-    }
-}
-
-/// The entries of a listing one by one, a page in memory.
-pub(crate) struct Rows<'a> {
-    listing: &'a Listing,
-    page: std::vec::IntoIter<Listed>,
-    last: Option<RelativePath>,
-    ended: bool,
-}
-
-impl<'a> Rows<'a> {
-    pub(crate) fn of(listing: &'a Listing) -> Self {
-        Self::after(listing, None)
-    }
-
-    pub(crate) fn after(listing: &'a Listing, last: Option<RelativePath>) -> Self {
-        Self { listing, page: Vec::new().into_iter(), last, ended: false }
-    }
-
-    fn fill(&mut self) -> Result<(), TransferError> {
-        if self.page.len() == 0 && !self.ended {
-            let page = self.listing.page(self.last.as_ref())?;
-            self.ended = page.len() < PAGE;
-            self.last = page.last().map(|row| row.path.clone());
-            self.page = page.into_iter();
-        }
-        Ok(())
-    }
-
-    pub(crate) fn next(&mut self) -> Result<Option<Listed>, TransferError> {
-        self.fill()?;
-        Ok(self.page.next())
-    }
-
-    /// The entry at `path`, if there is one. Paths must be asked for in order.
-    pub(crate) fn seek(&mut self, path: &RelativePath) -> Result<Option<Listed>, TransferError> {
-        loop {
-            self.fill()?;
-            match self.page.as_slice().first().map(|row| row.path.cmp(path)) {
-                Some(Ordering::Less) => drop(self.page.next()),
-                Some(Ordering::Equal) => return Ok(self.page.next()),
-                Some(Ordering::Greater) | None => return Ok(None),
-            }
-        }
     }
 }
 

@@ -117,6 +117,18 @@ impl Location {
         value.parse().map_err(|_| self.bad(format!("option `{key}` must be true or false")))
     }
 
+    /// Whether the option `metadata` says that listings supply all of it.
+    ///
+    /// # Errors
+    /// If it has an unknown value.
+    pub fn has_listed_metadata(&self) -> Result<bool, TransferError> {
+        match self.option("metadata") {
+            None | Some("objects") => Ok(false),
+            Some("listing") => Ok(true),
+            Some(_) => Err(self.bad("option `metadata` must be `objects` or `listing`")),
+        }
+    }
+
     /// The names of all options, secret or not.
     pub(crate) fn option_keys(&self) -> impl Iterator<Item = &str> {
         self.options.keys().chain(self.secrets.keys()).map(String::as_str)

@@ -1,10 +1,11 @@
 //! Builds a manifest of a dataset's sources.
 //!
-//! A scan keeps its listing for the next one, which then asks only about objects that are new or changed. Contents are read
-//! only of a file whose tag has changed while its size and time have not: its digest makes that a new version.
+//! A scan keeps its listing for the next one, which then asks only about objects that are new or changed, and after
+//! notifications lists only their keys. Contents are read only of a file whose tag has changed while its size and time have
+//! not: its digest makes that a new version.
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fluvial_base::causes::chain;
@@ -27,8 +28,12 @@ const LOOKUPS: Limits = Limits { streams: 8, most_streams: Some(64), memory: 32 
 /// Files that are read together, for their digests.
 const CONCURRENT_READS: usize = 32;
 
-/// What limits the calls to the sources.
-struct Admission {
+/// A listed entry, and what the previous scan found at its path.
+type Pair = (Listed, Option<Listed>);
+
+struct Scanner<'a> {
+    mounts: &'a [OpenMount],
+    previous: Option<Listing>,
     lookups: Arc<Flow>,
     reads: Semaphore,
 }
@@ -40,6 +45,9 @@ pub struct ScanHistory {
     pub listing: Option<PathBuf>,
     /// A version with digests, whose blocks are in the store. It is the result if the sources still have it.
     pub current: Option<Root>,
+    /// The root of an earlier scan, and the prefixes of all paths that have changed since. None begins with another or ends with
+    /// a slash. If the kept listing is of that scan, only these are listed.
+    pub changes: Option<(Root, Vec<String>)>,
 }
 
 /// What a scan found.
@@ -78,32 +86,19 @@ pub fn scan<'a>(
 
 async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> Result<Scan, TransferError> {
     let scratch = blocks.scratch()?;
-    let flow = Flow::new(LOOKUPS, End::Store, End::Local);
-    let listed = flow.observe(Step::Source, Listing::of_sources(&scratch.path().join("listed"), mounts)).await?;
-    flow.prepare(0);
-    let admission = Admission { lookups: flow, reads: Semaphore::new(CONCURRENT_READS) };
-    let described = Listing::create(&scratch.path().join("described"))?;
     let previous = history.listing.as_ref().filter(|file| file.exists()).and_then(|file| Listing::open(file).ok());
-    let mut after = None;
-    loop {
-        let (listing, previous) = (listed.clone(), previous.clone());
-        let page = blocking(move || {
-            let mut known = previous.as_ref().map(|previous| Rows::after(previous, after.clone()));
-            // A previous listing that cannot be read only costs requests.
-            let pair = |row: Listed| (known.as_mut().and_then(|known| known.seek(&row.path).ok()?), row);
-            Ok(listing.page(after.as_ref())?.into_iter().map(pair).collect::<Vec<_>>())
-        })
-        .await?;
-        let Some((_, last)) = page.last() else { break };
-        after = Some(last.path.clone());
-        let lookups: Vec<_> = page
-            .into_iter()
-            .map(|(known, row)| describe(&mounts[row.mount], &admission, &listed, row, known))
-            .collect();
-        let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
-        let described = described.clone();
-        blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
-    }
+    let flow = Flow::new(LOOKUPS, End::Store, End::Local);
+    let scanner = Scanner { mounts, previous, lookups: flow, reads: Semaphore::new(CONCURRENT_READS) };
+    let described = match Box::pin(scanner.changes(scratch.path(), &history)).await? {
+        Some(described) => described,
+        None => {
+            let file = scratch.path().join("listed");
+            scanner
+                .describe_all(scanner.lookups.observe(Step::Source, Listing::of_sources(&file, mounts)).await?)
+                .await?
+        }
+    };
+    let previous = scanner.previous;
     blocking(move || {
         let mut known = previous.as_ref().map(Rows::of);
         let (mut has_digests, mut has_rewrites) = (false, false);
@@ -118,12 +113,9 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
         let listed_root = has_digests.then(|| described.build(&blocks, |row| Ok(row.entry.without_digest())));
         let listed_root = listed_root.transpose()?.map(|built| built.root);
         let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
-        let skipped = listed.store_report(&blocks)?;
+        let skipped = described.store_report(&blocks)?;
         if let Some(kept) = &history.listing {
-            let synced = std::fs::File::open(described.file()).and_then(|file| file.sync_data());
-            let failed =
-                |source| TransferError::Blocks { op: "keep listing", file: kept.display().to_string(), source };
-            synced.and_then(|()| std::fs::rename(described.file(), kept)).map_err(failed)?;
+            described.keep(kept, &Vec::from_iter([Some(built.root), listed_root, current].into_iter().flatten()))?;
         }
         drop(scratch);
         Ok(Scan {
@@ -138,64 +130,124 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
     .await
 }
 
-/// A listed entry with all its metadata, and its revision for a tag; `None` if it has vanished.
-async fn describe(
-    mount: &OpenMount,
-    admission: &Admission,
-    listed: &Listing,
-    mut row: Listed,
-    known: Option<Listed>,
-) -> Result<Option<Listed>, TransferError> {
-    let detail = mount.backend.source_detail();
-    let revision = row.revision(detail);
-    let is_same = |known: &&Listed| {
-        known.tag == revision && (detail == Detail::Tags || known.entry.without_digest() == row.entry)
-    };
-    if let Some(known) = known.as_ref().filter(is_same).filter(|_| !revision.0.is_empty()) {
-        return Ok(Some(known.clone()));
+impl Scanner<'_> {
+    /// The kept listing with what has changed below the reported prefixes; `None` if the sources must be listed in full.
+    async fn changes(&self, scratch: &Path, history: &ScanHistory) -> Result<Option<Listing>, TransferError> {
+        let (Some(kept), Some((root, prefixes))) = (history.listing.clone(), history.changes.clone()) else {
+            return Ok(None);
+        };
+        let file = scratch.join("patched");
+        let Some(listing) = blocking(move || Ok(Listing::copy_of_kept(&kept, root, &file))).await? else {
+            return Ok(None);
+        };
+        let fresh = match listing.list_prefixes(&scratch.join("changed"), self.mounts, &prefixes).await {
+            Ok(Some(fresh)) => self.describe_all(fresh).await?,
+            Err(error) if error.is_transient() => return Err(error),
+            // A policy may allow only the source's own prefix.
+            Ok(None) | Err(_) => return Ok(None),
+        };
+        let mounts = self.mounts.to_vec();
+        blocking(move || Ok(listing.replace_prefixes(&prefixes, &fresh, &mounts)?.then_some(listing))).await
     }
-    match Box::pin(look_up(mount, admission, &mut row, known)).await {
-        Ok(()) => return Ok(Some(Listed { tag: revision, ..row })),
-        Err(TransferError::NotFound { .. }) => return Ok(None),
-        Err(TransferError::Changed { .. }) => {}
-        Err(error) => match error.unreadable_file() {
-            Some(_) if listed.reported(&row.path)?.is_some_and(Reason::is_failure) => {}
-            Some(reason) => listed.report(&ReportedFile::new(&row.path, reason, chain(&error)))?,
-            None => return Err(error),
-        },
+
+    /// Gives the entries of a listing all their metadata, and their revisions for tags.
+    async fn describe_all(&self, listed: Listing) -> Result<Listing, TransferError> {
+        self.lookups.prepare(0);
+        let details: Vec<_> = self.mounts.iter().map(|mount| (mount.backend.source_detail(), asks(mount))).collect();
+        let details: Arc<[_]> = details.into();
+        let (described, mut after) = (Listing::create(&listed.file().with_extension("described"))?, None);
+        loop {
+            let (listing, previous, details) = (listed.clone(), self.previous.clone(), details.clone());
+            let (written, cursor) = (described.clone(), after.take());
+            let page = blocking(move || {
+                let (page, mut done, mut open) = (listing.page(cursor.as_ref())?, Vec::new(), Vec::new());
+                let Some(last) = page.last().map(|row| row.path.clone()) else { return Ok(None) };
+                let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
+                for row in page {
+                    // A previous listing that cannot be read only costs requests.
+                    let known = known.as_mut().and_then(|known| known.seek(&row.path).ok()?);
+                    match without_request(details[row.mount], row, known) {
+                        Ok(row) => done.push(row),
+                        Err(pair) => open.push(pair),
+                    }
+                }
+                written.put(&done).map(|()| Some((last, open)))
+            });
+            let Some((last, open)) = page.await? else { break };
+            after = Some(last);
+            if !open.is_empty() {
+                let lookups: Vec<_> = open.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
+                let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
+                let described = described.clone();
+                blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
+            }
+        }
+        blocking(move || described.add_report_of(&listed).map(|()| described)).await
     }
-    // Without a revision, the next scan asks again.
-    Ok(Some(Listed { tag: Tag(String::new()), ..row }))
+
+    /// A listed entry with all its metadata; `None` if it has vanished.
+    async fn describe(&self, listed: &Listing, (mut row, known): Pair) -> Result<Option<Listed>, TransferError> {
+        let revision = row.revision(self.mounts[row.mount].backend.source_detail());
+        match Box::pin(self.look_up(&mut row, known)).await {
+            Ok(()) => return Ok(Some(Listed { tag: revision, ..row })),
+            Err(TransferError::NotFound { .. }) => return Ok(None),
+            Err(TransferError::Changed { .. }) => {}
+            Err(error) => match error.unreadable_file() {
+                Some(_) if listed.reported(&row.path)?.is_some_and(Reason::is_failure) => {}
+                Some(reason) => listed.report(&ReportedFile::new(&row.path, reason, chain(&error)))?,
+                None => return Err(error),
+            },
+        }
+        // Without a revision, the next scan asks again.
+        Ok(Some(Listed { tag: Tag(String::new()), ..row }))
+    }
+
+    async fn look_up(&self, row: &mut Listed, known: Option<Listed>) -> Result<(), TransferError> {
+        let mount = &self.mounts[row.mount];
+        let (backend, path) = (&*mount.backend, mount.below(&row.path));
+        if asks(mount) {
+            if !row.entry.is_directory() {
+                let found = self.lookups.request(Step::Source, backend.stat(&path)).await?;
+                (row.entry, row.tag) = (found.entry, found.tag);
+            } else if !row.tag.0.is_empty() {
+                let mode = self.lookups.request(Step::Source, backend.directory_mode(&path)).await?;
+                row.entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };
+            }
+        }
+        if let (Entry::File(file), Some(Listed { entry: Entry::File(before), tag, .. })) = (&mut row.entry, known)
+            && (file.size, file.mtime_ns) == (before.size, before.mtime_ns)
+        {
+            if tag_in(&tag) == row.tag.0 {
+                file.digest = before.digest;
+            } else if file.mode == before.mode || before.digest.is_some() {
+                // A new mode would explain a new change time, so `chmod -R` does not read the dataset.
+                let _reading = self.reads.acquire().await;
+                file.digest = Some(read_digest(backend, &path, &row.tag, file.size).await?);
+            }
+        }
+        Ok(())
+    }
 }
 
-async fn look_up(
-    mount: &OpenMount,
-    admission: &Admission,
-    row: &mut Listed,
-    known: Option<Listed>,
-) -> Result<(), TransferError> {
-    let (backend, path) = (&*mount.backend, mount.below(&row.path));
-    if backend.source_detail() == Detail::Tags {
-        if !row.entry.is_directory() {
-            let found = admission.lookups.request(Step::Source, backend.stat(&path)).await?;
-            (row.entry, row.tag) = (found.entry, found.tag);
-        } else if !row.tag.0.is_empty() {
-            let mode = admission.lookups.request(Step::Source, backend.directory_mode(&path)).await?;
-            row.entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };
+/// Whether a mount's objects are asked for the metadata that its listing lacks.
+fn asks(mount: &OpenMount) -> bool {
+    mount.backend.source_detail() == Detail::Tags && !mount.backend.capabilities().has_listed_metadata
+}
+
+/// The described entry, if it is unchanged, or new and complete as it is listed.
+fn without_request((detail, asks): (Detail, bool), row: Listed, known: Option<Listed>) -> Result<Listed, Box<Pair>> {
+    let revision = row.revision(detail);
+    match known {
+        Some(known)
+            if known.tag == revision
+                && !revision.0.is_empty()
+                && (asks || known.entry.without_digest() == row.entry) =>
+        {
+            Ok(Listed { mount: row.mount, ..known })
         }
+        None if !asks => Ok(Listed { tag: revision, ..row }),
+        known => Err(Box::new((row, known))),
     }
-    if let (Entry::File(file), Some(Listed { entry: Entry::File(before), tag, .. })) = (&mut row.entry, known)
-        && (file.size, file.mtime_ns) == (before.size, before.mtime_ns)
-    {
-        if tag_in(&tag) == row.tag.0 {
-            file.digest = before.digest;
-        } else if file.mode == before.mode || before.digest.is_some() {
-            // A new mode would explain a new change time, so `chmod -R` does not read the dataset.
-            let _reading = admission.reads.acquire().await;
-            file.digest = Some(read_digest(backend, &path, &row.tag, file.size).await?);
-        }
-    }
-    Ok(())
 }
 
 /// Whether two versions differ only in which digests they know.

@@ -13,6 +13,7 @@ mod faults;
 mod hf;
 mod in_place;
 mod kept_versions;
+mod listings;
 mod mirror_model;
 mod mirrors;
 mod object_stores;

@@ -123,7 +123,8 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     let first = sync(&bench, &minio.location("source"), &minio.location_at(written.port, "mirror")).await;
     written.asked.lock().unwrap().clear();
     let scan = async |location: Location, current| {
-        let history = ScanHistory { listing: Some(bench.blocks().scan_listing("source").unwrap()), current };
+        let history =
+            ScanHistory { listing: Some(bench.blocks().scan_listing("source").unwrap()), current, changes: None };
         fluvial_transfer::scan(
             &[at_root(location)[0].open().unwrap()],
             &bench.blocks(),
@@ -143,7 +144,7 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     assert_eq!(counts(&second), [0, 1, 0, 0, 0]);
     let asked = |proxy: &Proxy| proxy.asked.lock().unwrap().clone();
     assert!(asked(&scanned).len() <= 6 && asked(&read).len() <= 5, "{:?} {:?}", asked(&scanned), asked(&read));
-    assert_eq!(asked(&written).iter().filter(|line| !line.starts_with("GET")).count(), 1, "{:?}", asked(&written));
+    assert_eq!(asked(&written), ["PUT /bucket/mirror/7/7", "HEAD /bucket/mirror/7/7"]);
     assert_eq!(scan(minio.location("source"), Some(second.root)).await.root, second.root);
 }
 

@@ -179,7 +179,7 @@ async fn a_rescan_asks_only_about_new_objects(store: &Store, bench: &Bench) {
     let (mounts, blocks) = ([at_root(source)[0].open().unwrap()], bench.blocks());
     let scan = async || {
         requests.store(0, SeqCst);
-        let history = ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), current: None };
+        let history = ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), ..ScanHistory::default() };
         fluvial_transfer::scan(&mounts, &blocks, history, CancellationToken::new()).await.unwrap();
         requests.load(SeqCst)
     };

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::changes;
+pub use super::changes::{record_change, record_paths};
 use crate::endpoint::mount_endpoints;
 pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, REQUESTED, every};
 use crate::kinds::dataset::history::Cause;
@@ -22,6 +24,8 @@ pub const BY_LOAD: &str = "load ";
 pub const BY_HUB_RESTORE: &str = "restored-";
 /// The condition of a dataset whose sources are polled because they were empty or missing.
 pub const AWAITING_FILES: &str = "AwaitingFiles";
+/// Notifications can be lost, so scans of their keys alone are followed by a full one this long after the last.
+const FULL_SCAN_INTERVAL: SignedDuration = SignedDuration::from_hours(24);
 /// How long an operation that has not started may rely on its scan.
 const SCAN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 
@@ -42,6 +46,11 @@ pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
 /// When [`request`] starts returning a scan if the dataset does not change; `None` if never.
 #[must_use]
 pub fn due(dataset: &Dataset) -> Option<Timestamp> {
+    full_scan_due(dataset).into_iter().chain(dataset.status.as_ref().and_then(scan_due_for_change)).min()
+}
+
+/// When a scan is due for another reason than a reported change.
+fn full_scan_due(dataset: &Dataset) -> Option<Timestamp> {
     const IMMEDIATELY: Option<Timestamp> = Some(Timestamp::MIN);
     let Some(status) = &dataset.status else { return IMMEDIATELY };
     let unknown = status.observed_generation != dataset.metadata.generation || status.root.is_none();
@@ -51,11 +60,18 @@ pub fn due(dataset: &Dataset) -> Option<Timestamp> {
     if unknown || is_asked_for || requested(dataset) != status.rescan_handled {
         return IMMEDIATELY;
     }
-    let after = |rest: SignedDuration| status.scanned_time.and_then(|time| time.checked_add(rest).ok());
-    [every(&dataset.metadata).and_then(after), poll_interval(status).and_then(after), scan_due_for_change(status)]
-        .into_iter()
-        .flatten()
-        .min()
+    let last = status.full_scan_time.or(status.scanned_time)?;
+    let intervals =
+        [every(&dataset.metadata), poll_interval(status), status.full_scan_time.map(|_| FULL_SCAN_INTERVAL)];
+    last.checked_add(intervals.into_iter().flatten().min()?).ok()
+}
+
+/// For a scan that has begun in `status` and is due only to notifications: the root of the last one, and the prefixes of the
+/// changed paths.
+pub(super) fn partial(dataset: &Dataset, status: &DatasetStatus, now: Timestamp) -> Option<(String, Vec<String>)> {
+    let prefixes = changes::prefixes(status, status.listed_changes, status.listing_changes?);
+    let is_partial = !prefixes.is_empty() && status.is_scanned() && full_scan_due(dataset).is_none_or(|due| due > now);
+    status.scanned_root.clone().zip(is_partial.then_some(prefixes))
 }
 
 /// When the dataset got the condition [`AWAITING_FILES`], if it has it.
@@ -92,16 +108,6 @@ fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
 /// Whether a change was reported that no finished scan covers.
 pub(crate) fn has_pending_change(status: &DatasetStatus) -> bool {
     status.source_changes > status.listed_changes
-}
-
-/// Records a change at the sources. Returns `false` if a scan that will cover it is already pending.
-pub fn record_change(status: &mut DatasetStatus) -> bool {
-    let seen = status.listing_changes.unwrap_or(status.listed_changes);
-    let news = status.source_changes <= seen;
-    if news {
-        status.source_changes = seen.saturating_add(1);
-    }
-    news
 }
 
 /// [`record_change`] without the pause between scans. Returns the `listed_changes` that will cover it.

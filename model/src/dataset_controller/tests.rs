@@ -1,6 +1,7 @@
 //! Tests of the dataset controller, from the first scan to the removal of homes.
 
 mod mounts;
+mod partial_scans;
 mod pins;
 mod source_filters;
 

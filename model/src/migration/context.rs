@@ -8,7 +8,7 @@ use crate::budget::Cost;
 use crate::chosen_version::Chosen;
 use crate::dataset_controller::derive_size_texts;
 use crate::dependency::DependencyState;
-use crate::desired::{MigrateWork, ServeWork, Task};
+use crate::desired::{Follows, MigrateWork, Pass, ServeWork, Task};
 use crate::file_report::Reason;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
@@ -180,7 +180,9 @@ impl<'a> State<'a> {
         let listed = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
         let is_same = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
             || self.known.scanned_root.as_ref() == listed;
-        let was_listed_since = work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned));
+        // A pass that has listed only some paths knows less than the last scan.
+        let was_listed_since =
+            work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !lists_all(pass));
         route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
             || (was_listed_since && !is_same)
     }
@@ -208,7 +210,10 @@ impl<'a> State<'a> {
         let found = self.found(report, version);
         copies::make_current(&mut self.known, &found);
         derive_size_texts(&mut self.known);
-        if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result) {
+        if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
+            && lists_all(pass)
+        {
+            self.known.full_scan_time = None;
             self.known.scanned_root.clone_from(&result.listed_as);
             self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
             // A report that also names files of the target cannot stand for a scan's.
@@ -289,6 +294,10 @@ impl<'a> State<'a> {
         }
         Next::Idle
     }
+}
+
+fn lists_all(pass: &Pass) -> bool {
+    !pass.follows.as_ref().is_some_and(Follows::is_partial)
 }
 
 /// The reason and message of a pass that has failed.

@@ -5,6 +5,8 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Next, State};
+use crate::dataset_controller::changes;
+use crate::desired::Follows;
 use crate::kinds::datamigrate::FOLLOWING;
 use crate::kinds::{DataMigrate, DataMigrateStatus, DatasetStatus, OperationPhase};
 use crate::report::Problem;
@@ -15,28 +17,42 @@ const MAX_PAUSE: SignedDuration = SignedDuration::from_mins(10);
 /// Each update of the lag is a write to the store.
 const LAG_STEP_SECONDS: u64 = 10;
 
-/// Changes with each notification, rescan, cutover and edit, but not with the passes of other followers.
+/// Changes with each rescan, cutover and edit, but not with the passes of other followers.
 fn triggers(operation: &DataMigrate, known: &DatasetStatus) -> String {
-    let DatasetStatus { observed_generation, listed_changes, rescan_handled, cutover, .. } = known;
+    let DatasetStatus { observed_generation, rescan_handled, cutover, .. } = known;
     let cutover = cutover.as_ref().map_or("", |cutover| &cutover.storage);
-    format!("{}/{observed_generation}/{listed_changes}/{rescan_handled}/{cutover}", operation.metadata.generation)
+    format!("{}/{observed_generation}/{rescan_handled}/{cutover}", operation.metadata.generation)
 }
 
 /// Whether the next pass may begin.
 pub(super) fn is_due(state: &mut State<'_>) -> bool {
-    let seen = triggers(state.inputs.operation, &state.known);
-    let is_triggered = state.inputs.operation.spec.follow.is_some()
-        && std::mem::replace(&mut state.status.follow.get_or_insert_default().seen, seen.clone()) != seen;
+    let mut is_triggered = false;
+    if state.inputs.operation.spec.follow.is_some() {
+        let (seen, listed) = (triggers(state.inputs.operation, &state.known), state.known.listed_changes);
+        let follow = state.status.follow.get_or_insert_default();
+        is_triggered = follow.seen != seen || follow.seen_changes != listed;
+        follow.full_pass_time.take_if(|_| follow.seen != seen);
+        (follow.seen, follow.seen_changes) = (seen, listed);
+    }
     state.status.passes.next_time.take_if(|time| is_triggered || *time <= state.inputs.now);
     state.status.passes.next_time.is_none()
+}
+
+/// What a follower's next pass has to list.
+pub(super) fn changes(state: &State<'_>) -> Option<Follows> {
+    let (follow, listed_changes) = (state.status.follow.as_ref()?, state.known.listed_changes);
+    let copied = follow.copied_changes.filter(|_| follow.full_pass_time > Some(state.inputs.now));
+    let prefixes = copied.map(|copied| changes::prefixes(&state.known, copied, listed_changes)).unwrap_or_default();
+    Some(Follows { listed_changes, prefixes })
 }
 
 /// Ends the operation with the result of a pass, unless it follows its source.
 pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &str, message: &str) -> Next {
     let Some(settings) = state.inputs.operation.spec.follow else { return state.finish(phase, reason, message) };
     let (now, status) = (state.inputs.now, &mut state.status);
-    let began = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref()).map(|pass| pass.assigned);
-    let began = began.or(status.passes.round_time.take()).unwrap_or(now);
+    let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
+    let follows = pass.and_then(|pass| pass.follows.as_ref()).filter(|_| phase == OperationPhase::Complete);
+    let began = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
     let pause = match settings.interval_seconds {
         Some(seconds) => SignedDuration::from_secs(seconds.into()),
         None => now.duration_since(began).saturating_mul(5).clamp(MIN_PAUSE, MAX_PAUSE),
@@ -53,7 +69,11 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &st
     }
     // A few bad files must not slow down the others.
     let doublings = if reason == Problem::INCOMPLETE { 0 } else { follow.failures.saturating_sub(1).min(10) };
-    status.passes.next_time = now.checked_add(pause.saturating_mul(1 << doublings).min(MAX_PAUSE).max(pause)).ok();
+    let rested = now.checked_add(pause.saturating_mul(1 << doublings).min(MAX_PAUSE).max(pause)).ok();
+    // Notifications can be lost, so their passes do not postpone the full one.
+    follow.full_pass_time = follow.full_pass_time.filter(|_| follows.is_some_and(Follows::is_partial)).or(rested);
+    follow.copied_changes = follows.map(|follows| follows.listed_changes);
+    status.passes.next_time = follow.full_pass_time;
     (status.passes.estimated, status.operation.scan) = (false, None);
     Next::Idle
 }

@@ -183,6 +183,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         max_bytes: None,
         assigned: state.inputs.now,
         keep: None,
+        follows: follow::changes(state).filter(|_| route.source.root.is_none()),
     };
     MigrateWork {
         dataset: DatasetKey {

@@ -12,8 +12,8 @@ use serde_with::skip_serializing_none;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Follow {
-    /// The pause between passes. By default five times as long as the last pass took, from 10 s to 10 min. A change
-    /// notification or a rescan ends it early.
+    /// The pause between full passes. By default five times as long as the last one took, from 10 s to 10 min. A rescan
+    /// ends it early, and change notifications cause passes in between.
     pub interval_seconds: Option<u32>,
 }
 
@@ -30,8 +30,14 @@ pub struct FollowStatus {
     /// The passes that have ended, and how many of the last ones have failed.
     pub passes: u64,
     pub failures: u32,
-    /// Identifies the notifications and rescans that the last pass covers.
+    /// Identifies the edits and rescans that the last pass covers.
     pub seen: String,
+    /// The dataset's `listedChanges` when that pass became due, and when the last complete one began.
+    pub seen_changes: u64,
+    pub copied_changes: Option<u64>,
+    /// Until then, a pass lists only what notifications have named.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub full_pass_time: Option<Timestamp>,
 }
 
 /// The result of checking one copy.

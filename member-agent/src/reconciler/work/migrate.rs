@@ -96,6 +96,11 @@ impl WorkContext {
         job.series = Some(format!("{} {parent}", work.dataset.uid));
         if let Some(pass) = &work.pass {
             (job.reports_failures, job.dry_run, job.max_bytes) = (true, pass.dry_run, pass.max_bytes);
+            // Only S3 sends notifications, and a relay lists everything.
+            let is_notified = work.relay.is_none() && work.sources.iter().any(|source| source.uri.scheme() == "s3");
+            if let Some(follows) = pass.follows.as_ref().filter(|_| is_notified) {
+                (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
+            }
         }
         let to = job.open_target()?;
         job.shares_target = work.shares_target;

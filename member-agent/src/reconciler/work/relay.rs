@@ -114,11 +114,12 @@ impl WorkContext {
             let path =
                 locate::path(&endpoint.path).map_err(|source| locate::Error::Path { uri: uri.clone(), source })?;
             let name = format!("{uri} through the agent of {cluster}");
-            let backend =
-                ReadOnly(RelayBackend::new(connections.clone(), name, number).with_scheme(endpoint.uri.scheme()));
+            let location = Location { options: endpoint.options.clone(), ..Location::new(uri) };
+            let backend = RelayBackend::new(connections.clone(), name, number).with_scheme(endpoint.uri.scheme());
+            let backend = ReadOnly(backend.with_listed_metadata(location.has_listed_metadata().unwrap_or_default()));
             let backend: Arc<dyn StorageBackend> = Arc::new(backend);
             open.push(OpenMount { path: path.clone(), backend });
-            mounts.push(SourceMount { path, location: Location::new(uri) });
+            mounts.push(SourceMount { path, location });
         }
         Ok((mounts, open))
     }

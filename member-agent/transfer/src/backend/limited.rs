@@ -111,6 +111,10 @@ impl StorageBackend for Limited {
         self.backend.list(detail, found).await
     }
 
+    async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        self.backend.list_prefixes(prefixes, found).await
+    }
+
     fn take_skipped(&self) -> Vec<ReportedFile> {
         self.backend.take_skipped()
     }
@@ -125,6 +129,10 @@ impl StorageBackend for Limited {
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         self.backend.stat(path).await
+    }
+
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.backend.describe(path).await
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {

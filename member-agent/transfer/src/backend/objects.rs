@@ -9,6 +9,7 @@
 mod azblob;
 mod checksum;
 mod client;
+mod directories;
 mod errors;
 mod gcs;
 mod list;
@@ -39,13 +40,12 @@ use super::s3::parse_seconds;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
-    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, if_present, is_probe,
+    DEFAULT_MODE, Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible,
+    if_present, is_probe, listed_file,
 };
 use crate::TransferError;
 use crate::location::Access;
 
-/// The mode of an object without mode metadata.
-const DEFAULT_MODE: u32 = 0o644;
 /// The longest link that is read.
 const LINK_LIMIT: u64 = 4096;
 /// Maximum bytes to accept when an object is larger than expected.
@@ -60,6 +60,7 @@ pub(crate) struct Objects {
     dialect: &'static Dialect,
     /// Whether the store rejects a wrong MD5. Probed once, if a write has nothing else to show for it.
     compares_md5: OnceCell<bool>,
+    has_listed_metadata: bool,
     skipped: SkipLog,
     selector: Selector,
 }
@@ -120,6 +121,19 @@ impl Objects {
         Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
     }
 
+    /// [`Self::found`], or with the option `metadata=listing` what a listing has of it.
+    async fn shown(
+        &self,
+        path: &RelativePath,
+        object: &Object,
+        contents: Option<Bytes>,
+    ) -> Result<Found, TransferError> {
+        if !self.has_listed_metadata || object.is_directory {
+            return self.found(path, object, contents).await;
+        }
+        Ok(Found { path: path.clone(), entry: listed_file(object.size, object.modified_ns), tag: object.tag() })
+    }
+
     /// An object's attributes. Only tags take a request.
     async fn attributes_of(&self, object: &Object) -> Result<Attributes, TransferError> {
         let mut attributes = object.attributes.clone();
@@ -165,7 +179,7 @@ impl StorageBackend for Objects {
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.dialect.capabilities
+        Capabilities { has_listed_metadata: self.has_listed_metadata, ..self.dialect.capabilities }
     }
 
     async fn probe(&self, access: Access) -> Result<(), TransferError> {
@@ -185,13 +199,17 @@ impl StorageBackend for Objects {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.shown(path, &self.service.stat(&self.key(path)).await?, None).await
+    }
+
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
         self.found(path, &self.service.stat(&self.key(path)).await?, None).await
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let (object, data) = self.service.fetch(&self.key(path), None, size.max(MAX_OTHER_VERSION)).await?;
         let data = self.whole(data, object.size)?;
-        Ok((self.found(path, &object, Some(data.clone())).await?, data))
+        Ok((self.shown(path, &object, Some(data.clone())).await?, data))
     }
 
     async fn read_listed(

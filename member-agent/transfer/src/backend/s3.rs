@@ -16,6 +16,7 @@ mod client;
 mod copy;
 mod list;
 pub mod live;
+mod lookup;
 mod options;
 mod response;
 mod send;
@@ -41,20 +42,17 @@ use super::local::blocking;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
-    Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_present, is_probe,
+    DEFAULT_MODE, Detail, Found, PROBE, PartLimits, RESERVED_NAME, Tag, TargetState, Written, if_present, is_probe,
+    listed_file,
 };
 use super::uploads::{abort_unrecorded, is_placeholder};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
-/// Concurrent HEAD requests when listing: 1,600 per second at a 20 ms round trip.
-const CONCURRENT_HEADS: usize = 32;
 /// Concurrent DELETE requests.
 const CONCURRENT_DELETES: usize = 32;
 /// Maximum bytes to accept when an object is larger than expected.
 const MAX_OTHER_VERSION: u64 = 16 << 20;
-/// The mode of an object without mode metadata.
-const DEFAULT_MODE: u32 = 0o644;
 /// Shorter data is checksummed inline: at most a millisecond at about 10 GB/s.
 const SUM_INLINE: usize = 8 << 20;
 /// The longest link that is read.
@@ -91,6 +89,7 @@ pub struct S3Backend {
     compares: OnceCell<bool>,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
+    has_listed_metadata: bool,
     selector: Selector,
     skipped: SkipLog,
     support: AttributeSupport,
@@ -127,6 +126,7 @@ impl S3Backend {
             without_copies: AtomicBool::new(false),
             compares: OnceCell::new(),
             single: None,
+            has_listed_metadata: location.has_listed_metadata()?,
             selector: Selector::of(location)?,
             skipped: SkipLog::default(),
             support: AttributeSupport::new(&LIMITS),
@@ -243,14 +243,6 @@ impl S3Backend {
         TransferError::Server { op: "write", backend, path, status: 404, code: "NoSuchUpload".to_owned() }
     }
 
-    /// Parses a symlink object's body.
-    fn link(&self, path: &RelativePath, body: &[u8]) -> Result<Entry, TransferError> {
-        let target = std::str::from_utf8(body)
-            .map_err(|_| self.bad_entry(path.as_str(), "the target of the link is not UTF-8"))?;
-        check_link(path, target).map_err(|why| self.bad_entry(path.as_str(), why))?;
-        Ok(Entry::Symlink { target: target.to_owned() })
-    }
-
     /// Removes every object below the prefix.
     async fn remove_objects(&self) -> Result<(), TransferError> {
         let mut token = None;
@@ -312,6 +304,10 @@ fn file_of(head: &Reply, size: u64) -> File {
     File { size, mtime_ns, mode: mode_of(head).unwrap_or(DEFAULT_MODE), digest: None }
 }
 
+fn entry_of(head: &Reply, size: u64, as_listed: bool) -> Entry {
+    if as_listed { listed_file(size, head.modified_ns().unwrap_or(0)) } else { Entry::File(file_of(head, size)) }
+}
+
 /// Decimal seconds as nanoseconds; `None` for anything else.
 pub(super) fn parse_seconds(text: &str) -> Option<i64> {
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
@@ -368,13 +364,17 @@ impl StorageBackend for S3Backend {
         self.selector.select(found, |found| self.list_tree(detail, found)).await
     }
 
+    async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        self.list_some(prefixes, found).await
+    }
+
     fn take_skipped(&self) -> Vec<ReportedFile> {
         self.skipped.take()
     }
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
         let key = self.below(path);
-        if key.is_empty() {
+        if key.is_empty() || self.has_listed_metadata {
             return Ok(None);
         }
         match self.client.head(&key, path.as_str()).await {
@@ -394,34 +394,27 @@ impl StorageBackend for S3Backend {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        let key = self.key_to_read(path).await?;
-        let head = self.client.head(&key, path.as_str()).await?;
-        let size =
-            size_of(&head).ok_or_else(|| self.bad_entry(path.as_str(), "the server does not report its size"))?;
-        if is_link(&head) {
-            if size > LINK_LIMIT {
-                return Err(self.bad_entry(path.as_str(), "it is marked as a link but too long to be one"));
-            }
-            let body = self.client.get(&key, path.as_str(), &head.etag(), 0, size).await?;
-            return Ok(Found { entry: self.link(path, &body)?, path: path.clone(), tag: tag_of(&head, size) });
-        }
-        Ok(Found { entry: Entry::File(file_of(&head, size)), path: path.clone(), tag: tag_of(&head, size) })
+        self.look_up(path, self.has_listed_metadata).await
+    }
+
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.look_up(path, false).await
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         // Another version may have other sizes: the caller sees which one it got.
         let max = size.max(MAX_OTHER_VERSION);
         let (reply, body) = self.client.get_whole(&self.key_to_read(path).await?, path.as_str(), None, max).await?;
-        if is_link(&reply) {
+        if is_link(&reply) && !self.has_listed_metadata {
             return Ok((self.stat(path).await?, body));
         }
         let size = body.len() as u64;
-        let entry = Entry::File(file_of(&reply, size));
+        let entry = entry_of(&reply, size, self.has_listed_metadata);
         Ok((Found { entry, path: path.clone(), tag: tag_of(&reply, size) }, body))
     }
 
     fn capabilities(&self) -> Capabilities {
-        backends::S3.capabilities
+        Capabilities { has_listed_metadata: self.has_listed_metadata, ..backends::S3.capabilities }
     }
 
     async fn read_listed(

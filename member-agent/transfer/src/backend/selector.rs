@@ -53,6 +53,11 @@ impl Selector {
         self.skips(key.trim_end_matches('/'), key.ends_with('/'))
     }
 
+    /// Whether a directory is listed depending on what is in it.
+    pub(super) fn has_include(&self) -> bool {
+        self.0.as_ref().is_some_and(|rules| rules.has_include)
+    }
+
     pub(super) fn pass(&self) -> Pass {
         Pass { rules: self.0.clone(), held: HashMap::new(), needed: HashSet::new() }
     }

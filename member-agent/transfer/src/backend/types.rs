@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fluvial_base::manifest::block::MAX_TARGET_BYTES;
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 
 use crate::TransferError;
 
@@ -63,6 +63,14 @@ pub enum TargetState {
     Partial,
     /// A committed tree.
     Visible,
+}
+
+/// The mode of an object without mode metadata.
+pub(super) const DEFAULT_MODE: u32 = 0o644;
+
+/// An object under the option `metadata=listing`. A listing may give the time more exactly than other responses do.
+pub(super) const fn listed_file(size: u64, uploaded_ns: i64) -> Entry {
+    Entry::File(File { size, mtime_ns: uploaded_ns - uploaded_ns % 1_000_000_000, mode: DEFAULT_MODE, digest: None })
 }
 
 /// The mode that a file gets in a directory. Its owner is not kept, so neither are setuid and setgid.

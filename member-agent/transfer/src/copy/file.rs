@@ -159,7 +159,7 @@ impl Shared {
     ) -> Result<Outcome, FileError> {
         let vanished = || FileError::Skipped(Reason::Vanished, "it left the source before it was read".to_owned());
         let (backend, path) = self.source(row);
-        let found = match backend.stat(&path).await {
+        let found = match backend.describe(&path).await {
             Ok(found) if !found.entry.is_directory() => found,
             Ok(_) | Err(TransferError::NotFound { .. }) => return Err(vanished()),
             Err(TransferError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotADirectory => {
@@ -177,7 +177,9 @@ impl Shared {
         let slot = self.flow.admit(Load::File, room).await?;
         let (Found { entry, tag, .. }, data) =
             slot.run(Step::Source, backend.fetch(&path, room)).await.map_err(|error| self.source_error(error))?;
-        (row.entry, row.tag) = (entry, tag);
+        if tag != row.tag {
+            (row.entry, row.tag) = (entry, tag);
+        }
         if data.len() as u64 != row.size() {
             return Err(FileError::Changed);
         }

@@ -100,6 +100,11 @@ pub struct CopyJob {
     pub max_bytes: Option<u64>,
     /// The versions that a mirror must not lose, or that a check reads too.
     pub keep: Option<Keep>,
+    /// A mirror's listings are kept for a next pass with `changed_prefixes`.
+    pub keeps_listings: bool,
+    /// If there are any, the sources have changed since the mirror's last pass only at paths that begin with one of these.
+    /// None begins with another or ends with a slash.
+    pub changed_prefixes: Vec<String>,
 }
 
 impl CopyJob {
@@ -123,6 +128,8 @@ impl CopyJob {
             dry_run: false,
             max_bytes: None,
             keep: None,
+            keeps_listings: false,
+            changed_prefixes: Vec::new(),
         }
     }
 

@@ -1,7 +1,6 @@
 //! One pass: list both ends, plan, check the limits, write, remove, verify and commit.
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
@@ -42,16 +41,22 @@ pub(super) async fn run(
 ) -> Result<CopyReport, TransferError> {
     let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
     let file = |which| listing_file(&ctx.journal, &job.id, which);
-    let at_target = async {
-        if nothing_there { Listing::create(&file("target")) } else { list_target(&target, file("target")).await }
-    };
     let source = sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
     let flow = Flow::new(job.limits(), source, End::of(&*target));
-    let (listing, at_target, top_modes) = tokio::try_join!(
-        flow.observe(Step::Source, Box::pin(list_source(&job, &ctx, &sources))),
-        flow.observe(Step::Target, Box::pin(at_target)),
-        async { Ok(TopModes::ask_early(&job, &sources, &*target, &flow).await) },
-    )?;
+    let at_target = async {
+        if nothing_there { Listing::create(&file("target")) } else { ends::list_target(&target, file("target")).await }
+    };
+    let listings = async {
+        if let Some(listings) = Box::pin(ends::from_last_pass(&job, &ctx, &sources, &target)).await? {
+            return Ok(listings);
+        }
+        tokio::try_join!(
+            flow.observe(Step::Source, Box::pin(ends::list_source(&job, &ctx, &sources))),
+            flow.observe(Step::Target, Box::pin(at_target)),
+        )
+    };
+    let ((listing, at_target), top_modes) =
+        tokio::try_join!(listings, async { Ok(TopModes::ask_early(&job, &sources, &*target, &flow).await) })?;
     let totals = listing.sums()?;
     meter.start(totals);
     flow.prepare(totals.bytes / totals.files.max(1));
@@ -176,11 +181,9 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
     }
 
     shared.meter.phase(Phase::Verifying);
-    let at_target = if has_written || has_removals {
-        list_target(&shared.target, listing_file(&shared.journal, &job.id, "after")).await?
-    } else {
-        shared.at_target.clone()
-    };
+    let at_target =
+        if has_written || has_removals { Box::pin(ends::after_steps(shared)).await? } else { shared.at_target.clone() };
+    let listed = at_target.clone();
     let verify = move |shared: &Shared| {
         let manifest = verify::manifest(shared, &at_target, files.failed == 0 && stopped_by.is_none())?;
         shared.journal.retain_intents(&shared.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;
@@ -192,6 +195,12 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
     }
     shared.meter.phase(Phase::Finishing);
     commit(shared, &report).await?;
+    if job.keeps_listings && report.is_complete() {
+        let root = report.root;
+        if let Err(error) = shared.blocking(move |shared| ends::keep(shared, &listed, root)).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "the next pass will list both ends in full");
+        }
+    }
     Ok(report)
 }
 

@@ -135,7 +135,7 @@ impl Planner<'_> {
         let shared = self.shared;
         let (mut rows, mut at_target) = (Rows::of(&shared.listing), Rows::of(&shared.at_target));
         let (has_report, target_has_report) = (shared.listing.has_report()?, shared.at_target.has_report()?);
-        let (mut page, mut obstructed) = (Vec::new(), None);
+        let (mut recorded, mut page, mut obstructed) = (shared.journal.done_files(&shared.job.id), Vec::new(), None);
         while let Some(row) = rows.next()? {
             leave(&mut obstructed, &row.path);
             let (listed, is_directory) = (at_target.seek(&row.path)?, row.entry.is_directory());
@@ -151,7 +151,7 @@ impl Planner<'_> {
                 continue;
             }
             let there = listed.filter(|there| there.entry.is_directory() == is_directory);
-            let done = if there.is_some() { shared.journal.done_file(&shared.job.id, &row.path)? } else { None };
+            let done = if there.is_some() { recorded.seek(&row.path)? } else { None };
             let refusal = if there.is_none() { shared.target.refuses_name(&row.path) } else { None };
             let is_step = match refusal {
                 // A store needs no object for a directory with contents, whose names are checked in turn.

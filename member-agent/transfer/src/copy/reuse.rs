@@ -72,7 +72,7 @@ impl Shared {
             return Ok(row.entry.clone());
         }
         let (backend, path) = self.source(row);
-        let found = backend.stat(&path).await.map_err(|error| self.source_error(error))?;
+        let found = backend.describe(&path).await.map_err(|error| self.source_error(error))?;
         if found.tag == row.tag { Ok(found.entry) } else { Err(FileError::Changed) }
     }
 

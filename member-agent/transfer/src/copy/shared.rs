@@ -105,6 +105,11 @@ impl Shared {
         if self.job.source_root.is_some() { Detail::Full } else { self.sources[row.mount].backend.source_detail() }
     }
 
+    /// Whether a scan takes a row as it is listed, although the copy has the object's own metadata.
+    pub(super) fn has_listed_metadata(&self, row: &Listed) -> bool {
+        self.detail(row) == Detail::Tags && self.sources[row.mount].backend.capabilities().has_listed_metadata
+    }
+
     /// Whether the source still has what was recorded, by digest or by revision; size and time alone prove nothing.
     pub(super) fn is_unchanged(&self, row: &Listed, done: &DoneFile) -> bool {
         match (self.detail(row), &row.entry) {

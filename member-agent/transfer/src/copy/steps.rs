@@ -126,6 +126,15 @@ impl Steps {
         Ok(next.is_some_and(|next| next.strip_prefix(directory).is_some()))
     }
 
+    /// Up to `limit` of the paths that are, or were to be, written or removed.
+    pub(super) fn paths(&self, limit: usize) -> Result<Vec<RelativePath>, TransferError> {
+        let sql = "SELECT DISTINCT path FROM (SELECT path FROM entries UNION ALL SELECT path FROM removals
+                   UNION ALL SELECT path FROM kept) LIMIT ?1";
+        self.writes.with("read plan", |connection| {
+            connection.prepare(sql)?.query_map([limit as i64], |row| path_at(row, 0))?.collect()
+        })
+    }
+
     /// How many more files were paired than turned out to be renamed.
     pub(super) fn wrong_pairs(&self) -> Result<u64, TransferError> {
         let sql = "SELECT MAX(0, COUNT(planned_for) - COALESCE(SUM(renamed), 0)) FROM removals";

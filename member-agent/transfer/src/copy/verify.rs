@@ -7,9 +7,9 @@ use fluvial_base::manifest::{Built, RelativePath, Root, TreeBuilder};
 use super::shared::Shared;
 use crate::TransferError;
 use crate::error::NAMED_PATHS;
-use crate::listing::{Listing, Rows, built};
+use crate::listing::{Listed, Listing, Rows, built};
 
-/// Returns the manifest, and its root without digests. A file that is not as it was written fails a new copy, and is
+/// Returns the manifest, and the root that a scan of the same files finds. A file that is not as it was written fails a new copy, and is
 /// reported for a mirror. The manifest of an incomplete pass also has the files that are yet to be removed.
 pub(super) fn manifest(
     shared: &Shared,
@@ -32,28 +32,30 @@ pub(super) fn manifest(
 
     let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
     let mut listed_tree = TreeBuilder::new(|_, _| Ok(()));
-    let (mut found, mut wanted) = (Rows::of(at_target), Rows::of(listing));
+    let mut not_found = |row: Listed| {
+        // A store has no directory whose files were all left out.
+        if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, Reason::Missing) }
+    };
+    let (mut found, mut wanted, mut recorded) = (Rows::of(at_target), Rows::of(listing), journal.done_files(&job.id));
     while let Some(there) = found.next()? {
-        let is_wanted = wanted.seek(&there.path)?.is_some();
-        let done = journal.done_file(&job.id, &there.path)?.filter(|done| {
+        let row = wanted.seek_past(&there.path, &mut not_found)?;
+        let done = recorded.seek(&there.path)?.filter(|done| {
             if done.entry.is_directory() { there.entry.is_directory() } else { done.target_tag == there.tag }
         });
         match done {
-            Some(done) if is_wanted || !is_complete => {
-                listed_tree.push(&there.path, done.entry.without_digest()).map_err(built)?;
+            Some(done) if row.is_some() || !is_complete => {
+                let as_listed = row.filter(|row| shared.has_listed_metadata(row)).map(|row| row.entry);
+                listed_tree
+                    .push(&there.path, as_listed.unwrap_or_else(|| done.entry.without_digest()))
+                    .map_err(built)?;
                 tree.push(&there.path, done.entry).map_err(built)?;
             }
-            _ if is_wanted => note(&mut different, there.path, Reason::Different)?,
+            _ if row.is_some() => note(&mut different, there.path, Reason::Different)?,
             _ => note(&mut extra, there.path, Reason::Foreign)?,
         }
     }
-
-    let (mut found, mut wanted) = (Rows::of(at_target), Rows::of(listing));
     while let Some(row) = wanted.next()? {
-        // A store has no directory whose files were all left out.
-        if found.seek(&row.path)?.is_none() && !listing.has_children(&row.path)? {
-            note(&mut missing, row.path, Reason::Missing)?;
-        }
+        not_found(row)?;
     }
     if !(missing.is_empty() && extra.is_empty() && different.is_empty()) {
         return Err(TransferError::TargetMismatch {

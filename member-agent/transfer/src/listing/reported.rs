@@ -26,6 +26,12 @@ impl Listing {
         self.with("write report", |connection| connection.prepare_cached(sql)?.execute([path.as_str()]).map(drop))
     }
 
+    /// Takes every path out of the report that is there for another reason.
+    pub(crate) fn retain_reported(&self, reason: Reason) -> Result<(), TransferError> {
+        let sql = "DELETE FROM reported WHERE reason <> ?1";
+        self.with("write report", |connection| connection.execute(sql, [format!("{reason:?}")]).map(drop))
+    }
+
     /// Why a path is in the report, if it is.
     ///
     /// # Errors

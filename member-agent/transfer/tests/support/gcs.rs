@@ -243,7 +243,7 @@ fn related(request: &Request) -> (Value, Vec<u8>) {
 
 fn list(contents: &Contents, request: &Request) -> Answer {
     let parameter = |name| request.parameter(name).unwrap_or_default();
-    let (page, next) = contents.page(parameter("prefix"), parameter("pageToken"));
+    let (page, next) = contents.page(parameter("prefix"), parameter("startOffset"), parameter("pageToken"));
     let items: Vec<Value> = page.iter().map(|(key, object)| resource(key, object)).collect();
     let mut body = json!({ "kind": "storage#objects" });
     // GCS omits `items` when it is empty.

@@ -256,7 +256,8 @@ fn copy(contents: &mut Contents, key: &str, request: &Request) -> Answer {
 
 fn list(contents: &Contents, request: &Request) -> Answer {
     let parameter = |name| request.parameter(name).unwrap_or_default();
-    let (page, next) = contents.page(parameter("prefix"), parameter("continuation-token"));
+    let (page, next) =
+        contents.page(parameter("prefix"), "", parameter("continuation-token").max(parameter("start-after")));
     let listed: String = page
         .iter()
         .map(|(key, object)| {

@@ -297,9 +297,12 @@ impl Contents {
         Some(answer)
     }
 
-    /// A page of objects with `prefix`, and the continuation token.
-    pub fn page(&self, prefix: &str, behind: &str) -> (Vec<(&String, &Object)>, Option<String>) {
-        let mut all = self.objects.iter().filter(|(key, _)| key.starts_with(prefix) && key.as_str() > behind);
+    /// A page of objects with `prefix`, from `first` on and after `behind`, and the continuation token.
+    pub fn page(&self, prefix: &str, first: &str, behind: &str) -> (Vec<(&String, &Object)>, Option<String>) {
+        let mut all = self
+            .objects
+            .iter()
+            .filter(|(key, _)| key.starts_with(prefix) && key.as_str() >= first && key.as_str() > behind);
         let page: Vec<_> = all.by_ref().take(PAGE).collect();
         let next = all.next().and(page.last()).map(|(key, _)| (*key).clone());
         (page, next)

@@ -149,6 +149,30 @@ fn a_follower_pauses_backs_off_and_wakes_on_a_notification() {
 }
 
 #[test]
+fn a_follower_lists_only_notified_keys_between_its_full_passes() {
+    let mut run = Run::new(MigrateMode::Sync);
+    run.world.operation.spec.follow = Some(Follow { interval_seconds: Some(60) });
+    let next_pass = |run: &mut Run, seconds, keys: &[&str]| {
+        for key in keys {
+            crate::dataset_controller::rescan::record_paths(run.known(), &[(*key).to_owned()]);
+            run.known().listed_changes += 1;
+        }
+        assert_eq!(run.wait(seconds), OperationPhase::Executing);
+        run.work().pass.as_ref().unwrap().follows.clone().unwrap().prefixes.join(" ")
+    };
+    assert_eq!(next_pass(&mut run, 0, &["before"]), "");
+    run.step(Some(passed("full", Changes::default())));
+    assert_eq!(next_pass(&mut run, 50, &["a", "b"]), "a b");
+    run.step(Some(passed("partial", Changes::default())));
+    assert_eq!(run.known().root.as_deref(), Some("full"), "only a scan or a full pass knows the whole source");
+    assert_eq!(next_pass(&mut run, 10, &[]), "");
+    run.step(Some(passed("next", Changes::default())));
+    assert_eq!(next_pass(&mut run, 1, &["c"]), "c");
+    run.step(Some(failed("AccessDenied", false)));
+    assert_eq!(next_pass(&mut run, 1, &["d"]), "");
+}
+
+#[test]
 fn a_mirror_is_not_ready_after_a_cancelled_pass_has_written_to_it() {
     for (kept, state) in [(true, HomeState::Incomplete), (false, HomeState::Ready)] {
         let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);

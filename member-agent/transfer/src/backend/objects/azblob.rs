@@ -25,6 +25,7 @@ use crate::TransferError;
 use crate::backend::attributes::{Attributes, HeaderNames, Limits};
 use crate::backend::exchange::Reply;
 use crate::backend::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
+use crate::backend::key_ranges::KeyRange;
 use crate::backend::types::{PartLimits, if_possible, if_present};
 
 const API_VERSION: &str = "2022-11-02";
@@ -49,6 +50,7 @@ pub(super) static DIALECT: Dialect = Dialect {
     },
     parts: PartLimits { smallest: 1 << 20, most: 50_000 },
     page: 5000,
+    lists_from_key: false,
     refuses: refused_by_azure,
 };
 
@@ -63,6 +65,7 @@ struct Listing {
 #[serde(default, rename_all = "PascalCase")]
 struct Blobs {
     blob: Vec<Blob>,
+    blob_prefix: Vec<Blob>,
 }
 
 #[derive(Default, Deserialize)]
@@ -134,6 +137,20 @@ pub(super) struct Azure {
 }
 
 impl Azure {
+    async fn listing(&self, range: &KeyRange, delimiter: &str, most: usize) -> Result<Listing, TransferError> {
+        let request = (self.request("list", Method::GET, "").at(self.client.url.clone()))
+            .flag("restype=container&comp=list&include=metadata")
+            .query("prefix", &range.prefix)
+            .query("delimiter", delimiter)
+            .query("maxresults", &most.to_string())
+            .query("marker", &range.token);
+        let listing: Listing = request.xml("EnumerationResults").await?;
+        if listing.blobs.blob.iter().any(|blob| blob.properties.resource_type == "directory") {
+            self.is_hierarchical.store(true, Ordering::Relaxed);
+        }
+        Ok(listing)
+    }
+
     pub(super) fn new(client: Arc<Client>) -> Self {
         Self { client, is_hierarchical: AtomicBool::new(false) }
     }
@@ -212,17 +229,21 @@ impl Azure {
 
 #[async_trait]
 impl Service for Azure {
-    async fn list(&self, token: &str, most: usize) -> Result<Page, TransferError> {
-        let request = (self.request("list", Method::GET, "").at(self.client.url.clone()))
-            .flag("restype=container&comp=list&include=metadata")
-            .query("prefix", &self.client.prefix)
-            .query("maxresults", &most.to_string())
-            .query("marker", token);
-        let Listing { blobs, next_marker } = request.xml("EnumerationResults").await?;
-        if blobs.blob.iter().any(|blob| blob.properties.resource_type == "directory") {
-            self.is_hierarchical.store(true, Ordering::Relaxed);
-        }
+    async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError> {
+        let Listing { blobs, next_marker } = self.listing(range, "", most).await?;
         Ok(Page { objects: blobs.blob.into_iter().map(Object::from).collect(), next: next_marker })
+    }
+
+    async fn list_level(&self, prefix: &str) -> Result<Option<(Vec<Object>, Vec<String>)>, TransferError> {
+        let Listing { blobs, next_marker } = self.listing(&KeyRange::all(prefix), "/", DIALECT.page).await?;
+        let prefixes = blobs.blob_prefix.iter().map(|directory| directory.name.clone()).collect();
+        // A hierarchical namespace describes a directory with its prefix here, and as a blob in a listing of everything.
+        let directories = blobs.blob_prefix.into_iter().filter(|it| !it.properties.etag.is_empty()).map(|mut it| {
+            it.name.pop();
+            Object { is_directory: true, ..it.into() }
+        });
+        let objects = blobs.blob.into_iter().map(Object::from).chain(directories).collect();
+        Ok(next_marker.is_empty().then_some((objects, prefixes)))
     }
 
     async fn stat(&self, key: &str) -> Result<Object, TransferError> {

@@ -22,6 +22,7 @@ use super::service::{Created, Dialect, MTIME, Object, Page, Service, deepest_fir
 use crate::TransferError;
 use crate::backend::attributes::{Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
 use crate::backend::http::COMPLETE_LIMIT;
+use crate::backend::key_ranges::KeyRange;
 use crate::backend::local::blocking;
 use crate::backend::types::{PartLimits, if_present};
 
@@ -40,6 +41,7 @@ pub(super) static DIALECT: Dialect = Dialect {
     },
     parts: PartLimits { smallest: 5 << 20, most: 10_000 },
     page: 1000,
+    lists_from_key: true,
     refuses: refused_by_oss_and_gcs,
 };
 
@@ -86,9 +88,9 @@ impl Gcs {
         self.client.request(op, method, key).at(json_url(&self.client, &format!("o/{}", encoded(key))))
     }
 
-    fn listing(&self, collection: &str, token: &str) -> Request<'_> {
+    fn listing(&self, collection: &str, prefix: &str, token: &str) -> Request<'_> {
         let request = self.client.request("list", Method::GET, "").at(json_url(&self.client, collection));
-        request.query("prefix", &self.client.prefix).query("pageToken", token)
+        request.query("prefix", prefix).query("pageToken", token)
     }
 
     fn download<'a>(&'a self, key: &'a str, generation: Option<&str>) -> Request<'a> {
@@ -120,8 +122,9 @@ impl Gcs {
 
 #[async_trait]
 impl Service for Gcs {
-    async fn list(&self, token: &str, most: usize) -> Result<Page, TransferError> {
-        let request = self.listing("o", token).query("maxResults", &most.to_string());
+    async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError> {
+        let request = self.listing("o", &range.prefix, &range.token).query("startOffset", &range.after);
+        let request = request.query("maxResults", &most.to_string());
         let Listing { items, next_page_token } = request.json().await?;
         let objects = items.iter().map(|item| self.object(item)).collect::<Result<_, _>>()?;
         let listed = self.listed.clone();
@@ -227,13 +230,13 @@ impl Service for Gcs {
     /// The folders of a hierarchical namespace outlast their objects. GCS deletes only empty ones.
     async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
         // Other buckets, and emulators, refuse the question in various ways. Empty folders hold no data.
-        let first = self.listing("folders", "").send_once().await.ok();
+        let first = self.listing("folders", &self.client.prefix, "").send_once().await.ok();
         let mut page: Listing = first.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default();
         let mut folders = Vec::new();
         loop {
             folders.extend(page.items.into_iter().map(|folder| folder.name));
             let Some(token) = page.next_page_token.filter(|token| !token.is_empty()) else { break };
-            page = self.listing("folders", &token).json().await?;
+            page = self.listing("folders", &self.client.prefix, &token).json().await?;
         }
         folders.retain(|name| name.starts_with(&self.client.prefix));
         deepest_first(folders, |name| async move {

@@ -1,30 +1,38 @@
 //! Lists and removes everything below a prefix.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
+use super::Objects;
 use super::names::padded;
-use super::service::{CONCURRENCY, Object, deepest_first};
-use super::{DEFAULT_MODE, Objects};
+use super::service::{CONCURRENCY, Object, Page, deepest_first};
 use crate::TransferError;
 use crate::backend::StorageBackend as _;
-use crate::backend::types::{Detail, Found, Tag, if_present, is_probe};
+use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
+use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
 
 /// The page size for finding out whether there is any object.
 const SHORT_PAGE: usize = 16;
 
 impl Objects {
-    /// The page at `cursor`, which is moved on. It begins as an empty token, and is `None` after the last page.
-    async fn page(&self, cursor: &mut Option<String>, most: usize) -> Result<Option<Vec<Object>>, TransferError> {
-        let Some(token) = cursor.take() else { return Ok(None) };
-        let page = self.service.list(&token, most).await?;
-        if let Some(outside) = page.objects.iter().find(|object| !object.key.starts_with(&self.client.prefix)) {
+    pub(super) async fn page(&self, range: KeyRange, most: usize) -> Result<Page, TransferError> {
+        let page = self.service.list(&range, most).await?;
+        if let Some(outside) = page.objects.iter().find(|object| !object.key.starts_with(&range.prefix)) {
             return Err(self.client.bad_entry(&outside.key, "the server listed a key outside the prefix"));
         }
-        if !token.is_empty() && page.next == token {
+        if !range.token.is_empty() && page.next == range.token {
             return Err(self.client.server_error("list", "", 200, "with the same page again"));
         }
+        Ok(page)
+    }
+
+    /// The page at `cursor`, which is moved on. It begins as an empty token, and is `None` after the last page.
+    async fn next_page(&self, cursor: &mut Option<String>, most: usize) -> Result<Option<Vec<Object>>, TransferError> {
+        let Some(token) = cursor.take() else { return Ok(None) };
+        let page = self.page(KeyRange { token, ..KeyRange::all(&self.client.prefix) }, most).await?;
         *cursor = Some(page.next).filter(|next| !next.is_empty());
         Ok(Some(page.objects))
     }
@@ -32,7 +40,7 @@ impl Objects {
     /// Whether nothing is there but probes.
     pub(super) async fn is_empty(&self) -> Result<bool, TransferError> {
         let mut cursor = Some(String::new());
-        while let Some(page) = self.page(&mut cursor, SHORT_PAGE).await? {
+        while let Some(page) = self.next_page(&mut cursor, SHORT_PAGE).await? {
             if page.iter().any(|object| !is_probe(&object.key)) {
                 return Ok(false);
             }
@@ -49,20 +57,21 @@ impl Objects {
     }
 
     pub(super) async fn list_tree(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let (mut cursor, mut any) = (Some(String::new()), false);
-        while let Some(page) = self.page(&mut cursor, self.dialect.page).await? {
-            any |= page.iter().any(|object| !is_probe(&object.key));
-            let mut entries =
-                stream::iter(page).map(|object| self.listed(object, detail)).buffer_unordered(CONCURRENCY);
-            while let Some(entry) = entries.try_next().await? {
-                if let Some(entry) = entry
-                    && found.send(entry).await.is_err()
-                {
-                    return Ok(());
-                }
+        let (pages, receiver) = mpsc::channel(QUEUED_PAGES);
+        let list = async move {
+            if self.dialect.lists_from_key {
+                key_ranges::list(&self.client.prefix, |range| self.page(range, self.dialect.page), &pages).await
+            } else {
+                self.list_by_directories(&pages).await
             }
-        }
-        if any { Ok(()) } else { self.require_top("list").await }
+        };
+        let any = AtomicBool::new(false);
+        let entry_of = |object: Object| {
+            any.fetch_or(!is_probe(&object.key), Ordering::Relaxed);
+            self.listed(object, detail)
+        };
+        futures::try_join!(list, forward(receiver, entry_of, &found))?;
+        if any.into_inner() { Ok(()) } else { self.require_top("list").await }
     }
 
     /// The entry for a listed object; `None` for the root, and for an object that is skipped or has vanished.
@@ -88,6 +97,9 @@ impl Objects {
         if object.is_archived {
             self.skipped.record_archived(&path);
         }
+        if self.has_listed_metadata {
+            return Ok(Some(Found { path, entry: listed_file(object.size, object.modified_ns), tag: object.tag() }));
+        }
         if detail == Detail::Full {
             match self.stat(&path).await {
                 // The target of an archived link cannot be read.
@@ -102,7 +114,7 @@ impl Objects {
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
         let (mut cursor, mut directories) = (Some(String::new()), Vec::new());
         let delete = |key: String| async move { self.service.delete(&key).await };
-        while let Some(page) = self.page(&mut cursor, self.dialect.page).await? {
+        while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
                 if is_directory || key.ends_with('/') { directories.push(key) } else { files.push(key) }

@@ -58,8 +58,9 @@ impl Objects {
         client: Arc<Client>,
         dialect: &'static Dialect,
     ) -> Result<Self, TransferError> {
-        let selector = Selector::of(location)?;
-        Ok(Self { client, service, dialect, compares_md5: OnceCell::new(), skipped: SkipLog::default(), selector })
+        let (selector, has_listed_metadata) = (Selector::of(location)?, location.has_listed_metadata()?);
+        let (compares_md5, skipped) = (OnceCell::new(), SkipLog::default());
+        Ok(Self { client, service, dialect, compares_md5, has_listed_metadata, skipped, selector })
     }
 }
 

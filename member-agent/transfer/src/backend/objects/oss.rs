@@ -20,6 +20,7 @@ use crate::TransferError;
 use crate::backend::attributes::{Attributes, HeaderNames, Limits};
 use crate::backend::exchange::{Reply, element};
 use crate::backend::http::COMPLETE_LIMIT;
+use crate::backend::key_ranges::KeyRange;
 use crate::backend::types::{PartLimits, if_present};
 use crate::backend::uploads::MAX_COPY_WITHOUT_PARTS;
 
@@ -42,6 +43,7 @@ pub(super) static DIALECT: Dialect = Dialect {
     },
     parts: PartLimits { smallest: 1 << 20, most: 10_000 },
     page: 1000,
+    lists_from_key: true,
     refuses: refused_by_oss_and_gcs,
 };
 
@@ -123,9 +125,10 @@ impl Oss {
 
 #[async_trait]
 impl Service for Oss {
-    async fn list(&self, token: &str, most: usize) -> Result<Page, TransferError> {
-        let request = self.0.request("list", Method::GET, "").flag("list-type=2").query("prefix", &self.0.prefix);
-        let request = request.query("max-keys", &most.to_string()).query("continuation-token", token);
+    async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError> {
+        let request = self.0.request("list", Method::GET, "").flag("list-type=2").query("prefix", &range.prefix);
+        let request = request.query("max-keys", &most.to_string()).query("continuation-token", &range.token);
+        let request = request.query("start-after", if range.token.is_empty() { &range.after } else { "" });
         let Listing { contents, is_truncated, next_continuation_token: next } = request.xml("ListBucketResult").await?;
         if is_truncated && next.is_empty() {
             return Err(self.0.server_error("list", "", 200, "with a truncated list and no token"));

@@ -13,9 +13,10 @@ use super::client::Client;
 use crate::TransferError;
 use crate::backend::attributes::{Attributes, Limits};
 use crate::backend::exchange::Reply;
+use crate::backend::key_ranges::{self, KeyRange, Keyed};
 use crate::backend::types::{PartLimits, Tag};
 
-/// Concurrent stat requests when listing, and concurrent deletes.
+/// Concurrent deletes.
 pub(super) const CONCURRENCY: usize = 32;
 /// Metadata: decimal seconds since the epoch.
 pub(super) const MTIME: &str = "mtime";
@@ -33,6 +34,8 @@ pub(super) struct Dialect {
     pub(super) parts: PartLimits,
     /// Maximum listing page size.
     pub(super) page: usize,
+    /// Whether a listing can begin at any key.
+    pub(super) lists_from_key: bool,
     /// Why a key cannot be written, if it cannot.
     pub(super) refuses: fn(&str) -> Option<&'static str>,
 }
@@ -103,18 +106,24 @@ pub(super) struct Created {
     pub(super) crc: Option<u64>,
 }
 
-/// A page of a listing. It may be empty although more follow.
-pub(super) struct Page {
-    pub(super) objects: Vec<Object>,
-    /// Empty on the last page.
-    pub(super) next: String,
+pub(super) type Page = key_ranges::Page<Object>;
+
+impl Keyed for Object {
+    fn key(&self) -> &str {
+        &self.key
+    }
 }
 
 /// The requests of one kind of store. Keys are whole, and attributes include Fluvial's own metadata.
 #[async_trait]
 pub(super) trait Service: Send + Sync {
-    /// Lists the client's prefix. `token` is empty for the first page.
-    async fn list(&self, token: &str, most: usize) -> Result<Page, TransferError>;
+    /// A page of at most `most` objects. The range has a starting point only if [`Dialect::lists_from_key`].
+    async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError>;
+
+    /// What is directly in a directory, and the prefixes of its subdirectories; `None` if that takes more than a page.
+    async fn list_level(&self, _prefix: &str) -> Result<Option<(Vec<Object>, Vec<String>)>, TransferError> {
+        Ok(None)
+    }
 
     async fn stat(&self, key: &str) -> Result<Object, TransferError>;
 

@@ -18,6 +18,7 @@ use super::send::{ESCAPED, Request, Sender};
 use crate::TransferError;
 pub(super) use crate::backend::exchange::Reply;
 use crate::backend::http::{COMPLETE_LIMIT, retried};
+use crate::backend::key_ranges::KeyRange;
 use crate::backend::uploads::{UNRECORDED_UPLOAD, Uploads, abort_unrecorded};
 use crate::credentials::{Account, Cloud};
 use crate::location::Location;
@@ -76,23 +77,23 @@ impl Client {
         token: Option<String>,
         limit: Option<usize>,
     ) -> Result<ListObjectsV2Response, TransferError> {
-        self.list_by(prefix, None, token, limit).await
+        self.list_by(&KeyRange { token: token.unwrap_or_default(), ..KeyRange::all(prefix) }, None, limit).await
     }
 
-    async fn list_by(
+    pub(super) async fn list_by(
         &self,
-        prefix: &str,
+        KeyRange { prefix, after, token }: &KeyRange,
         delimiter: Option<&str>,
-        token: Option<String>,
         limit: Option<usize>,
     ) -> Result<ListObjectsV2Response, TransferError> {
         let request = Request::new("list", "", Method::GET, "")
-            .query("continuation-token", token.as_deref())
+            .query("continuation-token", (!token.is_empty()).then_some(token.as_str()))
             .query("delimiter", delimiter)
             .query("encoding-type", "url")
             .query("list-type", "2")
             .query("max-keys", limit.map(|limit| limit.to_string()).as_deref())
-            .query("prefix", prefix);
+            .query("prefix", prefix.as_str())
+            .query("start-after", (token.is_empty() && !after.is_empty()).then_some(after.as_str()));
         let reply = self.sender.send(request).await?;
         let text =
             std::str::from_utf8(&reply.body).map_err(|_| self.malformed("list", "", "a list that is not UTF-8"))?;
@@ -107,7 +108,7 @@ impl Client {
         token: Option<String>,
         limit: Option<usize>,
     ) -> Result<ListObjectsV2Response, TransferError> {
-        self.list_by(prefix, Some("/"), token, limit).await
+        self.list_by(&KeyRange { token: token.unwrap_or_default(), ..KeyRange::all(prefix) }, Some("/"), limit).await
     }
 
     pub(super) async fn head(&self, key: &str, path: &str) -> Result<Reply, TransferError> {

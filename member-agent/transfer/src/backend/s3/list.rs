@@ -11,10 +11,20 @@ use jiff::Timestamp;
 use rusty_s3::actions::list_objects_v2::ListObjectsContent;
 use tokio::sync::mpsc;
 
-use super::{CONCURRENT_HEADS, DEFAULT_MODE, S3Backend, tag};
+use super::{S3Backend, tag};
 use crate::TransferError;
 use crate::backend::StorageBackend as _;
-use crate::backend::types::{Detail, Found, Tag, if_present, is_probe};
+use crate::backend::key_ranges::{self, Keyed, Page, QUEUED_PAGES, forward};
+use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
+
+/// Prefixes that are listed together. Most are the keys of single objects.
+const CONCURRENT_PREFIXES: usize = 16;
+
+impl Keyed for ListObjectsContent {
+    fn key(&self) -> &str {
+        &self.key
+    }
+}
 
 impl S3Backend {
     /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.
@@ -47,25 +57,37 @@ impl S3Backend {
         Ok(if is_own_name && self.single_object().await?.is_some() { own.to_owned() } else { self.key(path) })
     }
 
-    pub(super) async fn list_tree(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let (mut token, mut any) = (None, false);
-        loop {
-            let mut page = self.client.list(&self.prefix, token, None).await?;
-            token = page.next_continuation_token.take();
-            any |= !page.contents.is_empty();
-            let entries = stream::iter(page.contents).map(|object| self.entry_of(object, detail));
-            let mut entries = entries.buffer_unordered(CONCURRENT_HEADS);
-            while let Some(entry) = entries.try_next().await? {
-                if let Some(entry) = entry
-                    && found.send(entry).await.is_err()
-                {
-                    return Ok(());
-                }
-            }
-            if token.is_none() {
-                break;
-            }
+    /// Lists the keys that begin with one of `prefixes`. Returns whether there are any.
+    async fn list_keys(
+        &self,
+        prefixes: &[&str],
+        detail: Detail,
+        found: &mpsc::Sender<Found>,
+    ) -> Result<bool, TransferError> {
+        let page = |range| async move {
+            let page = self.client.list_by(&range, None, None).await?;
+            Ok(Page { objects: page.contents, next: page.next_continuation_token.unwrap_or_default() })
+        };
+        let prefixes: Vec<_> = prefixes.iter().map(|below| format!("{}{below}", self.prefix)).collect();
+        let (pages, receiver) = mpsc::channel(QUEUED_PAGES);
+        let list = async move {
+            let listings: Vec<_> = prefixes.iter().map(|prefix| key_ranges::list(prefix, page, &pages)).collect();
+            stream::iter(listings).buffer_unordered(CONCURRENT_PREFIXES).try_collect::<()>().await
+        };
+        let forward = forward(receiver, |object| self.entry_of(object, detail), found);
+        Ok(futures::try_join!(list, forward)?.1)
+    }
+
+    pub(super) async fn list_some(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        if self.selector.has_include() {
+            return Ok(false);
         }
+        let list = |found| async move { self.list_keys(prefixes, Detail::Tags, &found).await.map(drop) };
+        self.selector.select(found, list).await.map(|()| true)
+    }
+
+    pub(super) async fn list_tree(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let any = self.list_keys(&[""], detail, &found).await?;
         if !any && !self.prefix.is_empty() {
             let missing = || TransferError::NotFound { op: "list", backend: self.name.clone(), path: String::new() };
             let name = self.single_object().await?.ok_or_else(missing)?;
@@ -103,12 +125,12 @@ impl S3Backend {
             return Ok(Some(Found { path, entry, tag: Tag(format!("{}@{mtime_ns}", etag.trim_matches('"'))) }));
         }
         let is_cold = matches!(object.storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE"));
-        let is_archived = is_cold && !self.is_restored(&path).await?;
+        let is_archived = is_cold && !Box::pin(self.is_restored(&path)).await?;
         if is_archived {
             self.skipped.record_archived(&path);
         }
         // Some servers list no ETags: their objects are inspected one by one.
-        if detail == Detail::Full || etag.is_empty() {
+        if (detail == Detail::Full && !self.has_listed_metadata) || etag.is_empty() {
             match self.stat(&path).await {
                 // The target of an archived link cannot be read.
                 Err(TransferError::Refused { .. }) if is_archived => {}
@@ -116,7 +138,8 @@ impl S3Backend {
             }
         }
         let file = File { size, mtime_ns, mode: DEFAULT_MODE, digest: None };
-        Ok(Some(Found { path, entry: Entry::File(file), tag: tag(&etag, size) }))
+        let entry = if self.has_listed_metadata { listed_file(size, mtime_ns) } else { Entry::File(file) };
+        Ok(Some(Found { path, entry, tag: tag(&etag, size) }))
     }
 
     /// Whether an object of an archive class has a readable copy for now.

@@ -4,7 +4,7 @@ use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::copy::replaced_metadata;
-use super::{CONCURRENT_HEADS, DEFAULT_MODE, LINK_LIMIT, S3Backend, tag};
+use super::{DEFAULT_MODE, LINK_LIMIT, S3Backend, tag};
 use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::types::{Found, Tag};
@@ -104,6 +104,9 @@ impl S3Backend {
         self.stat(to).await
     }
 }
+
+/// Concurrent HEAD requests when listing: 1,600 per second at a 20 ms round trip.
+const CONCURRENT_HEADS: usize = 32;
 
 /// A directory's state in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

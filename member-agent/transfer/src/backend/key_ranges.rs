@@ -1,0 +1,171 @@
+//! Lists a bucket prefix in parallel, knowing nothing about its keys.
+//!
+//! A page whose keys all begin with `ab` splits the rest of the listing: the other keys that begin with `ab`, those that begin
+//! with `a` and come after them, and those after all of these. Each is a prefix and a starting point, so the store sends no key
+//! twice, and each is split again while fewer than [`CONCURRENCY`] pages are asked for.
+//!
+//! Invariant: a store that refuses such a request or answers it out of order is listed by its own tokens instead. Some keys then
+//! come twice, but none is lost.
+
+use std::collections::VecDeque;
+
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::mpsc;
+
+use super::types::Found;
+use crate::TransferError;
+
+/// Pages that are asked for at a time.
+pub(super) const CONCURRENCY: usize = 32;
+/// Pages that have arrived and wait for [`forward`].
+pub(super) const QUEUED_PAGES: usize = 2;
+/// Objects of a page that are asked about at a time, where an entry needs that.
+const CONCURRENT_LOOKUPS: usize = 32;
+/// A listing of up to this many pages would gain nothing for the further requests.
+const SERIAL_PAGES: usize = 4;
+
+/// An object of a listing.
+pub(super) trait Keyed {
+    fn key(&self) -> &str;
+}
+
+/// The keys that begin with `prefix` and come after `after`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct KeyRange {
+    pub(super) prefix: String,
+    /// Empty for all of them.
+    pub(super) after: String,
+    /// The store's continuation token; empty for the first page.
+    pub(super) token: String,
+}
+
+impl KeyRange {
+    pub(super) fn all(prefix: &str) -> Self {
+        Self { prefix: prefix.to_owned(), ..Self::default() }
+    }
+}
+
+/// A page of a listing. It may be empty although more follow.
+pub(super) struct Page<T> {
+    pub(super) objects: Vec<T>,
+    /// The continuation token; empty on the last page.
+    pub(super) next: String,
+}
+
+/// Decides what to ask for next. Pure.
+#[derive(Default)]
+struct Plan {
+    waiting: VecDeque<KeyRange>,
+    /// The lengths of the prefixes of the waiting and running ranges.
+    depths: Vec<usize>,
+    full_pages: usize,
+    splits: usize,
+    /// Where the store's own sequence of pages was left.
+    serial: Option<KeyRange>,
+    is_unordered: bool,
+}
+
+impl Plan {
+    fn of(range: KeyRange) -> Self {
+        let mut plan = Self::default();
+        plan.add(range);
+        plan
+    }
+
+    fn add(&mut self, range: KeyRange) {
+        self.depths.push(range.prefix.len());
+        self.waiting.push_back(range);
+    }
+
+    /// How many ranges may be split off one with a prefix of this length. Each may turn out empty and so waste a request.
+    fn room(&self, depth: usize) -> usize {
+        // Short prefixes promise the most keys, so the last places are for them.
+        let shorter = self.depths.iter().filter(|other| **other < depth).count();
+        let is_narrow = self.depths.len() >= CONCURRENCY / 2 && shorter > self.depths.len() / 4;
+        if is_narrow || self.is_unordered || self.full_pages < SERIAL_PAGES {
+            return 0;
+        }
+        (CONCURRENCY - 1 - self.depths.len()).min((CONCURRENCY + self.full_pages / 2).saturating_sub(self.splits))
+    }
+
+    /// Takes the keys and the continuation token that the store has sent for a range.
+    fn advance(&mut self, range: KeyRange, keys: &[&str], next: String) {
+        let depth = range.prefix.len();
+        if let Some(at) = self.depths.iter().position(|other| *other == depth) {
+            self.depths.swap_remove(at);
+        }
+        self.is_unordered |= !keys.is_sorted() || keys.first().is_some_and(|first| *first < range.after.as_str());
+        if next.is_empty() {
+            return;
+        }
+        self.full_pages += 1;
+        let (first, last) = (keys.first().copied().unwrap_or_default(), keys.last().copied().unwrap_or_default());
+        let shared = last.char_indices().zip(first.chars()).take_while(|((_, one), other)| one == other);
+        let levels: Vec<_> = shared.map(|(at, _)| at).filter(|(at, _)| *at >= depth).take(self.room(depth)).collect();
+        let rest = KeyRange { token: next, ..range };
+        let Some(narrowed) = levels.last().map(|(at, letter)| at + letter.len_utf8()) else { return self.add(rest) };
+        self.serial.get_or_insert(rest);
+        self.splits += levels.len();
+        for (at, letter) in levels {
+            let prefix = &last[..at];
+            self.add(KeyRange { after: format!("{prefix}{letter}{}", char::MAX), ..KeyRange::all(prefix) });
+        }
+        self.add(KeyRange { after: last.to_owned(), ..KeyRange::all(&last[..narrowed]) });
+    }
+}
+
+/// Sends all objects below `prefix` to `pages`, in any order. Returns early if the receiver is dropped.
+pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferError>>>(
+    prefix: &str,
+    page: impl Fn(KeyRange) -> F,
+    pages: &mpsc::Sender<Vec<T>>,
+) -> Result<(), TransferError> {
+    let (mut plan, mut running) = (Plan::of(KeyRange::all(prefix)), FuturesUnordered::new());
+    loop {
+        // A request keeps its place until its page can be handed on, and no request is left unpolled meanwhile.
+        running.extend(plan.waiting.drain(..).map(|range| {
+            let asked = page(range.clone());
+            async move { (range, asked.await, pages.reserve().await) }
+        }));
+        let Some((range, result, Ok(permit))) = running.next().await else { return Ok(()) };
+        match result {
+            Ok(Page { mut objects, next }) => {
+                // GCS includes the starting point.
+                objects.retain(|object| object.key() != range.after);
+                plan.advance(range, &objects.iter().map(Keyed::key).collect::<Vec<_>>(), next);
+                permit.send(objects);
+            }
+            Err(error) if error.is_transient() || plan.serial.is_none() => return Err(error),
+            Err(_) => plan.is_unordered = true,
+        }
+        if let Some(rest) = plan.serial.take_if(|_| plan.is_unordered) {
+            tracing::info!(prefix, "the store does not list ranges of keys: listing page by page");
+            (plan, running) = (Plan { is_unordered: true, ..Plan::of(rest) }, FuturesUnordered::new());
+        }
+    }
+}
+
+/// Sends the entries of the objects in `pages` to `found`, until either is closed. Returns whether there were any objects.
+pub(super) async fn forward<T, F: Future<Output = Result<Option<Found>, TransferError>>>(
+    mut pages: mpsc::Receiver<Vec<T>>,
+    entry_of: impl Fn(T) -> F,
+    found: &mpsc::Sender<Found>,
+) -> Result<bool, TransferError> {
+    let mut any = false;
+    while let Some(page) = pages.recv().await {
+        any |= !page.is_empty();
+        let mut entries = stream::iter(page).map(&entry_of).buffer_unordered(CONCURRENT_LOOKUPS);
+        while let Some(entry) = entries.try_next().await? {
+            if let Some(entry) = entry
+                && found.send(entry).await.is_err()
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(any)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,52 @@
+//! Lists large directories in parallel, in a store that cannot begin a listing at a key.
+
+use std::collections::BTreeSet;
+
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+
+use super::Objects;
+use super::service::Object;
+use crate::TransferError;
+use crate::backend::key_ranges::{CONCURRENCY, KeyRange};
+
+/// Directories are listed one by one if a page has keys of at most this many: smaller ones would multiply the requests.
+const DIRECTORIES_PER_PAGE: usize = 8;
+
+impl Objects {
+    /// Sends all objects below the prefix to `pages`, in any order.
+    pub(super) async fn list_by_directories(&self, pages: &mpsc::Sender<Vec<Object>>) -> Result<(), TransferError> {
+        let (mut waiting, mut running) = (vec![self.client.prefix.clone()], FuturesUnordered::new());
+        loop {
+            let started = waiting.len().saturating_sub(CONCURRENCY - running.len());
+            running.extend(waiting.drain(started..).map(|prefix| self.list_or_split(prefix, pages)));
+            let Some(directories) = running.try_next().await?.filter(|_| !pages.is_closed()) else { return Ok(()) };
+            waiting.extend(directories);
+        }
+    }
+
+    /// Lists a directory with everything in it, or returns its subdirectories and lists only the rest.
+    async fn list_or_split(
+        &self,
+        prefix: String,
+        pages: &mpsc::Sender<Vec<Object>>,
+    ) -> Result<Vec<String>, TransferError> {
+        let mut range = KeyRange::all(&prefix);
+        let mut page = self.page(range.clone(), self.dialect.page).await?;
+        let directory_of = |object: &Object| Some(object.key.strip_prefix(&prefix)?.split_once('/')?.0.to_owned());
+        let touched = page.objects.iter().filter_map(directory_of).collect::<BTreeSet<_>>().len();
+        if !page.next.is_empty()
+            && (1..=DIRECTORIES_PER_PAGE).contains(&touched)
+            && let Some((objects, directories)) = self.service.list_level(&prefix).await?
+        {
+            let _ = pages.send(objects).await;
+            return Ok(directories);
+        }
+        while pages.send(page.objects).await.is_ok() && !page.next.is_empty() {
+            range.token = page.next;
+            page = self.page(range.clone(), self.dialect.page).await?;
+        }
+        Ok(Vec::new())
+    }
+}

@@ -1,0 +1,199 @@
+//! Finds out what the two ends of a pass have, with requests in proportion to the change where that is known.
+//!
+//! A follower keeps both listings of its last complete pass. After notifications, it lists only their prefixes at the source
+//! and looks up only the changed paths at the target. Whenever that cannot give the result of a full listing, one is made.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use fluvial_base::file_report::Reason;
+use fluvial_base::manifest::{Entry, RelativePath, Root};
+use futures::{StreamExt as _, stream};
+
+use super::job::{CopyContext, CopyJob, Mode};
+use super::listings::listing_file;
+use super::shared::Shared;
+use crate::backend::local::blocking;
+use crate::backend::{Detail, Found, StorageBackend};
+use crate::listing::{Listed, Listing, OpenMount, PAGE};
+use crate::{BlockStore, TransferError};
+
+/// One path in this many may be looked up in place of a listing, which costs about the same at a store.
+const ENTRIES_PER_LOOKUP: u64 = 100;
+const MAX_LOOKUPS: usize = 10_000;
+const CONCURRENT_LOOKUPS: usize = 64;
+
+pub(super) async fn list_source(
+    job: &CopyJob,
+    ctx: &CopyContext,
+    sources: &[OpenMount],
+) -> Result<Listing, TransferError> {
+    let file = |which| listing_file(&ctx.journal, &job.id, which);
+    // A prefix goes away with its last object. Only an explicit limit on deletions takes that for an empty source.
+    let may_be_empty = matches!(job.mode, Mode::Mirror { max_delete: Some(_), .. })
+        && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
+    let listing = match Listing::to_read(&file("source"), sources, job.source_root, &ctx.blocks).await {
+        Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {
+            Listing::create(&file("source"))?
+        }
+        Err(error) if error.is_transient() || !matches!(job.mode, Mode::Mirror { .. }) => return Err(error),
+        listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
+    };
+    let Some(root) = job.source_root else { return Ok(listing) };
+    let (file, blocks, mode) = (file("version"), ctx.blocks.clone(), job.mode);
+    blocking(move || {
+        let version = listing.of_version(&file, root, &blocks)?;
+        if mode != Mode::Check {
+            version.require_all_files()?;
+        }
+        Ok(version)
+    })
+    .await
+}
+
+/// Lists the target, treating a missing one as empty.
+pub(super) async fn list_target(target: &Arc<dyn StorageBackend>, file: PathBuf) -> Result<Listing, TransferError> {
+    let mount = OpenMount { path: RelativePath::root(), backend: target.clone() };
+    match Listing::of(&file, &[mount], target.verify_detail()).await {
+        Err(TransferError::NotFound { .. }) => Listing::create(&file),
+        result => result,
+    }
+}
+
+fn kept_files(job: &CopyJob, blocks: &BlockStore) -> Result<[PathBuf; 2], TransferError> {
+    let file = |end| blocks.scan_listing(&format!("{} {end}", job.id));
+    Ok([file("source")?, file("target")?])
+}
+
+/// Keeps the listings of a complete pass for the next one.
+pub(super) fn keep(shared: &Shared, at_target: &Listing, root: Root) -> Result<(), TransferError> {
+    let [source, target] = kept_files(&shared.job, &shared.blocks)?;
+    // The rest of the report is about this pass.
+    shared.listing.retain_reported(Reason::Unsupported)?;
+    shared.listing.keep(&source, &[root])?;
+    at_target.keep(&target, &[root])
+}
+
+/// The listings of source and target from those of the last pass, if the job knows where the source has changed since. A pass
+/// that may write uses them up.
+pub(super) async fn from_last_pass(
+    job: &CopyJob,
+    ctx: &CopyContext,
+    sources: &[OpenMount],
+    target: &Arc<dyn StorageBackend>,
+) -> Result<Option<(Listing, Listing)>, TransferError> {
+    let Mode::Mirror { previous: Some(root), .. } = job.mode else { return Ok(None) };
+    let file = |which| listing_file(&ctx.journal, &job.id, which);
+    let (kept, files) = (kept_files(job, &ctx.blocks)?, [file("source"), file("target")]);
+    let (prefixes, dry_run) = (job.changed_prefixes.clone(), job.dry_run);
+    let is_wanted = !prefixes.is_empty() && job.source_root.is_none() && !job.rereads();
+    let copies = blocking(move || {
+        let copy = |end: usize| is_wanted.then(|| Listing::copy_of_kept(&kept[end], root, &files[end])).flatten();
+        let copies = copy(0).zip(copy(1));
+        for file in kept.iter().filter(|_| !dry_run) {
+            let _ = std::fs::remove_file(file);
+        }
+        Ok(copies)
+    });
+    let Some((listing, at_target)) = copies.await? else { return Ok(None) };
+    let fresh = match listing.list_prefixes(&file("again"), sources, &prefixes).await {
+        Ok(Some(fresh)) => fresh,
+        Err(error) if error.is_transient() => return Err(error),
+        // The full listing knows what such an error means for the pass.
+        Ok(None) | Err(_) => return Ok(None),
+    };
+    let (patched, mounts) = (listing.clone(), sources.to_vec());
+    let changed = blocking(move || {
+        let changed = patched.differences(&prefixes, &fresh, MAX_LOOKUPS + 1)?;
+        Ok(patched.replace_prefixes(&prefixes, &fresh, &mounts)?.then_some(changed))
+    });
+    let Some(changed) = changed.await? else { return Ok(None) };
+    Ok(Some((listing, refreshed(target, at_target, changed, file("target")).await?)))
+}
+
+/// What the target has once the steps of the pass are done.
+pub(super) async fn after_steps(shared: &Arc<Shared>) -> Result<Listing, TransferError> {
+    let file = listing_file(&shared.journal, &shared.job.id, "after");
+    let paths = shared.blocking(|shared| {
+        let paths = shared.steps.paths(MAX_LOOKUPS + 1)?;
+        let is_store = !shared.target.capabilities().has_directories();
+        for path in paths.iter().filter(|_| is_store) {
+            if involves_marker(shared, path)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(paths))
+    });
+    match paths.await?.filter(|_| matches!(shared.job.mode, Mode::Mirror { .. }) && !shared.job.rereads()) {
+        Some(paths) => refreshed(&shared.target, shared.at_target.clone(), paths, file).await,
+        None => list_target(&shared.target, file).await,
+    }
+}
+
+/// Whether a step has written or removed the marker object of a directory, which only a listing shows.
+fn involves_marker(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+    let has_marker = shared.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
+    let wanted = shared.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
+    let Some(wanted) = wanted else { return Ok(has_marker) };
+    Ok(has_marker || wanted.entry != Entry::DIRECTORY || !shared.listing.has_children(path)?)
+}
+
+/// A listing of the target in which `paths` are as they are now: `known` after looking them up, or a new one in `file`.
+async fn refreshed(
+    target: &Arc<dyn StorageBackend>,
+    known: Listing,
+    mut paths: Vec<RelativePath>,
+    file: PathBuf,
+) -> Result<Listing, TransferError> {
+    let fewest_entries = (paths.len() as u64 * ENTRIES_PER_LOOKUP).max(PAGE as u64);
+    if paths.len() > MAX_LOOKUPS || !known.has_more_than(fewest_entries)? {
+        return list_target(target, file).await;
+    }
+    // Children come before their parents.
+    paths.sort_by(|one, other| other.cmp(one));
+    let lookups: Vec<_> = paths.iter().map(|path| target.stat(path)).collect();
+    let results: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).collect().await;
+    let is_store = !target.capabilities().has_directories();
+    let patched = blocking(move || {
+        for (path, result) in paths.iter().zip(results) {
+            let found = match result {
+                Ok(found) => Some(found),
+                Err(TransferError::NotFound { .. }) => None,
+                Err(_) => return Ok(None),
+            };
+            if !enter(&known, path, found, is_store)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(known))
+    });
+    match patched.await? {
+        Some(patched) => Ok(patched),
+        None => list_target(target, file).await,
+    }
+}
+
+/// Enters the result of a lookup. Returns `false` if it contradicts what the listing has below the path.
+fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store: bool) -> Result<bool, TransferError> {
+    let was_directory = listing.get(path)?.is_some_and(|row| row.entry.is_directory());
+    match found {
+        // A store has no object under the name of a directory.
+        None if is_store && was_directory => {}
+        _ if found.as_ref().is_none_or(|it| !it.entry.is_directory()) && listing.has_children(path)? => {
+            return Ok(false);
+        }
+        None => {
+            listing.remove(path)?;
+            if is_store {
+                listing.prune_above(path.as_str())?;
+            }
+        }
+        // A hierarchical namespace, which makes and keeps directories by its own rules.
+        Some(found) if is_store && found.entry.is_directory() => return Ok(false),
+        Some(Found { path, entry, tag }) => {
+            listing.imply_above(&path)?;
+            listing.put(&[Listed { path, entry, tag, mount: 0 }])?;
+        }
+    }
+    Ok(true)
+}

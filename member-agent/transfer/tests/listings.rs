@@ -1,0 +1,183 @@
+//! What listings cost: ranges of keys in parallel, no requests for single objects, and only the keys that have changed.
+
+use std::fs;
+use std::sync::{Arc, Mutex};
+
+use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_transfer::backend::Detail;
+use fluvial_transfer::{Location, Scan, ScanHistory, copy};
+use futures::future::try_join_all;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::support::azurite::{ACCOUNT, Azurite, KEY};
+use crate::support::gcs::Gcs;
+use crate::support::oss::Oss;
+use crate::support::proxy::{Act, Proxy};
+use crate::support::sas::account_token;
+use crate::support::*;
+
+type Requests = Arc<Mutex<Vec<String>>>;
+
+/// A proxy that records each request as `METHOD TARGET`.
+fn recording(port: u16, rewrite: fn(&str) -> String) -> (u16, Requests) {
+    let requests = Requests::default();
+    let recorded = requests.clone();
+    let proxy = Proxy::start(port, move |asked| {
+        recorded.lock().unwrap().push(format!("{} {}", asked.method, asked.target));
+        Act::Ask(rewrite(&asked.target))
+    });
+    (proxy.port, requests)
+}
+
+fn take(requests: &Requests) -> Vec<String> {
+    std::mem::take(&mut requests.lock().unwrap())
+}
+
+fn path(text: &str) -> RelativePath {
+    RelativePath::parse(text).unwrap()
+}
+
+async fn put(location: &Location, names: &[impl AsRef<str>], data: &'static str) {
+    let (backend, file) =
+        (location.open().unwrap(), File { size: data.len() as u64, mtime_ns: 5, mode: 0o600, digest: None });
+    let paths: Vec<_> = names.iter().map(|name| path(name.as_ref())).collect();
+    for paths in paths.chunks(16) {
+        try_join_all(paths.iter().map(|path| backend.put(path, &file, data.into()))).await.unwrap();
+    }
+}
+
+async fn listed(location: &Location) -> Vec<String> {
+    let ((sender, mut receiver), mut found) = (mpsc::channel(1000), Vec::new());
+    location.open().unwrap().list(Detail::Tags, sender).await.unwrap();
+    receiver.recv_many(&mut found, 1000).await;
+    let mut names: Vec<_> = found.iter().map(|found| found.path.to_string()).collect();
+    names.sort();
+    names
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_listing_is_split_and_has_every_object_once() {
+    let (gcs, oss, azurite) = (Gcs::start(), Oss::start(None), Azurite::start());
+    let mut names: Vec<_> = (0..240).map(|n| format!("día {}/{}/part-{n:04}", n / 120, n / 60)).collect();
+    names.extend(["día 0.txt", "día 1/direct", "zebra"].map(String::from));
+    names.sort();
+    let (gcs_front, oss_front) = (recording(gcs.port, str::to_owned), recording(oss.port, str::to_owned));
+    // Azure's pages have 5,000 blobs, and a SAS does not sign the query.
+    let azure_front = recording(azurite.port, |target| target.replace("maxresults=5000", "maxresults=20"));
+    let mut azure = azurite.unsigned(azure_front.0, "tree");
+    azure.secrets.insert("sas_token".into(), account_token(ACCOUNT, KEY).into());
+    for (location, (_, requests), sign) in [
+        (gcs.location_at(gcs_front.0, "tree"), gcs_front, "startOffset="),
+        (oss.location_at(oss_front.0, "tree"), oss_front, "start-after="),
+        (azure, azure_front, "delimiter="),
+    ] {
+        put(&location, &names, "1").await;
+        take(&requests);
+        assert_eq!(listed(&location).await, names, "{location:?}");
+        let asked = take(&requests);
+        assert!(asked.iter().filter(|request| request.contains(sign)).count() > 1, "{asked:#?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_listed_metadata_a_scan_asks_about_no_object_and_a_copy_keeps_all_metadata() {
+    let (minio, gcs) = (Minio::start(), Gcs::start());
+    let (s3_front, gcs_front) = (recording(minio.port, str::to_owned), recording(gcs.port, str::to_owned));
+    for (mut source, (_, requests)) in
+        [(minio.location_at(s3_front.0, "tree"), s3_front), (gcs.location_at(gcs_front.0, "tree"), gcs_front)]
+    {
+        let bench = Bench::new();
+        make_tree_without(&bench, &["new\nline", " leading and trailing "]);
+        copy(job("up", local(&bench.path("source")), source.clone()), bench.context()).await.unwrap();
+        source.options.insert("metadata".into(), "listing".into());
+        take(&requests);
+
+        let scanned = scan(&at_root(source.clone()), &bench.blocks(), CancellationToken::new()).await.unwrap();
+        let asked = take(&requests);
+        assert!(asked.iter().all(|request| request.contains("prefix=")), "{asked:#?}");
+        // Caches recognise the files of such a version by what `stat` and `fetch` say.
+        let backend = source.open().unwrap();
+        for entry in fluvial_base::manifest::walk(scanned.root, bench.blocks().getter()) {
+            if let (path, entry @ Entry::File(File { size: ..100, .. })) = entry.unwrap() {
+                assert_eq!(backend.stat(&path).await.unwrap().entry, entry, "{path}");
+                assert_eq!(backend.fetch(&path, 100).await.unwrap().0.entry, entry, "{path}");
+            }
+        }
+
+        let copied = copy(mirror(&source, &local(&bench.path("back")), None), bench.context()).await.unwrap();
+        assert_same(&bench.path("source"), &bench.path("back"));
+        assert_eq!(copied.listed_root, Some(scanned.root), "the next scan would take it for another version");
+    }
+}
+
+async fn rescan(bench: &Bench, source: &Location, changes: Option<(&Scan, &[&str])>) -> Scan {
+    let changes = changes.map(|(last, prefixes)| (last.root, prefixes.iter().map(|it| (*it).to_owned()).collect()));
+    let history = ScanHistory { listing: Some(bench.blocks().scan_listing("source").unwrap()), current: None, changes };
+    let mounts = [at_root(source.clone())[0].open().unwrap()];
+    fluvial_transfer::scan(&mounts, &bench.blocks(), history, CancellationToken::new()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_of_the_changed_keys_finds_what_a_full_one_does() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    let (port, requests) = recording(minio.port, str::to_owned);
+    let (source, direct) = (minio.location_at(port, "tree"), minio.location("tree"));
+    put(&direct, &["a/1", "a/10", "a/2", "deep/er/only", "top"], "old").await;
+    let first = rescan(&bench, &source, None).await;
+    let mut last = first.clone();
+    let steps: [(&[&str], &[&str], &[&str]); 4] = [
+        (&["a/1", "new/dir/file"], &[], &["a/1", "new/dir/file"]),
+        (&[], &["deep/er/only"], &["deep/er/only"]),
+        (&["a/3"], &["a/1", "a/10"], &["a"]),
+        (&[], &[], &["never/was"]),
+    ];
+    for (written, removed, prefixes) in steps {
+        put(&direct, written, "newer").await;
+        for name in removed {
+            direct.open().unwrap().remove(&path(name)).await.unwrap();
+        }
+        take(&requests);
+        last = rescan(&bench, &source, Some((&last, prefixes))).await;
+        let asked = take(&requests);
+        assert_eq!(asked.len(), prefixes.len() + written.len(), "{asked:#?}");
+        assert!(!asked.iter().any(|request| request.ends_with("prefix=tree%2F")), "{asked:#?}");
+        assert_eq!(last, rescan(&Bench::new(), &direct, None).await, "{prefixes:?}");
+    }
+
+    // The kept listing is of another version than the changes refer to.
+    put(&direct, &["unreported"], "1").await;
+    assert_eq!(rescan(&bench, &source, Some((&first, &["top"]))).await, rescan(&Bench::new(), &direct, None).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_few_changes_to_a_large_mirror_are_verified_without_listing_it_again() {
+    let (bench, gcs) = (Bench::new(), Gcs::start());
+    let (root, source) = (bench.path("source"), local(&bench.path("source")));
+    for number in 0..1100 {
+        write(&root, &format!("many/{number}"), b"", 0o644, 1);
+    }
+    let (port, requests) = recording(gcs.port, str::to_owned);
+    for (number, target) in [local(&bench.path("mirror")), gcs.location_at(port, "mirror")].into_iter().enumerate() {
+        let _ = fs::remove_dir_all(root.join("few"));
+        for name in ["few/edited", "few/gone/last", "few/turns"] {
+            write(&root, name, name.as_bytes(), 0o644, 1);
+        }
+        let first = copy(mirror(&source, &target, None), bench.context()).await.unwrap();
+        write(&root, "few/edited", b"other", 0o644, 2);
+        fs::remove_dir_all(root.join("few/gone")).unwrap();
+        write(&root, "few/new/first", b"new", 0o644, 2);
+        take(&requests);
+
+        let second = copy(mirror(&source, &target, Some(&first)), bench.context()).await.unwrap();
+        let first_pages = take(&requests).into_iter().filter(|it| it.contains("o?prefix=mirror%2F&maxResults=1000"));
+        assert_eq!(first_pages.count(), number, "listings of the bucket");
+        fs::remove_file(root.join("few/turns")).unwrap();
+        write(&root, "few/turns/directory", b"new", 0o644, 2);
+        let third = copy(mirror(&source, &target, Some(&second)), bench.context()).await.unwrap();
+        assert_eq!((third.changes.added, third.changes.removed, third.changes.unchanged), (1, 1, 1102));
+        let fourth = copy(mirror(&source, &target, Some(&third)), bench.context()).await.unwrap();
+        assert!(second.is_complete() && third.is_complete() && fourth.changes.is_empty(), "{third:?} {fourth:?}");
+        assert_eq!((third.root, second.totals.files), (fourth.root, 1103));
+    }
+}
