@@ -42,6 +42,8 @@ const FILES_PER_STREAM: usize = 4;
 const SPACED_FROM: u64 = 256 << 10;
 /// The longest time between two starts, so that one stalled round does not hold up the next.
 const MAX_SPACING: Duration = Duration::from_millis(50);
+/// Parts are at most this many times as large as the job's, which bounds what a failed request wastes.
+const MAX_PART_GROWTH: u64 = 8;
 /// How often the bottleneck is named.
 const PERIOD: Duration = Duration::from_secs(1);
 /// From this round trip on, small files get a head start.
@@ -157,6 +159,13 @@ impl Flow {
             // A transfer on a new connection takes two.
             state.windows[Load::File as usize].head_start(2 * round_trip);
         }
+    }
+
+    /// The part size for an upload that begins now. A store that throttles gets the same memory in fewer requests.
+    pub(crate) fn part_size(&self) -> u64 {
+        let Some(parts) = self.state().windows[Load::Part as usize].throttled_limit() else { return self.part_size };
+        let fitting = u64::from(self.memory_units) * MEMORY_UNIT / parts as u64;
+        1 << fitting.clamp(self.part_size, self.part_size * MAX_PART_GROWTH).ilog2()
     }
 
     /// Bounds the unfinished uploads, however far small files have opened their window.

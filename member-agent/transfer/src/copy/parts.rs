@@ -43,9 +43,9 @@ impl Shared {
         attributes: &Attributes,
         delta: Option<&Arc<Delta>>,
     ) -> Result<(), FileError> {
-        let part_size = self.part_size(file.size);
+        let part_size = self.upload_part_size(row, file.size)?;
         let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
-        let (upload, known, adopt) = self.open_upload(row, file, attributes, count).await?;
+        let (upload, known, adopt) = self.open_upload(row, file, attributes, (count, part_size)).await?;
         let mut parts: Vec<Option<DonePart>> = vec![None; count];
         for part in known {
             let number = part.number as usize;
@@ -109,6 +109,15 @@ impl Shared {
         Ok(self.done(row, Entry::File(File { digest: Some(digest), ..*file }), target_tag).await?)
     }
 
+    /// The part size of an unfinished upload, or else the one that suits the target now. A file has at least two parts.
+    fn upload_part_size(&self, row: &Listed, size: u64) -> Result<u64, TransferError> {
+        let smallest = self.part_size(size);
+        let begun =
+            self.journal.upload(&self.job.id, &row.path)?.filter(|it| it.source_tag == row.tag && self.job.adapts);
+        let wanted = begun.map_or_else(|| self.flow.part_size(), |upload| upload.part_size);
+        Ok(wanted.min(size.next_power_of_two() / 2).max(smallest))
+    }
+
     pub(super) async fn give_up(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
         self.target.abort(path, upload).await?;
         self.journal.forget_upload(&self.job.id, path)
@@ -157,9 +166,8 @@ impl Shared {
         row: &Listed,
         file: &File,
         attributes: &Attributes,
-        count: usize,
+        (count, part_size): (usize, u64),
     ) -> Result<(String, Vec<DonePart>, Option<Tag>), TransferError> {
-        let part_size = self.part_size(file.size);
         let known = self.journal.upload(&self.job.id, &row.path)?;
         if let Some(known) = known {
             let parts = self.journal.parts(&self.job.id, &row.path)?;

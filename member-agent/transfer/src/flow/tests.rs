@@ -70,3 +70,12 @@ async fn ranges_from_slow_connections_are_joined_in_order() {
     }
     assert_eq!(flow.state().ranges.count(), 8);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_throttles_gets_larger_parts_in_the_same_memory() {
+    for (adapts, capacity, expected) in [(true, usize::MAX, 8..=8), (true, 3, 16..=64), (false, 3, 8..=8)] {
+        let flow = flow(adapts, 128 * MIB);
+        transfer(&flow, Load::Part, 8 * MIB, capacity).await;
+        assert!(expected.contains(&(flow.part_size() / MIB)), "{capacity}: {}", flow.part_size());
+    }
+}

@@ -86,6 +86,11 @@ impl Window {
         self.limit as usize
     }
 
+    /// The limit, if throttling has taken it below its initial value.
+    pub(super) fn throttled_limit(&self) -> Option<usize> {
+        (self.limit < self.initial).then(|| self.limit())
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.in_flight < self.limit()
     }
