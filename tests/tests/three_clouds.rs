@@ -2,6 +2,7 @@
 //!
 //! Every token and metadata service is on loopback. A proxy in front of each store counts bytes and causes the faults.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -31,8 +32,10 @@ struct Traffic {
     parts: usize,
     /// The second part that is uploaded begins an outage.
     outage: Option<Instant>,
-    /// Until the agent has been killed, downloads end in the middle of the large file.
-    is_killed: bool,
+    /// Further parts are refused after the outage too.
+    refuses_parts: bool,
+    /// Downloads end in the middle of the large file.
+    refuses_ranges: bool,
     is_stuck: bool,
 }
 
@@ -50,8 +53,9 @@ impl Store {
             let mut traffic = shared.lock().unwrap();
             traffic.parts += usize::from(asked.is_part());
             let is_down = traffic.parts > 1 && traffic.outage.get_or_insert_with(Instant::now).elapsed() < OUTAGE;
-            let is_stuck =
-                asked.is_download() && traffic.downloaded > LARGE * 2 / 3 && asked.has("range") && !traffic.is_killed;
+            let is_late_range = asked.is_download() && traffic.downloaded > LARGE * 2 / 3 && asked.has("range");
+            let is_stuck = (traffic.refuses_ranges && is_late_range)
+                || (traffic.refuses_parts && asked.is_part() && traffic.outage.is_some() && !is_down);
             traffic.is_stuck |= is_stuck;
             if is_down || is_stuck {
                 return Act::Answer("503 Service Unavailable".into());
@@ -85,6 +89,13 @@ fn azure_front(azurite: &Azurite, tokens: Tokens) -> Store {
         let separator = if asked.target.contains('?') { '&' } else { '?' };
         Act::Ask(format!("{}{separator}{}", asked.target, fluvial_tests::azurite::TOKEN))
     })
+}
+
+/// The bytes that an agent keeps on disk until a target takes them.
+fn spooled(data_dir: &Path) -> usize {
+    let entries = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let spools = entries(data_dir).filter(|entry| entry.file_name().to_string_lossy().ends_with("-spool"));
+    spools.flat_map(|spool| entries(&spool.path())).filter_map(|file| Some(file.metadata().ok()?.len() as usize)).sum()
 }
 
 #[track_caller]
@@ -129,17 +140,23 @@ fn s3_to_gcs_to_azure_without_keys_reads_each_byte_once_despite_outages_and_kill
         run(&fleet, &line);
     }
 
-    for (name, from, to) in [("gcs", &s3, &gcs), ("azure", &gcs, &azure)] {
-        // With one stream, the kill finds no part in memory, which would be read again.
-        run(&fleet, &format!("migrate data --to {name} --name {name} --mode move --parallelism 1"));
+    // The first kill finds an agent that waits for its source, and the second parts in memory that wait for the target.
+    for (name, from, to, streams) in [("gcs", &s3, &gcs, "--parallelism 1"), ("azure", &gcs, &azure, "")] {
+        let holds_parts = streams.is_empty();
+        (to.traffic().refuses_parts, from.traffic().refuses_ranges) = (holds_parts, !holds_parts);
+        run(&fleet, &format!("migrate data --to {name} --name {name} --mode move {streams}"));
         wait_for(DEADLINE * 2, "the middle of the large file", || {
-            let is_stuck = from.traffic().is_stuck;
-            is_stuck.then_some(()).ok_or_else(|| format!("{:?}", fleet.api.get("datamigrate", name)))
+            let status = fleet.api.get("datamigrate", name).unwrap_or_default()["status"].take();
+            let is_stuck = std::mem::take(&mut if holds_parts { to } else { from }.traffic().is_stuck);
+            let is_settled = status["progress"]["filesDone"] == SMALL_FILES
+                && to.traffic().uploaded + spooled(&fleet.member_dir("cloud")) >= from.traffic().downloaded;
+            (is_stuck && (is_settled || !holds_parts)).then_some(()).ok_or(status)
         });
         fleet.kill_member("cloud");
-        from.traffic().is_killed = true;
+        (to.traffic().refuses_parts, from.traffic().refuses_ranges) = (false, false);
         fleet.run_member("cloud");
         fleet.api.complete(name);
+        assert_eq!(spooled(&fleet.member_dir("cloud")), 0);
 
         let planned = fleet.api.get("datamigrate", name).unwrap()["status"]["plan"]["bytes"].as_u64().unwrap() as usize;
         let (from, to) = (from.traffic(), to.traffic());

@@ -11,7 +11,7 @@ use fluvial_model::manifest::Root;
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
 use fluvial_model::transfer;
 use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
-use fluvial_transfer::copy::{Mode, abort_uploads, copy_between, discard, discard_from_shared, forget};
+use fluvial_transfer::copy::{Mode, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Location, Progress, TransferError, Verify};
 use tokio::sync::watch;
@@ -253,6 +253,7 @@ impl WorkContext {
         if (discards && self.journal.has_started(&job)?) || self.journal.has_uploads(&job)? {
             self.clean_target(work, secrets, discards).await?;
         }
+        clear_spool(&self.journal, &job);
         Ok(forget(&check_job(work), &self.journal).await?)
     }
 

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::listings::{listing_file, remove_listings};
+use super::spool::clear_spool;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend, TargetState};
 use crate::journal::Stage;
@@ -102,6 +103,7 @@ pub async fn forget(job: &str, journal: &Journal) -> Result<(), TransferError> {
     let (job, journal) = (job.to_owned(), journal.clone());
     blocking(move || {
         remove_listings(&journal, &job);
+        clear_spool(&journal, &job);
         journal.forget(&job, false)
     })
     .await

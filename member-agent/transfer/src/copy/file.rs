@@ -118,7 +118,9 @@ impl Shared {
         }
         let slot = self.flow.admit(Load::File, listed.size).await?;
         let (backend, path) = self.source(row);
-        let (entry, attributes, data) = if backend.source_detail() == Detail::Tags {
+        let (entry, attributes, data) = if let Some(data) = self.spool.read(row, 0, listed.size).await {
+            (self.describe(row).await?, self.attributes(row).await?, data)
+        } else if backend.source_detail() == Detail::Tags {
             let read = backend.read_listed(&path, &row.tag, listed.size);
             slot.run(Step::Source, self.buffered.read(read)).await.map_err(|error| self.source_error(error))?
         } else {
@@ -245,7 +247,8 @@ impl Shared {
         self.set_aside(&row.path, file.digest, Method::Link).await?;
         self.meter.copied(file.size);
         let put = || self.target.put_checked(&row.path, &file, attributes, data.clone());
-        let Written { tag, checked } = slot.run(Step::Target, deliver(&self.meter, put)).await?;
+        let Written { tag, checked } =
+            slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.meter, put))).await?;
         drop(data);
         if !self.trusts(checked) && !slot.run(Step::Target, self.reads_back(&row.path, &tag, &file)).await? {
             return Err(self.mismatch(&row.path).into());

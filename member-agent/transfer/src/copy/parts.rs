@@ -209,7 +209,10 @@ impl Shared {
             self.read_changed(row, delta, offset, length).await?
         } else {
             let slot = self.flow.admit(Load::Part, length).await?;
-            (slot.read_part(|at, length| self.read(row, offset + at, length)).await?, slot)
+            match self.spool.read(row, offset, length).await {
+                Some(data) => (data, slot),
+                None => (slot.read_part(|at, length| self.read(row, offset + at, length)).await?, slot),
+            }
         };
         let _held = self.buffered.hold();
         let value = self.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
@@ -218,7 +221,7 @@ impl Shared {
             what: format!("{:?} has too many parts; use a larger part size", row.path.as_str()),
         })?;
         let put = deliver(&self.meter, || self.target.put_part(&row.path, upload, number, offset, data.clone()));
-        let receipt = slot.run(Step::Target, put).await?;
+        let receipt = slot.run(Step::Target, self.spool.during((row, offset, &data), put)).await?;
         drop((data, slot));
         let part = DonePart { path: row.path.clone(), number, value, receipt };
         self.flow.time(Step::Record, self.recorder.record(Done::Part(part.clone()))).await?;

@@ -18,10 +18,10 @@ use super::listings::{listing_file, remove_listings};
 use super::progress::{Meter, Phase};
 use super::record::recorder;
 use super::shared::{Previous, Shared, settle};
+use super::spool::{Spool, clear_spool};
 use super::steps::Steps;
 use super::top_modes::TopModes;
-use super::{directories, plan, removal, verify};
-use crate::backend::local::blocking;
+use super::{directories, ends, plan, removal, verify};
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::flow::{End, Flow, Step};
@@ -72,6 +72,7 @@ pub(super) async fn run(
         top_modes,
         deltas: Arc::new(Semaphore::new(DELTAS)),
         tally: Mutex::default(),
+        spool: Spool::open(&ctx.journal, &job.id, source != End::Local),
         journal: ctx.journal,
         blocks: ctx.blocks,
         job,
@@ -91,40 +92,10 @@ pub(super) async fn run(
         never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
     };
     remove_listings(&shared.journal, &shared.job.id);
-    report
-}
-
-async fn list_source(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Listing, TransferError> {
-    let file = |which| listing_file(&ctx.journal, &job.id, which);
-    // A prefix goes away with its last object. Only an explicit limit on deletions takes that for an empty source.
-    let may_be_empty = matches!(job.mode, Mode::Mirror { max_delete: Some(_), .. })
-        && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
-    let listing = match Listing::to_read(&file("source"), sources, job.source_root, &ctx.blocks).await {
-        Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {
-            Listing::create(&file("source"))?
-        }
-        Err(error) if error.is_transient() || !matches!(job.mode, Mode::Mirror { .. }) => return Err(error),
-        listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
-    };
-    let Some(root) = job.source_root else { return Ok(listing) };
-    let (file, blocks, mode) = (file("version"), ctx.blocks.clone(), job.mode);
-    blocking(move || {
-        let version = listing.of_version(&file, root, &blocks)?;
-        if mode != Mode::Check {
-            version.require_all_files()?;
-        }
-        Ok(version)
-    })
-    .await
-}
-
-/// Lists the target, treating a missing one as empty.
-async fn list_target(target: &Arc<dyn StorageBackend>, file: PathBuf) -> Result<Listing, TransferError> {
-    let mount = OpenMount { path: RelativePath::root(), backend: target.clone() };
-    match Listing::of(&file, &[mount], target.verify_detail()).await {
-        Err(TransferError::NotFound { .. }) => Listing::create(&file),
-        result => result,
+    if report.is_ok() && !shared.job.dry_run {
+        clear_spool(&shared.journal, &shared.job.id);
     }
+    report
 }
 
 /// The last complete copy of the job's series. For a check it counts only if it is the target.

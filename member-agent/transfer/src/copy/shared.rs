@@ -15,6 +15,7 @@ use super::buffered::Buffered;
 use super::job::{CopyJob, Verify};
 use super::progress::Meter;
 use super::record::Recorder;
+use super::spool::Spool;
 use super::steps::Steps;
 use super::top_modes::TopModes;
 use crate::backend::local::blocking;
@@ -60,6 +61,7 @@ pub(super) struct Shared {
     pub(super) recorder: Recorder,
     pub(super) meter: Meter,
     pub(super) buffered: Buffered,
+    pub(super) spool: Spool,
     pub(super) streams: Arc<Semaphore>,
     pub(super) flow: Arc<Flow>,
     pub(super) top_modes: TopModes,
