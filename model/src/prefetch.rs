@@ -18,7 +18,7 @@ use crate::engines::{self, Access};
 use crate::kinds::dataload::{ClusterLoad, DataLoadStatus};
 use crate::kinds::dataset::history::{UnknownVersion, Version};
 use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, Progress};
-use crate::reads::{NO_SUCH_VERSION, VERSION_GONE};
+use crate::reads::{NO_SUCH_VERSION, VERSION_GONE, version_gone};
 use crate::registration;
 use crate::report::{CacheReport, LoadPhase, LoadReport};
 
@@ -129,12 +129,13 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         }
     }
     let name = &dataset.metadata.name;
-    status.version = match pinned_version(inputs.operation, &known) {
-        Ok(version) => version.map(|version| version.number),
+    let pinned = match pinned_version(inputs.operation, &known) {
+        Ok(version) => version,
         Err(unknown) => return fail(status, NO_SUCH_VERSION, &format!("dataset \"{name}\" {unknown}")),
     };
-    if let Some(number) = status.version.filter(|_| inputs.is_version_gone && inputs.caches.is_empty()) {
-        return fail(status, VERSION_GONE, &format!("no copy of version {number} of dataset \"{name}\" is left"));
+    status.version = pinned.map(|version| version.number);
+    if let Some(version) = pinned.filter(|_| inputs.is_version_gone && inputs.caches.is_empty()) {
+        return fail(status, VERSION_GONE, &version_gone(dataset, version));
     }
     // Only the changes reported so far count, or a constant writer would hold the load back for ever.
     if let Some(why) = inputs.pending_scan.filter(|_| !spec.dry_run && spec.version.is_empty())

@@ -10,7 +10,7 @@ use url::{Host, Url};
 
 use crate::access::UserInfo;
 use crate::desired::DatasetKey;
-use crate::kinds::dataset::history::UnknownVersion;
+use crate::kinds::dataset::history::{UnknownVersion, Version};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
 use crate::route::{self, Source};
@@ -120,14 +120,19 @@ pub fn manifest(status: &DatasetStatus, reference: &str) -> Result<Root, Unknown
 /// What is said of a version that no source or copy holds.
 #[must_use]
 pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
-    let version = dataset.status.as_ref().and_then(|status| status.version_of(root));
-    let version = version.map_or_else(
-        || format!("{root:.12}"),
-        |version| match version.tags.first() {
-            Some(tag) => format!("{} ({tag})", version.number),
-            None => version.number.to_string(),
-        },
-    );
+    match dataset.status.as_ref().and_then(|status| status.version_of(root)) {
+        Some(version) => version_gone(dataset, version),
+        None => gone(dataset, &format!("{root:.12}")),
+    }
+}
+
+/// [`no_copy_left`] of a version that is known by its number: several may have one root.
+pub(crate) fn version_gone(dataset: &Dataset, version: &Version) -> String {
+    let tag = version.tags.first().map(|tag| format!(" ({tag})")).unwrap_or_default();
+    gone(dataset, &format!("{}{tag}", version.number))
+}
+
+fn gone(dataset: &Dataset, version: &str) -> String {
     format!(
         "no copy of version {version} of dataset \"{}\" is left: its files can be listed, but only a backup can bring them back",
         dataset.metadata.name

@@ -251,6 +251,24 @@ impl DataProcessSpec {
         mounts.iter().filter_map(seen).collect()
     }
 
+    /// The job's own dataset, described as a claim.
+    #[must_use]
+    pub fn own_claim(&self) -> ClaimedDataset {
+        ClaimedDataset {
+            dataset: self.dataset.name.clone(),
+            version: self.dataset.version.clone(),
+            mount_path: self.dataset.mount_path.clone(),
+            sub_path: self.dataset.sub_path.clone().unwrap_or_default(),
+            read_only: false,
+        }
+    }
+
+    /// The datasets that are asked for as `NAME@REF`, each with its `REF`. The job's own comes last.
+    pub fn named_versions(&self) -> impl Iterator<Item = (ClaimedDataset, String)> + use<> {
+        let all = self.claims().into_iter().chain([self.own_claim()]);
+        all.filter_map(|claim| claim.version.clone().map(|reference| (claim, reference)))
+    }
+
     fn check(&self, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         let at = spec.key("dataset");

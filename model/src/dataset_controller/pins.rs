@@ -131,7 +131,7 @@ impl Resolver<'_> {
         let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some());
         if holder.is_none() && !is_existing && !self.is_fully_cached(version, cluster) {
             return Err(Refusal::Fails(if holders.is_empty() {
-                format!("{VERSION_GONE}: no copy of {name} is left, and the sources have changed since")
+                format!("{VERSION_GONE}: {}", reads::version_gone(&dataset, version))
             } else {
                 format!(
                     "cluster \"{cluster}\" reaches no copy of {name}: migrate it to a Storage that the cluster reaches"

@@ -13,9 +13,8 @@ const VERSIONS: &str = "FLUVIAL_VERSIONS";
 /// The spec's processor, with `FLUVIAL_VERSIONS` in each container that does not have it yet.
 #[must_use]
 pub fn processor(spec: &DataProcessSpec) -> Processor {
-    let own = (spec.dataset.mount_path.clone(), spec.dataset.version.clone());
-    let mounts = spec.claims().into_iter().map(|claim| (claim.mount_path, claim.version)).chain([own]);
-    let versions: BTreeMap<_, _> = mounts.filter_map(|(path, version)| Some((path, version?))).collect();
+    let versions: BTreeMap<_, _> =
+        spec.named_versions().map(|(claim, reference)| (claim.mount_path, reference)).collect();
     let mut processor = spec.processor.clone();
     if versions.is_empty() {
         return processor;

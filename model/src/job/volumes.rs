@@ -23,16 +23,11 @@ pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolum
     let known =
         inputs.clusters.get(cluster).ok_or_else(|| Unresolved::Waits(format!("waiting for cluster {cluster}")))?;
     let spec = &inputs.operation.spec;
-    let own = ClaimedDataset {
-        dataset: spec.dataset.name.clone(),
-        version: spec.dataset.version.clone(),
-        ..ClaimedDataset::default()
-    };
     // A pod may also have claims that are not datasets.
     let is_dataset = |claim: &ClaimedDataset| {
         runs_jobs_on_hosts(known) || claim.version.is_some() || inputs.is_cached(&claim.dataset, cluster)
     };
-    [own]
+    [spec.own_claim()]
         .into_iter()
         .chain(spec.claims().into_iter().filter(is_dataset))
         .map(|claim| volume(inputs, known, &claim))
@@ -84,15 +79,13 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
 
 /// Whether a cluster reaches a copy of each version that the job names. The ranking knows only its dataset's current one.
 pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool {
-    let spec = &inputs.operation.spec;
-    let reaches = |(name, reference): (String, Option<String>)| {
-        let dataset = inputs.datasets.get(&name)?;
-        let root = dataset.status.as_ref()?.resolve(&reference?).ok()?.root.parse().ok()?;
+    let reaches = |(claim, reference): (ClaimedDataset, String)| {
+        let dataset = inputs.datasets.get(&claim.dataset)?;
+        let root = dataset.status.as_ref()?.resolve(&reference).ok()?.root.parse().ok()?;
         let holders = reads::sources(dataset, inputs.storages, root);
         Some(route::nearest(&route::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
     };
-    let claims = spec.claims().into_iter().map(|claim| (claim.dataset, claim.version));
-    claims.chain([(spec.dataset.name.clone(), spec.dataset.version.clone())]).all(|claim| reaches(claim) != Some(false))
+    inputs.operation.spec.named_versions().all(|named| reaches(named) != Some(false))
 }
 
 fn is_writable(dataset: &Dataset, cluster: &Cluster, is_native: bool) -> bool {
