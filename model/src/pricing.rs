@@ -117,6 +117,20 @@ impl Prices<'_> {
         endpoint.uri.is_object_store().then(|| Requests { uri: endpoint.uri.to_string(), reads, writes, cost })
     }
 
+    /// Says so if requests to a store have no price. Unlike a leg without one, they do not make the cost unknown.
+    fn uncharged(&self, endpoint: &Endpoint) -> Option<String> {
+        let prices = self.price_list(endpoint).map(|it| &it.spec);
+        let is_priced =
+            prices.is_some_and(|it| it.price_per_thousand_reads.and(it.price_per_thousand_writes).is_some());
+        (endpoint.uri.is_object_store() && !is_priced).then(|| {
+            format!(
+                "requests to {} that have no price count as 0: give a Storage on its server pricePerThousandReads and \
+                 pricePerThousandWrites",
+                endpoint.uri
+            )
+        })
+    }
+
     /// Fills in the legs, requests, time and cost of a pass over a dataset of `files` files.
     pub(crate) fn fill(&self, plan: &mut MigratePlan, route: &Route, target: &Storage, traffic: &Traffic, files: u64) {
         plan.legs = self.legs(route, target, traffic);
@@ -134,13 +148,16 @@ impl Prices<'_> {
             .collect();
 
         let located = sources.iter().zip(self.sites.of_source(&route.source));
-        let mut located =
-            located.chain(written_to.iter().map(|it| (it, self.sites.of_target(target, &route.executor))));
-        let unplaced = located.find(|(_, site)| !site.is_known()).map(|(endpoint, _)| endpoint);
+        let located: Vec<_> =
+            located.chain(written_to.iter().map(|it| (it, self.sites.of_target(target, &route.executor)))).collect();
+        let unplaced = located.iter().find(|(_, site)| !site.is_known()).map(|(endpoint, _)| *endpoint);
+        let in_clouds = located.iter().filter(|(_, site)| !site.cloud.is_empty());
+        let uncharged = in_clouds.filter_map(|(endpoint, _)| self.uncharged(endpoint));
         plan.unpriced.extend(plan.legs.iter().filter(|leg| leg.cost.is_none()).map(|leg| remedy(leg, unplaced)));
         plan.unpriced.dedup();
         let costs = plan.legs.iter().map(|leg| leg.cost).chain(plan.requests.iter().map(|requests| requests.cost));
         plan.cost = plan.unpriced.is_empty().then(|| costs.flatten().fold(0.0, |sum, cost| sum + cost));
+        plan.reasons.extend(uncharged.filter(|_| plan.cost.is_some()));
         let forecast = bandwidth::forecast(self.links, self.sites.clusters, &plan.legs);
         plan.seconds = forecast.seconds;
         plan.reasons.extend(forecast.reasons);

@@ -137,6 +137,21 @@ fn plan_estimates_duration_and_cost() {
 }
 
 #[test]
+fn a_plan_with_a_cost_says_which_requests_to_a_cloud_it_leaves_out() {
+    let mut world = world();
+    world.operation.spec.dry_run = true;
+    let spec = LinkSpec { from: "*".into(), to: "*".into(), egress_price_per_gb: Some(0.0), ..LinkSpec::default() };
+    world.links.insert("free".to_owned(), Link::new("", "free", spec));
+    for (reads, writes, is_named) in [(None, None, true), (Some(0.0), None, true), (Some(0.0), Some(0.0), false)] {
+        let storage = &mut world.storages.get_mut("st").unwrap().spec;
+        (storage.price_per_thousand_reads, storage.price_per_thousand_writes) = (reads, writes);
+        let plan = step(&world.inputs(None, None)).status.plan.unwrap();
+        let says = |reason: &String| reason.contains("requests to s3://bucket/x") && reason.contains("count as 0");
+        assert_eq!((plan.cost, plan.reasons.iter().any(says)), (Some(0.0), is_named), "{plan:?}");
+    }
+}
+
+#[test]
 fn migration_over_budget_does_not_start() {
     let mut world = world();
     let spec = LinkSpec { from: "a".into(), to: "b".into(), egress_price_per_gb: Some(1e8), ..LinkSpec::default() };
