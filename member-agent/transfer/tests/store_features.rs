@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use fluvial_base::storage_check::Outcome;
 use fluvial_transfer::backend::{Attributes, Tag};
 use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, probe, remove_tree};
 
@@ -150,4 +151,20 @@ async fn oss_copies_a_huge_object_in_parts() {
     let covered =
         ranges.lock().unwrap().iter().try_fold(0, |next, (_, first, last)| (next == *first).then_some(last + 1));
     assert_eq!(covered, Some(SIZE));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storage_check_passes_on_gcs_and_oss_and_leaves_nothing() {
+    let (gcs, oss) = (Gcs::start(), Oss::start(Some("cn-hangzhou")));
+    let stores =
+        [(gcs.location_at(gcs.port, "team"), &gcs.contents), (oss.location_at(oss.port, "team"), &oss.contents)];
+    for (location, contents) in stores {
+        let report = fluvial_transfer::check::check(&location).await.unwrap();
+        let lacking = report.calls.iter().filter(|call| call.outcome != Outcome::Ok);
+        let lacking: Vec<_> = lacking.map(|call| (call.name.as_str(), call.outcome)).collect();
+        let without_tags = [("write-tags", Outcome::Unsupported), ("read-tags", Outcome::Unsupported)];
+        assert_eq!(lacking, if location.uri.starts_with("gs") { &without_tags[..] } else { &[] }, "{report:#?}");
+        let contents = lock(contents);
+        assert!(report.left_behind.is_empty() && contents.objects.is_empty() && contents.unfinished_uploads() == 0);
+    }
 }
