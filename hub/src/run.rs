@@ -251,7 +251,7 @@ impl Hub {
                 record.advertise.clone(),
                 Arc::new(saver),
                 Arc::new(metrics),
-                api.catalog.clone(),
+                (api.catalog.clone(), audit.clone()),
             );
             let api = crate::api::router(api);
             let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));

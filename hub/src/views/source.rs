@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
+use axum::http::{Extensions, StatusCode};
 use fluvial_model::dataset_controller::rescan;
 use fluvial_model::dataset_controller::writes::{WriteAccess, access};
 use fluvial_model::desired::{DatasetKey, Endpoint};
@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use super::lookup::{dataset, path, subject};
 use super::state::ViewsState;
 use super::upload::{Remote, Upload, refused};
+use crate::audit::{AuditAction, Origin};
 use crate::objects::{Stored, visit_all};
 use crate::status::ApiError;
 
@@ -205,21 +206,39 @@ impl Writable {
         })
     }
 
+    /// How a change appears in the audit log.
+    fn audited(&self, call: &Call) -> AuditAction {
+        let (verb, meta) = (if *call == Call::Remove { "delete" } else { "update" }, &self.dataset.metadata);
+        let action = AuditAction::of_fleet(verb, "datasets/source", &meta.name);
+        AuditAction { api_group: Dataset::INFO.group.to_owned(), namespace: meta.namespace.clone(), ..action }
+    }
+
     /// Makes a change, and answers with its number for [`scan`].
-    async fn change(self: Box<Self>, remote: Box<Remote>, call: Call, data: Bytes) -> Result<Json<Value>, ApiError> {
+    async fn change(
+        self: Box<Self>,
+        origin: Origin,
+        remote: Box<Remote>,
+        call: Call,
+        data: Bytes,
+    ) -> Result<Json<Value>, ApiError> {
         if is_held(&self.dataset) {
             let message =
                 format!("a cutover holds the writes to dataset \"{}\"; try again", self.dataset.metadata.name);
             return Err(ApiError::TooManyRequests { message });
         }
         self.check_single_writer().await?;
-        // A caller who disconnects must not leave the change uncounted.
+        // A caller who disconnects must not leave the change uncounted, or out of the audit log.
         let task = fluvial_seams::spawn(Box::pin(async move {
-            match remote.call(call, data).await {
-                Ok(_) => self.count(&remote.endpoint).await,
-                Err(unknown @ ApiError::Timeout { .. }) => self.count(&remote.endpoint).await.and(Err(unknown)),
-                Err(error) => Err(error),
-            }
+            let action = self.audited(&call);
+            let (code, outcome) = match remote.call(call, data).await {
+                Ok(_) => (200, Ok(())),
+                Err(unknown @ ApiError::Timeout { .. }) => (504, Err(unknown)),
+                Err(error) => return Err(error),
+            };
+            // Merged with its like, so that a large upload does not push all other records out of the log.
+            self.state.audit.put(origin.entry(&action, code, self.state.issuer.clock.now()));
+            let change = self.count(&remote.endpoint).await?;
+            outcome.map(|()| change)
         }));
         let stopped = |_| ApiError::Timeout { message: "the hub stopped; the change may have been made".to_owned() };
         Ok(Json(json!({ "change": task.await.map_err(stopped)?? })))
@@ -287,6 +306,7 @@ pub(super) async fn put(
     State(state): State<ViewsState>,
     Path(names): Names,
     Query(PutQuery { path, size, mode, exclusive, upload, offset, more }): Query<PutQuery>,
+    extensions: Extensions,
     body: Body,
 ) -> Result<Json<Value>, ApiError> {
     let is_whole = offset == 0 && !more;
@@ -311,7 +331,7 @@ pub(super) async fn put(
         // The body may have taken hours.
         let writable = Writable::open(&state, &names).await?;
         let remote = writable.replaceable(&path).await?;
-        writable.change(remote, call, last).await
+        writable.change(Origin::of(&extensions), remote, call, last).await
     })
     .await;
     if written.is_err() {
@@ -339,10 +359,11 @@ pub(super) async fn remove(
     State(state): State<ViewsState>,
     Path(names): Names,
     Query(query): Query<PathQuery>,
+    extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let writable = Writable::open(&state, &names).await?;
     let remote = writable.replaceable(&query.path).await?;
-    writable.change(remote, Call::Remove, Bytes::new()).await
+    writable.change(Origin::of(&extensions), remote, Call::Remove, Bytes::new()).await
 }
 
 /// `PUT source/tree`: a directory and its parents.
@@ -350,13 +371,14 @@ pub(super) async fn make_directory(
     State(state): State<ViewsState>,
     Path(names): Names,
     Query(query): Query<PathQuery>,
+    extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let (writable, path) = (Writable::open(&state, &names).await?, path(Some(&query.path))?);
     if !writable.sources.names_below(&path).is_empty() {
         return Ok(Json(json!({ "change": 0 })));
     }
     let remote = writable.remote(writable.sources.writable(&path).map_err(|why| writable.read_only(&why))?).await?;
-    writable.change(remote, Call::MakeDirectory, Bytes::new()).await
+    writable.change(Origin::of(&extensions), remote, Call::MakeDirectory, Bytes::new()).await
 }
 
 /// `POST source/rename`: replaces a file at `to`, and makes its directories.
@@ -364,6 +386,7 @@ pub(super) async fn rename(
     State(state): State<ViewsState>,
     Path(names): Names,
     Query(query): Query<RenameQuery>,
+    extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let writable = Writable::open(&state, &names).await?;
     let remote = writable.replaceable(&query.path).await?;
@@ -372,7 +395,7 @@ pub(super) async fn rename(
         let message = format!("{:?} and {:?} are in different sources; copy and delete it", query.path, query.to);
         return Err(refused(StatusCode::CONFLICT, "CrossDevice", message));
     }
-    writable.change(remote, Call::Rename { to: to.as_str().to_owned() }, Bytes::new()).await
+    writable.change(Origin::of(&extensions), remote, Call::Rename { to: to.as_str().to_owned() }, Bytes::new()).await
 }
 
 /// `POST source/scan`: has the changes scanned now, and waits a little for a version that has `change`, by default the last.

@@ -7,6 +7,7 @@ use fluvial_certs::Reloadable;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
 
+use crate::audit::AuditBuffer;
 use crate::blocks::Blocks;
 use crate::catalog::QueryEngine;
 use crate::enrol::Issuer;
@@ -35,6 +36,7 @@ pub struct ViewsState {
     pub(super) metrics: Arc<MetricSources>,
     pub(super) permits: Arc<Semaphore>,
     pub(super) catalog: Arc<QueryEngine>,
+    pub(super) audit: AuditBuffer,
     /// One export of the catalog runs at a time.
     pub(super) exports: Arc<Semaphore>,
 }
@@ -48,7 +50,7 @@ impl ViewsState {
         advertise: String,
         saver: Arc<Saver>,
         metrics: Arc<MetricSources>,
-        catalog: Arc<QueryEngine>,
+        (catalog, audit): (Arc<QueryEngine>, AuditBuffer),
     ) -> Self {
         let objects = issuer.objects.clone();
         Self {
@@ -61,6 +63,7 @@ impl ViewsState {
             saver,
             metrics,
             catalog,
+            audit,
             permits: Arc::new(Semaphore::new(MAX_TREES)),
             exports: Arc::new(Semaphore::new(1)),
         }
