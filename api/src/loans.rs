@@ -1,7 +1,8 @@
 //! ① Who may use which agent's cloud identity: a pure, default-deny function of what administrators have written.
 //!
 //! A Storage or BackupRepository with `credentials=agent` lends it for the locations that the hub derives from it. A location
-//! that a user wrote needs an IdentityGrant, even inside a Storage.
+//! that a user wrote needs an IdentityGrant, even inside a Storage. A program on an agent's machine can take the identity for
+//! itself, so a cluster that lends it runs users' programs only with a grant for those.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use crate::uri::Uri;
 pub struct IdentityGrantSpec {
     /// The clusters whose agents lend their identity; `*` for all.
     pub clusters: Vec<String>,
-    /// The namespaces that may use `locations`; `*` for all.
+    /// The namespaces that may use `locations` and `programs`; `*` for all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -26,6 +27,9 @@ pub struct IdentityGrantSpec {
     /// Storages with `credentials=agent` that these clusters may open too, for every namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub storages: Vec<String>,
+    /// Let the namespaces run jobs and external engines on these clusters, although those may reach the whole identity.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub programs: bool,
     /// Set by the hub if it made the grant for one object of an administrator. The grant ends with that object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<GrantOwner>,
@@ -114,15 +118,44 @@ impl Loans {
     /// Whether the agent of `cluster` may carry out the request.
     #[must_use]
     pub fn allow(&self, cluster: &str, request: Request<'_>) -> bool {
-        let grants = || self.grants.iter().filter(|grant| includes(&grant.clusters, cluster));
+        let grants = || self.grants_on(cluster);
         let lends = |lender: &Lender| {
             lender.cluster.is_empty()
-                || lender.cluster == cluster
-                || (self.local.contains(&lender.cluster) && self.local.contains(cluster))
+                || self.share_identity(&lender.cluster, cluster)
                 || grants().any(|grant| includes(&grant.storages, &lender.name))
         };
         let is_own = |lender: &&Lender| lender.name == request.borrower.storage && lender.uri.contains(request.uri);
         self.lenders.iter().filter(is_own).any(lends) || grants().any(|grant| request.is_covered_by(grant))
+    }
+
+    /// Why `cluster` runs no job or external engine that a user of `namespace` has written, and how to allow it.
+    #[must_use]
+    pub fn program_refusal(&self, cluster: &str, namespace: &str) -> Option<String> {
+        let is_allowed = |grant: &IdentityGrantSpec| grant.programs && includes(&grant.namespaces, namespace);
+        (self.lends_anything(cluster) && !self.grants_on(cluster).any(is_allowed)).then(|| {
+            format!(
+                "cluster \"{cluster}\" lends its cloud identity, which a program there could take, so it runs only \
+                 administrators' jobs and engines; an administrator can run: fluvial grant create NAME --cluster \
+                 {cluster} --namespace {namespace} --programs"
+            )
+        })
+    }
+
+    fn lends_anything(&self, cluster: &str) -> bool {
+        let lends = |grant: &IdentityGrantSpec| {
+            !(grant.locations.is_empty() && grant.storages.is_empty())
+                && grant.clusters.iter().any(|named| named == ALL || self.share_identity(named, cluster))
+        };
+        self.grants.iter().any(lends)
+            || self.lenders.iter().any(|it| it.cluster.is_empty() || self.share_identity(&it.cluster, cluster))
+    }
+
+    fn share_identity(&self, one: &str, other: &str) -> bool {
+        one == other || (self.local.contains(one) && self.local.contains(other))
+    }
+
+    fn grants_on(&self, cluster: &str) -> impl Iterator<Item = &IdentityGrantSpec> {
+        self.grants.iter().filter(move |grant| includes(&grant.clusters, cluster))
     }
 }
 

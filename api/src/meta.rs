@@ -15,6 +15,10 @@ pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration
 pub const CREATOR: &str = "fluvial.io/creator";
 /// The annotation in which the hub records the namespaces, joined by commas, whose snapshots the creator may restore.
 pub const RESTORE_SCOPE: &str = "fluvial.io/restore-scope";
+/// The annotation in which the hub records whether a job, a flow or a runtime is an administrator's: `true` or `false`.
+pub const TRUSTED: &str = "fluvial.io/trusted";
+/// What the hub records of an object's creator. Clients cannot set, change or remove these annotations.
+pub const OF_CREATOR: [&str; 3] = [CREATOR, RESTORE_SCOPE, TRUSTED];
 /// The annotation that says what a dataset holds.
 pub const DESCRIPTION: &str = "fluvial.io/description";
 /// The maximum total size of an object's annotations, as in Kubernetes.
@@ -100,9 +104,15 @@ impl ObjectMeta {
         self.annotations.get(CREATOR).map(String::as_str)
     }
 
+    /// Whether the object is an administrator's. `None` if it is older than that record.
+    #[must_use]
+    pub fn trusted(&self) -> Option<bool> {
+        self.annotations.get(TRUSTED).map(|value| value == "true")
+    }
+
     /// Attributes an object that the hub makes to the creator of the one that asked for it.
     pub fn inherit_creator(&mut self, from: &Self) {
-        for key in [CREATOR, RESTORE_SCOPE] {
+        for key in OF_CREATOR {
             self.annotations.remove(key);
             self.annotations.extend(from.annotations.get(key).map(|value| (key.to_owned(), value.clone())));
         }

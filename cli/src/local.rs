@@ -21,7 +21,7 @@ use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::Failure;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState, engines};
+use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState, engines, own_files};
 use fluvial_model::kinds::{Cluster, ClusterState};
 use fluvial_model::lending::LOCAL_ANNOTATION;
 use fluvial_model::names::NameRule;
@@ -103,6 +103,9 @@ impl Federation {
         mut catalog: CatalogOptions,
     ) -> Result<Self> {
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
+        let hubs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
+        hubs.chain(["members", "kubeconfig"].map(|name| data_dir.join(name)))
+            .for_each(|path| own_files::protect(&path));
         let lineage_server = catalog.lineage_server()?;
         let existing = hub_count(&data_dir);
         let desired = count.unwrap_or(existing.max(1));

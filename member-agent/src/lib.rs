@@ -56,6 +56,7 @@ mod memory;
 pub mod metrics;
 pub mod mounts;
 pub mod nodes;
+pub mod own_files;
 pub mod platform;
 pub mod processes;
 pub mod rates;

@@ -9,7 +9,7 @@ use fluvial_model::desired::{Endpoint, ScanWork};
 use fluvial_model::lending::Access;
 use fluvial_model::manifest::{PathError, RelativePath};
 use fluvial_mount::write::spec::WriteTargetSpec;
-use fluvial_transfer::identity_files::real_path;
+use fluvial_transfer::protected::{Protected, real_path};
 use fluvial_transfer::{Location, SourceMount};
 use secrecy::ExposeSecret;
 
@@ -95,6 +95,8 @@ pub fn write_targets(
     let home = |endpoint: &Endpoint| {
         let location = location_for(endpoint.mount_access(read_only_paths), endpoint, secrets)?;
         let opened = location.secrets.iter().map(|(key, value)| (key.clone(), value.expose_secret().to_owned()));
+        let protected = endpoint.uri.is_folder().then(|| Protected::all().inside(Path::new(endpoint.uri.path())));
+        let protected = protected.iter().flat_map(Protected::paths).map(|path| path.to_string_lossy().into_owned());
         Ok(WriteTargetSpec {
             path: endpoint.path.clone(),
             uri: location.uri.clone(),
@@ -102,6 +104,7 @@ pub fn write_targets(
             options: location.options.clone(),
             read_only: read_only_paths.contains(&endpoint.path),
             hidden: endpoint.hidden_paths().collect(),
+            protected: protected.collect(),
             hold: None,
         })
     };

@@ -454,6 +454,7 @@ fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Open
     let dir = DataDir::open(&data_dir).map_err(StartError::Identity)?;
     let agent = dir.agent().map_err(StartError::Identity)?;
     let agent = agent.ok_or_else(|| StartError::NotJoined { dir: data_dir.display().to_string() })?;
+    crate::own_files::protect_data_dir(&data_dir);
     let ledger = open_ledger(&dir)?;
     let bundle = dir.bundle().map_err(StartError::Identity)?;
     let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).map_err(StartError::Tls)?);

@@ -464,6 +464,9 @@ pub struct ProcessWork {
     /// Stop it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
+    /// It is not an administrator's, so a host hides the agent's own files from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub confined: bool,
     /// It has run in a pod, and must not be created again. The agent of such a cluster loses its ledger with its own pod.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_started: bool,

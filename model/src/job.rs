@@ -21,7 +21,6 @@ use self::inputs::runs_jobs_on_hosts;
 use self::results::Results;
 pub use self::results::{DATASET_CHANGED, version_change};
 use self::volumes::Unresolved;
-use crate::dependency;
 use crate::desired::{DatasetKey, JOB_MOUNTS, ProcessMount, ProcessWork};
 use crate::kinds::dataprocess::{ClaimedDataset, VolumeMode};
 use crate::kinds::{
@@ -30,6 +29,7 @@ use crate::kinds::{
 };
 use crate::ranking::Candidate;
 use crate::report::{ProcessPhase, ProcessReport};
+use crate::{dependency, lending};
 
 /// How the message of a mount begins whose dataset does not exist.
 pub const NO_DATASET: &str = "there is no dataset";
@@ -148,8 +148,18 @@ fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
     if cluster.state() != ClusterState::Ready {
         return Some(format!("it is {}", cluster.state().as_str()));
     }
+    if let Some(why) = identity_refusal(inputs, &candidate.cluster) {
+        return Some(why);
+    }
     (!runs_jobs_on_hosts(cluster) && !inputs.is_cached(&inputs.operation.spec.dataset.name, &candidate.cluster))
         .then(|| "its pods do not have the dataset: place it there with a Placement".to_owned())
+}
+
+/// Why the job must be kept away from a cluster's cloud identity.
+fn identity_refusal(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
+    let metadata = &inputs.operation.metadata;
+    let cluster = inputs.clusters.get(cluster).filter(|_| metadata.trusted() != Some(true))?;
+    lending::program_refusal(cluster, &metadata.namespace)
 }
 
 /// The cluster was chosen: it gets the work as soon as the dataset can be read there.
@@ -203,6 +213,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         timeout_seconds: spec.timeout_seconds,
         cancel: false,
         has_started: false,
+        confined: metadata.trusted() == Some(false),
         versions: volumes::pinned_claims(if mounts.is_empty() { &status.volumes } else { &[] }),
         directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
         others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
@@ -225,6 +236,9 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if !inputs.clusters.contains_key(&cluster) {
         let message = format!("cluster {cluster}, which was to run it, was removed");
         return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
+    }
+    if let Some(why) = identity_refusal(inputs, &cluster) {
+        return finish(inputs, status, OperationPhase::Failed, lending::NOT_LENT, &why);
     }
     let wanted = mounts(inputs.operation, &status, &cluster);
     let current = |spec: &DatasetMountSpec| {

@@ -1,8 +1,9 @@
 //! ③④ Lends agents' cloud identities to the endpoints that ask for them.
 //!
 //! [`lend`] is the only function that marks an endpoint as lent, and an agent opens no other with its identity
-//! ([`Endpoint::identity_refusal`]). The mark is part of the assignment, so a withdrawal is a new generation. The other
-//! functions only steer work to where it will be allowed.
+//! ([`Endpoint::identity_refusal`]). The mark is part of the assignment, so a withdrawal is a new generation. Jobs and
+//! external engines need no mark to take the identity, so [`program_refusal`] keeps them away. The other functions only steer
+//! work to where it will be allowed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -95,6 +96,12 @@ pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> 
         let refused = endpoint.request(access).filter(|request| !loans.allow(name, *request));
         endpoint.misuse().or_else(|| Some(refused?.refusal(Some(name))))
     })
+}
+
+/// Why a cluster runs no program of a user in this namespace. `None` also if no loans were [`attach`]ed.
+#[must_use]
+pub fn program_refusal(cluster: &Cluster, namespace: &str) -> Option<String> {
+    cluster.status.as_ref()?.loans.as_ref()?.program_refusal(&cluster.metadata.name, namespace)
 }
 
 /// [`refusal_in`] by the cluster's name.

@@ -5,4 +5,5 @@
 mod check;
 mod fixture;
 mod lending;
+mod machine;
 mod renewal;

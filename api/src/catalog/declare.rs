@@ -6,7 +6,7 @@ use fluvial_base::table::Cell;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::meta::{CREATOR, LAST_APPLIED, ObjectMeta};
+use crate::meta::{CREATOR, LAST_APPLIED, ObjectMeta, TRUSTED};
 
 /// Defines the constant that describes a table, and the function that makes one of its rows. A column is
 /// `name: Type "Description." = value;`, and `, or "SELECT …"` after the value is its lookup. A value of another type
@@ -128,7 +128,7 @@ pub(super) fn non_empty(text: &str) -> Option<&str> {
 pub(super) fn annotations(meta: &ObjectMeta) -> Option<String> {
     let shown = meta.annotations.iter().filter(|(key, value)| {
         let is_manifest = *key == LAST_APPLIED || key.ends_with("applied") || value.contains("\"spec\"");
-        !is_manifest && *key != CREATOR
+        !is_manifest && *key != CREATOR && *key != TRUSTED
     });
     json(&shown.collect::<BTreeMap<_, _>>())
 }

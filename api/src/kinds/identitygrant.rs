@@ -41,6 +41,7 @@ impl Resource for IdentityGrant {
             PrinterColumn { name: "Namespaces", kind: "string", pointer: "/spec/namespaces", priority: 0 },
             PrinterColumn { name: "Locations", kind: "string", pointer: "/spec/locations", priority: 0 },
             PrinterColumn { name: "Storages", kind: "string", pointer: "/spec/storages", priority: 0 },
+            PrinterColumn { name: "Programs", kind: "boolean", pointer: "/spec/programs", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
         ],
         secret: false,
@@ -53,10 +54,12 @@ impl Resource for IdentityGrant {
         if spec.clusters.is_empty() {
             errors.required(&at.key("clusters"), "the clusters whose identity is lent, or *");
         }
-        match (spec.locations.is_empty(), spec.namespaces.is_empty()) {
-            (true, _) if spec.storages.is_empty() => errors.required(&at.key("locations"), "buckets, or spec.storages"),
+        match (spec.locations.is_empty() && !spec.programs, spec.namespaces.is_empty()) {
+            (true, _) if spec.storages.is_empty() => {
+                errors.required(&at.key("locations"), "buckets, spec.storages or spec.programs");
+            }
             (true, false) => errors.push(&at.key("namespaces"), "must be left out: a Storage serves every namespace"),
-            (false, true) => errors.required(&at.key("namespaces"), "the namespaces that may use the locations, or *"),
+            (false, true) => errors.required(&at.key("namespaces"), "the namespaces that the grant is for, or *"),
             _ => {}
         }
         for (field, names) in

@@ -3,7 +3,7 @@
 //! Invariant: clients cannot set, change or remove the annotation.
 
 use fluvial_api::kinds::{DATA_GROUP, FLUVIAL_GROUP};
-use fluvial_api::meta::{CREATOR, RESTORE_SCOPE};
+use fluvial_api::meta::{CREATOR, OF_CREATOR};
 use fluvial_api::resource::{KindInfo, Scope};
 use fluvial_hub_core::access::Caller;
 use http::Extensions;
@@ -19,7 +19,7 @@ pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Valu
 
 /// Carries what is recorded of the creator over to an updated object.
 pub(super) fn keep(old: &Value, new: &mut Value) {
-    for key in [CREATOR, RESTORE_SCOPE] {
+    for key in OF_CREATOR {
         annotate(new, key, old["metadata"]["annotations"][key].as_str());
     }
 }

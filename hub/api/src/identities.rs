@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_api::access::ActionTarget;
 use fluvial_api::kinds::identitygrant::{GrantOwner, GrantedLocation, IdentityGrantSpec};
 use fluvial_api::kinds::{
     BackupRepository, Cluster, DataFlow, DataMigrate, DataMigrateSpec, Dataset, EncryptOption, IdentityGrant, Mount,
@@ -17,7 +16,6 @@ use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_api::uri::Uri;
 use fluvial_api::{dialect, lending};
 use fluvial_base::store::Op;
-use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::status::{ApiError, Subject};
@@ -27,8 +25,8 @@ use http::Extensions;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::checks::allowed;
 use super::state::ApiState;
+use super::trust::is_administrator;
 
 /// How a reference in a flow's step begins.
 const REFERENCE: &str = "${";
@@ -140,9 +138,7 @@ pub(super) async fn admit(
 
 /// The members of `fluvial up`, if the caller could lend their identity by hand.
 async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec<String>, ApiError> {
-    let KindInfo { group, plural: resource, .. } = IdentityGrant::INFO;
-    let grants = ActionTarget::Resource { group, resource, subresource: "", namespace: "", name: "" };
-    if allowed(extensions, Verb::Create, grants, None).is_err() {
+    if !is_administrator(extensions) {
         return Ok(Vec::new());
     }
     let clusters = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|it| it.object);
@@ -153,7 +149,7 @@ fn own_grant(info: &KindInfo, object: &Value, clusters: Vec<String>, locations: 
     let [namespace, name, uid] = ["namespace", "name", "uid"].map(|field| stored::meta(object, field).to_owned());
     let (grant_name, namespaces) = (owned_grants::name(info, &uid), vec![namespace.clone()]);
     let owner = Some(GrantOwner { kind: info.kind.to_owned(), namespace, name, uid });
-    let spec = IdentityGrantSpec { clusters, namespaces, locations, storages: Vec::new(), owner };
+    let spec = IdentityGrantSpec { clusters, namespaces, locations, owner, ..IdentityGrantSpec::default() };
     let mut grant = IdentityGrant::new("", &grant_name, spec);
     (grant.metadata.uid, grant.metadata.generation) = (fresh_uid(), 1);
     grant

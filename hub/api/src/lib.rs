@@ -39,6 +39,7 @@ mod shared_mounts;
 mod special;
 mod state;
 mod table;
+mod trust;
 pub mod watch;
 pub mod watches;
 pub mod write;

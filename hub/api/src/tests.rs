@@ -11,4 +11,5 @@ mod rights;
 mod roles;
 mod runtimes;
 mod tables;
+mod trust;
 mod watching;

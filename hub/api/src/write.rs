@@ -40,7 +40,7 @@ use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::state::ApiState;
-use super::{creator, explicit_defaults, grants, identities, protobuf, restore_scope, scale};
+use super::{creator, explicit_defaults, grants, identities, protobuf, restore_scope, scale, trust};
 
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -166,6 +166,7 @@ async fn insert(
         let info = &target.kind.info;
         subject = Subject::new(info, &name);
         creator::record(info, &parts.extensions, &mut object);
+        trust::record(info, &parts.extensions, &mut object, None);
         admission::apply_defaults(info, &mut object, None);
         validate(target, &name, &object, None)?;
         grants::check(&parts.extensions, target, &object, None)?;
@@ -208,6 +209,7 @@ async fn insert(
                 .push(Op::Put { key: key.clone(), value: stored::encode(&state.objects, target.kind, &key, &object)? });
             txn.ops.extend(ops.into_iter().chain(grant));
             txn.ops.extend(counted.1);
+            Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, (&object, None), &mut txn)).await?;
             match state.objects.store.txn(txn).await? {
                 TxnOutcome::Committed { revision } => Some(revision),
                 TxnOutcome::Conflict { key: taken, .. } if taken == key && !generated => {
@@ -466,6 +468,7 @@ async fn change(
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         validate(target, name, &object, Some(&held.object))?;
         grants::check(&parts.extensions, target, &object, Some(&held.object))?;
+        trust::record(info, &parts.extensions, &mut object, Some(&held.object));
         let checked = (state.check_runtimes)(&state.objects, info, &object, Some(&held.object)).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         let written = (&object, Some(&held.object));
@@ -480,6 +483,7 @@ async fn change(
             let value = stored::encode(&state.objects, target.kind, &key, &object)?;
             let mut txn = Txn::replace(key.clone(), held.revision, value);
             txn.ops.extend(grant);
+            Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, written, &mut txn)).await?;
             Some(txn)
         };
         Ok(Computed { object, warnings, revision: held.revision, txn })

@@ -44,6 +44,7 @@ impl Serving {
             secrets: BTreeMap::new(),
             read_only,
             hidden: Vec::new(),
+            protected: Vec::new(),
             hold: None,
         }
     }

@@ -14,6 +14,7 @@ use fluvial_model::engines::{
     self, Component, ComponentReport, Definition, EngineWork, Node, NodeReport, Plan, Role, Usage,
 };
 use fluvial_mount::device;
+use fluvial_transfer::protected::{self, Protected, real_path};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -214,6 +215,9 @@ impl<'a> Supervisor<'a> {
                 "{folder} is not below {}, the only directory that datasets may use",
                 allowed.display()
             ));
+        }
+        if let Some(folder) = plan.folders.iter().find(|it| Protected::all().covers(&real_path(Path::new(it)))) {
+            return Err(format!("{folder} cannot be used: {}", protected::REASON));
         }
         Ok((plan, node.cache(self.work).into()))
     }

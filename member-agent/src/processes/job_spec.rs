@@ -41,6 +41,9 @@ pub struct JobSpec {
     /// Requested resources that a host neither reserves nor limits.
     #[serde(default)]
     pub ignored_resources: BTreeSet<String>,
+    /// The files and directories that the job sees empty.
+    #[serde(default)]
+    pub hidden: Vec<PathBuf>,
 }
 
 /// Parent of the jobs' home directories. Unlike the dataset mount root, it is accessible to unprivileged users.
@@ -207,6 +210,7 @@ mod tests {
             timeout_seconds: None,
             cancel: false,
             has_started: false,
+            confined: false,
         };
         JobSpec::of(&work, None).map_err(|problem| problem.message)
     }

@@ -27,8 +27,8 @@ use nix::unistd::{Gid, Pid, Uid, chown};
 use secrecy::SecretString;
 
 use super::job_spec::JobSpec;
-use super::links;
 use super::log::trim;
+use super::{confine, links};
 use crate::control_group;
 
 pub(super) const ORDERS: &str = "orders.json";
@@ -267,6 +267,8 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
     }
     for (from, to) in std::iter::once((&own, &orders.own)).chain(orders.shows.iter().map(|(from, to)| (from, to))) {
         let unusable = |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", to.display()));
+        let is_as_given = orders.hidden.is_empty() || *from == own;
+        let from = &if is_as_given { from.clone() } else { confine::inside_dataset(from).map_err(unusable)? };
         if fs::metadata(from).map_err(unusable)?.is_dir() {
             fs::create_dir_all(to)?;
         } else {
@@ -304,7 +306,7 @@ fn once(
     if let Some((user, group)) = orders.user {
         command.gid(group).uid(user);
     }
-    let mut child = match command.spawn() {
+    let mut child = match confine::spawn(&mut command, &orders.hidden) {
         Ok(child) => child,
         Err(error) => {
             let why = format!("start {program}: {error}");

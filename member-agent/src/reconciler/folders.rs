@@ -2,38 +2,39 @@
 //!
 //! Anyone who can create a Dataset in a Kubernetes cluster can name a directory, and node agents see the whole host.
 //! Paths that resolve outside the allowed root, including through symlinks, are therefore rejected. With or without
-//! such a root, the files of the agent's cloud identity are off limits.
+//! such a root, the [protected] paths are off limits.
 
+use std::cell::LazyCell;
 use std::path::Path;
 
 use fluvial_model::desired::Work;
 use fluvial_model::report::Problem;
 use fluvial_model::uri::Uri;
-use fluvial_transfer::identity_files;
+use fluvial_transfer::protected::{self, Protected, real_path};
 
 use crate::locate::is_below;
 
-/// Why a directory must not be used: it is among the identity's files, or contains some and is not just read. A reader
-/// finds those files unreadable.
-fn exposes_identity(work: &Work) -> Option<String> {
-    let read = work.sources().len();
-    let not_read = match work {
-        Work::Cache(cache) => read..read + cache.write_targets.len(),
-        // Checks and exports, which belong to no dataset, write only below names of their own.
-        _ if work.dataset().name.is_empty() => 0..0,
-        _ => read..usize::MAX,
-    };
-    work.endpoints().enumerate().filter(|(_, endpoint)| endpoint.uri.is_folder()).find_map(|(index, endpoint)| {
-        let real = identity_files::real_path(&Path::new("/").join(endpoint.uri.path()));
-        let mut files = identity_files::all().into_iter();
-        let file =
-            files.find(|file| real.starts_with(file) || (not_read.contains(&index) && file.starts_with(&real)))?;
-        Some(format!(
-            "{} overlaps {}, where the agent looks for its cloud identity: use another directory",
-            endpoint.uri,
-            file.display()
-        ))
+fn reserved(directory: &Path, protected: &Path) -> Problem {
+    let inside =
+        if directory.starts_with(protected) { String::new() } else { format!(" because of {}", protected.display()) };
+    let message = format!("{} is refused{inside}: {}; use another directory", directory.display(), protected::REASON);
+    Problem { reason: "AccessDenied".to_owned(), message, retrying: false }
+}
+
+/// Why a directory must not be used. One that only contains protected paths may be, since the backends refuse those. An
+/// engine would show them.
+fn exposes_protected(work: &Work) -> Option<Problem> {
+    let all = LazyCell::new(Protected::all);
+    work.endpoints().filter(|endpoint| endpoint.uri.is_folder()).find_map(|endpoint| {
+        let real = real_path(&Path::new("/").join(endpoint.uri.path()));
+        let path = all.overlap(&real).filter(|_| matches!(work, Work::Engine(_)) || all.covers(&real))?;
+        Some(reserved(&real, path))
     })
+}
+
+/// Refuses a mount point at which a dataset's files would stand in for protected ones. It follows no link.
+pub(super) fn check_mount_point(directory: &Path) -> Result<(), Problem> {
+    Protected::all().overlap(directory).map_or(Ok(()), |path| Err(reserved(directory, path)))
 }
 
 /// Returns why the work's host directories cannot be used here, or `None`. `caches` is whether this agent runs on a
@@ -49,8 +50,8 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
         let message = format!("{uri} is not below {allowed}, the only host directory that this cluster allows");
         return Some(problem("AccessDenied", message));
     }
-    if let Some(message) = exposes_identity(work) {
-        return Some(problem("AccessDenied", message));
+    if let Some(problem) = exposes_protected(work) {
+        return Some(problem);
     }
     if caches || matches!(work, Work::Cache(_) | Work::Engine(_)) {
         return None;

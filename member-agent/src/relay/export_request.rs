@@ -41,7 +41,9 @@ impl ExportRequest {
         folder: &Path,
         link_boundary: Option<PathBuf>,
     ) -> Result<Arc<dyn StorageBackend>, Status> {
-        let Some(selection) = self.selection.clone() else { return Ok(Arc::new(LocalBackend::new(folder.to_owned()))) };
+        let Some(selection) = self.selection.clone() else {
+            return Ok(Arc::new(LocalBackend::new(folder.to_owned()).protecting()));
+        };
         let mut location = Location::new(format!("file://{}", std::path::absolute(folder)?.display()));
         *location.selection = Selection { link_boundary, ..selection };
         location.options.insert("skip_unsupported".to_owned(), self.skip_unsupported.to_string());

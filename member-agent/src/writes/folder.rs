@@ -14,6 +14,7 @@ use fluvial_model::writes::{Kind, Listed, NewFile};
 use fluvial_mount::write::backend::{Attr, CreateAttrs, Kind as EntryKind, OpenFile, OpenMode, WritableBackend as _};
 use fluvial_mount::write::directory::Directory;
 use fluvial_transfer::backend::local::{is_temporary, temporary_name};
+use fluvial_transfer::protected::{self, Protected};
 
 use super::target::{Draft, Target, io_problem, parents};
 
@@ -71,6 +72,10 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+fn reserved() -> io::Error {
+    io::Error::new(ErrorKind::PermissionDenied, protected::REASON)
+}
+
 fn tag(attr: &Attr) -> String {
     let changed = attr.modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     format!("{}-{}-{}", attr.identity, attr.size, changed.as_nanos())
@@ -97,7 +102,8 @@ impl Folder {
             }
             let unusable = |error| io::Error::other(format!("open {}: {error}", root.display()));
             let real = root.canonicalize().map_err(unusable)?;
-            Ok(Self(Arc::new(Tree { directory: Directory::open(&real).map_err(unusable)?, root: real })))
+            let directory = Directory::open(&real).map_err(unusable)?.protecting(Protected::all().inside(&real));
+            Ok(Self(Arc::new(Tree { directory, root: real })))
         })
         .await
     }
@@ -119,6 +125,14 @@ impl Tree {
             EntryKind::Directory => Kind::Directory,
             EntryKind::Link => Kind::Symlink { target: self.directory.read_link(path)? },
         })
+    }
+
+    /// [`Self::admit`] for an entry that is replaced, moved or removed.
+    fn admit_replacing(&self, path: &RelativePath) -> io::Result<(RelativePath, Attr)> {
+        if self.directory.is_fixed(path) {
+            return Err(reserved());
+        }
+        self.admit(path)
     }
 
     /// Checks that `path` may change, and returns the nearest directory above it that exists.
@@ -187,7 +201,13 @@ impl Tree {
 #[async_trait]
 impl Target for Folder {
     async fn stat(&self, path: RelativePath) -> Result<Kind, Problem> {
-        self.run(move |tree| tree.kind(&path)).await
+        self.run(move |tree| match tree.kind(&path) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied && tree.directory.is_fixed(&path) => {
+                Err(reserved())
+            }
+            kind => kind,
+        })
+        .await
     }
 
     async fn list(&self, path: RelativePath) -> Result<Vec<Listed>, Problem> {
@@ -215,7 +235,7 @@ impl Target for Folder {
     async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
         let temporary = self.run(move |tree| {
             // Missing directories are made last, so that a failed upload leaves none.
-            let (at, above) = tree.admit(&path)?;
+            let (at, above) = tree.admit_replacing(&path)?;
             let mut attrs = match if_present(tree.directory.stat(&path))? {
                 Some(old) if old.kind == EntryKind::Directory => return Err(ErrorKind::IsADirectory.into()),
                 Some(_) if new.exclusive => return Err(ErrorKind::AlreadyExists.into()),
@@ -237,7 +257,7 @@ impl Target for Folder {
 
     async fn remove(&self, path: RelativePath) -> Result<(), Problem> {
         self.run(move |tree| {
-            tree.admit(&path)?;
+            tree.admit_replacing(&path)?;
             match tree.directory.stat(&path)?.kind {
                 EntryKind::Directory => tree.remove_directory(&path)?,
                 EntryKind::File | EntryKind::Link => tree.directory.unlink(&path)?,
@@ -249,8 +269,8 @@ impl Target for Folder {
 
     async fn rename(&self, from: RelativePath, to: RelativePath) -> Result<(), Problem> {
         self.run(move |tree| {
-            tree.admit(&from)?;
-            tree.admit(&to)?;
+            tree.admit_replacing(&from)?;
+            tree.admit_replacing(&to)?;
             if let Kind::Symlink { target } = tree.kind(&from)? {
                 fluvial_transfer::backend::check_link(&to, &target)
                     .map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;

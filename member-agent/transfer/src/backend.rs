@@ -22,6 +22,7 @@ pub mod s3;
 mod selector;
 pub(crate) mod sftp;
 pub mod skipped;
+mod temporaries;
 mod types;
 pub mod uploads;
 pub(crate) mod web;

@@ -13,6 +13,7 @@ mod aws;
 mod azure;
 mod cache;
 mod credential;
+pub(crate) mod files;
 mod google;
 mod host;
 mod ini;

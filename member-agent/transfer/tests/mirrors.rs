@@ -288,3 +288,30 @@ async fn a_check_names_damage_and_repairs_only_with_the_right_contents() {
     }
     assert_same(&bench.path("source"), &bench.path("home"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
+    let bench = Bench::new();
+    let (source, home) = (bench.path("source"), bench.path("home"));
+    for name in ["notes", "keys/key", "keys/new", "absent/config", "token", "config/other"] {
+        write(&source, name, b"theirs", 0o644, 1);
+    }
+    std::os::unix::fs::symlink("config", source.join("way")).unwrap();
+    for name in ["keys/key", "token"] {
+        write(&home, name, b"secret", 0o644, 1);
+    }
+    for name in ["keys", "absent", "token", "config/keys", "way/keys"] {
+        fluvial_transfer::protected::add(&home.join(name));
+    }
+    let report = sync(&bench, &local(&source), &local(&home)).await;
+    let rows = rows(&bench, &report);
+    for name in ["keys", "absent", "token", "way"] {
+        assert!(rows.iter().any(|row| row.starts_with(&format!("Refused {name}"))), "{name}: {rows:?}");
+    }
+    let read = |name: &str| fs::read_to_string(home.join(name)).unwrap();
+    assert_eq!(["notes", "config/other", "keys/key", "token"].map(read), ["theirs", "theirs", "secret", "secret"]);
+    assert!(["keys/new", "absent", "way"].iter().all(|name| home.join(name).symlink_metadata().is_err()));
+    assert_eq!((get(&local(&home), "token").await, get(&local(&home.join("keys")), "key").await), (None, None));
+    fluvial_transfer::remove_tree(&local(&home)).await.unwrap_err();
+    assert!(home.join("notes").exists());
+}

@@ -17,7 +17,7 @@ use crate::kinds::{
     BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
     MigrateVerify, OperationPhase, Storage, StorageSpec,
 };
-use crate::meta::RESTORE_SCOPE;
+use crate::meta::{RESTORE_SCOPE, TRUSTED};
 use crate::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
 use crate::report::{MigratePhase, Problem, RestoreReport};
 use crate::route::{self, Source};
@@ -342,7 +342,7 @@ fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found
         dataset.metadata.annotations.remove(crate::dataset_controller::rescan::REQUESTED);
     }
     dataset.metadata.inherit_creator(metadata);
-    dataset.metadata.annotations.remove(RESTORE_SCOPE);
+    dataset.metadata.annotations.retain(|key, _| key != RESTORE_SCOPE && key != TRUSTED);
     dataset.metadata.generation = 1;
     dataset.metadata.creation_timestamp = Some(inputs.now);
     let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };

@@ -14,7 +14,7 @@ use crate::engines::{self, Access, Definition, EngineMount, EngineWork, Runtime,
 use crate::kinds::dataset::annotations::FREE_REQUESTED;
 use crate::kinds::{ClusterState, Dataset, DatasetStatus};
 use crate::report::Report;
-use crate::{registration, route};
+use crate::{lending, registration, route};
 
 /// Assigns the dataset's engines and writes `status.engines` and the condition.
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
@@ -36,7 +36,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             if has_primary && !in_use.contains(cluster) {
                 continue;
             }
-            match mounts(inputs, &next.status, definition, cluster) {
+            let refused = identity_refusal(inputs, runtime, definition, cluster);
+            match refused.map_or_else(|| mounts(inputs, &next.status, definition, cluster), Err) {
                 Ok(mounts) => {
                     assign(inputs, next, cluster, runtime, definition, mounts);
                     has_primary = true;
@@ -88,6 +89,14 @@ fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Ve
         [is_primary, cluster.state() == ClusterState::Ready, in_use.contains(name.as_str()), is_source].map(|is| !is)
     });
     clusters.into_iter().map(|(name, _)| name.as_str()).collect()
+}
+
+/// Why the engine must be kept away from a cluster's cloud identity. One without sources opens no store.
+fn identity_refusal(inputs: &Inputs<'_>, runtime: &Runtime, definition: &Definition, cluster: &str) -> Option<String> {
+    if runtime.is_trusted || matches!(definition.sources, Sources::Nothing) {
+        return None;
+    }
+    lending::program_refusal(inputs.clusters.get(cluster)?, &inputs.dataset.metadata.namespace)
 }
 
 /// What the engine mounts in a cluster, or why it cannot serve there.
@@ -192,17 +201,25 @@ pub(super) fn holds_objects(status: &DatasetStatus) -> bool {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::sync::Arc;
 
-    use serde_json::{from_value, json};
+    use serde_json::{Value, from_value, json};
 
     use super::*;
     use crate::kinds::{Cluster, ClusterStatus, DatasetMount};
 
     /// Reconciles with a JuiceFSRuntime, which the clusters `b` and `c` have enabled. Returns where it runs.
     fn reconcile(dataset: &mut Dataset, only: Option<&str>, mounted_in: &[&str]) -> Vec<String> {
+        let runtime = Runtime { cluster: only.map(str::to_owned), ..Runtime::new("JuiceFSRuntime", "d", &json!({})) };
+        reconcile_with(dataset, &runtime, mounted_in, &json!([]))
+    }
+
+    fn reconcile_with(dataset: &mut Dataset, runtime: &Runtime, mounted_in: &[&str], grants: &Value) -> Vec<String> {
+        let loans = Arc::new(lending::Loans { grants: from_value(grants.clone()).unwrap(), ..Default::default() });
         let cluster = |name: &str| {
             let engines = if name == "a" { Vec::new() } else { vec!["juicefs".to_owned()] };
-            let status = Some(ClusterStatus { state: ClusterState::Ready, engines, ..ClusterStatus::default() });
+            let loans = Some(loans.clone());
+            let status = Some(ClusterStatus { state: ClusterState::Ready, engines, loans, ..ClusterStatus::default() });
             (name.to_owned(), Cluster { status, ..Cluster::new("", name, Default::default()) })
         };
         let mount = |cluster: &&str| {
@@ -210,7 +227,6 @@ mod tests {
             DatasetMount::new("n", cluster, from_value(spec).unwrap())
         };
         let mounts: Vec<_> = mounted_in.iter().map(mount).collect();
-        let runtime = Runtime { cluster: only.map(str::to_owned), ..Runtime::new("JuiceFSRuntime", "d", &json!({})) };
         let next = super::super::plan(&Inputs {
             dataset,
             storages: &BTreeMap::new(),
@@ -220,7 +236,7 @@ mod tests {
             reports: &BTreeMap::new(),
             migrations: &[],
             mounts: &mounts.iter().collect::<Vec<_>>(),
-            runtimes: &[&runtime],
+            runtimes: &[runtime],
             now: jiff::Timestamp::UNIX_EPOCH,
             syncs: &[],
             active: &[],
@@ -258,6 +274,22 @@ mod tests {
                 assert!(crate::features::needed(work).is_empty(), "{point}");
             }
         }
+    }
+
+    #[test]
+    fn a_users_engine_runs_where_no_identity_is_lent_or_a_grant_allows_it() {
+        let spec = json!({ "mounts": [{ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://r" } }] });
+        let dataset = &mut Dataset::new("n", "d", from_value(spec).unwrap());
+        let users = Runtime::new("JuiceFSRuntime", "d", &json!({}));
+        let lent_on = |cluster: &str| json!({ "clusters": [cluster], "storages": ["s"] });
+        assert_eq!(reconcile_with(dataset, &users, &["b"], &json!([lent_on("b")])), ["c"]);
+        assert!(reconcile_with(dataset, &users, &[], &json!([lent_on("*")])).is_empty());
+        let conditions = json!(dataset.status)["conditions"].to_string();
+        assert!(conditions.contains("--namespace n --programs"), "{conditions}");
+        let allowed = json!({ "clusters": ["c"], "namespaces": ["n"], "programs": true });
+        assert_eq!(reconcile_with(dataset, &users, &["b"], &json!([lent_on("*"), allowed])), ["c"]);
+        let trusted = Runtime { is_trusted: true, ..users };
+        assert_eq!(reconcile_with(dataset, &trusted, &["b"], &json!([lent_on("*")])), ["c", "b"]);
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub struct Runtime {
     /// The only cluster that it applies to, from the label `fluvial.io/cluster`.
     pub cluster: Option<String>,
     pub settings: Settings,
+    /// Whether it is an administrator's, so that it needs no grant where an identity is lent.
+    pub is_trusted: bool,
 }
 
 impl Runtime {
@@ -58,7 +60,7 @@ impl Runtime {
             }
             None => PROPRIETARY.iter().find(|(known, _)| *known == kind).map(|(_, engine)| (*engine).to_owned()),
         };
-        Self { kind: kind.to_owned(), name: name.to_owned(), engine, cluster: None, settings }
+        Self { kind: kind.to_owned(), name: name.to_owned(), engine, cluster: None, settings, is_trusted: false }
     }
 
     /// The runtime that a cluster registered with its Dataset, if an external engine serves it there.
@@ -70,6 +72,7 @@ impl Runtime {
             engine: Some(bound.engine.clone()?),
             cluster: Some(cluster.to_owned()),
             settings: Settings(bound.settings.clone().unwrap_or_default()),
+            is_trusted: false,
         })
     }
 

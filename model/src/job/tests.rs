@@ -239,3 +239,48 @@ fn a_new_version_is_an_output_only_if_the_process_has_written() {
         assert_eq!(process.operation.status.unwrap().outputs.len(), usize::from(has_written));
     }
 }
+
+impl Fixture {
+    fn lend_on(&mut self, cluster: &str) {
+        let grant = serde_json::from_value(json!({ "clusters": [cluster], "storages": ["s"] })).unwrap();
+        let loans = std::sync::Arc::new(lending::Loans { grants: vec![grant], ..Default::default() });
+        self.clusters.values_mut().for_each(|cluster| lending::attach(&loans, cluster));
+    }
+
+    fn with_trust(mark: Option<&str>) -> Self {
+        let mut played = Self::new(json!({}));
+        played.operation.metadata.annotations.extend(mark.map(|mark| (crate::meta::TRUSTED.into(), mark.into())));
+        played.caches.insert(("d".to_owned(), "pods".to_owned()));
+        played
+    }
+}
+
+#[test]
+fn only_an_administrators_job_goes_to_a_cluster_that_lends_its_identity() {
+    for (mark, cluster, confined) in
+        [(Some("true"), "pods", false), (Some("false"), "machine", true), (None, "machine", false)]
+    {
+        let mut played = Fixture::with_trust(mark);
+        played.lend_on("pods");
+        played.step();
+        if played.assigned.is_none() {
+            played.mounted(DatasetMountPhase::Mounted);
+            played.step();
+        }
+        let (assigned, work) = played.assigned.unwrap();
+        assert_eq!((assigned.as_str(), work.confined), (cluster, confined), "{mark:?}");
+    }
+}
+
+#[test]
+fn a_users_job_waits_for_a_grant_and_does_not_start_if_lending_begins_first() {
+    let mut played = Fixture::with_trust(Some("false"));
+    played.lend_on("*");
+    let (phase, _, message) = played.step();
+    assert!(phase == OperationPhase::Pending && message.contains("--cluster machine --namespace n --programs"));
+    played.lend_on("pods");
+    played.step();
+    played.mounted(DatasetMountPhase::Mounted);
+    played.lend_on("*");
+    assert_eq!((played.step().1.as_str(), played.assigned), (lending::NOT_LENT, None));
+}

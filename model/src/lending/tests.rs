@@ -115,3 +115,20 @@ fn external_engines_do_not_get_the_identity() {
         assert!(why.contains("agent's identity"), "{why}");
     }
 }
+
+#[test]
+fn every_way_of_lending_keeps_users_programs_away_until_a_grant_names_their_namespace() {
+    let refusing = |loans: &Loans, namespace: &str| {
+        ["a", "b", "c"].into_iter().filter(|it| loans.program_refusal(it, namespace).is_some()).collect::<String>()
+    };
+    let programs = from_value(json!({ "clusters": ["a", "c"], "namespaces": ["team"], "programs": true })).unwrap();
+    let mut loans = lent();
+    assert_eq!([refusing(&Loans::default(), "team"), refusing(&loans, "team")], ["", "ab"]);
+    loans.grants.push(programs);
+    assert_eq!([refusing(&loans, "team"), refusing(&loans, "other")], ["b", "ab"]);
+    let in_one_process = Loans { local: ["a", "c"].map(str::to_owned).into(), ..loans.clone() };
+    assert_eq!(refusing(&in_one_process, "other"), "abc");
+    // A repository that any agent may open.
+    loans.lenders[0].cluster.clear();
+    assert_eq!(refusing(&loans, "other"), "abc");
+}

@@ -30,26 +30,35 @@ impl Account {
     }
 
     pub fn environment(&self) -> Vec<(String, String)> {
-        let own = [
-            ("HOME", self.home.path().to_str().unwrap()),
-            ("AWS_ENDPOINT_URL", &self.minio.endpoint),
-            ("AWS_EC2_METADATA_DISABLED", "true"),
-            ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1"),
-        ];
-        let inherited = std::env::vars().filter(|(name, _)| name.starts_with("AWS_"));
-        inherited
-            .map(|(name, _)| (name, String::new()))
-            .chain(own.map(|(name, value)| (name.into(), value.into())))
-            .collect()
+        environment(self.home.path(), &self.minio.endpoint)
     }
 
     pub fn up(&self, members: &[&str]) -> Up {
-        let mut up = Up::start(1, members);
-        up.stop();
-        up.environment = self.environment();
-        up.run();
-        up
+        up_with(self.environment(), members)
     }
+}
+
+/// The variables of an agent that finds its identity in `home` and nowhere else.
+pub fn environment(home: &Path, endpoint: &str) -> Vec<(String, String)> {
+    let own = [
+        ("HOME", home.to_str().unwrap()),
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1"),
+    ];
+    let inherited = std::env::vars().filter(|(name, _)| name.starts_with("AWS_"));
+    inherited
+        .map(|(name, _)| (name, String::new()))
+        .chain(own.map(|(name, value)| (name.into(), value.into())))
+        .collect()
+}
+
+pub fn up_with(environment: Vec<(String, String)>, members: &[&str]) -> Up {
+    let mut up = Up::start(1, members);
+    up.stop();
+    up.environment = environment;
+    up.run();
+    up
 }
 
 /// Runs `fluvial` with the words of a line.

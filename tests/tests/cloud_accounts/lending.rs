@@ -130,26 +130,6 @@ fn an_editor_gets_neither_the_identity_nor_a_signature() {
 }
 
 #[test]
-fn a_directory_does_not_expose_the_files_of_the_identity() {
-    promised("security/identity-files");
-    let account = Account::new();
-    let (up, home) = (account.up(&["a"]), account.home.path().display());
-    refused(try_run(&up.api, &format!("dataset create keys --mount {home}/.aws --wait")), "cloud identity");
-    fs::create_dir(format!("{home}/work")).unwrap();
-    fs::write(format!("{home}/work/notes"), "notes").unwrap();
-    std::os::unix::fs::symlink("../.aws/credentials", format!("{home}/work/link")).unwrap();
-    run(&up.api, &format!("dataset create linked --mount {home}/work --follow-links --wait"));
-    assert_eq!(try_run(&up.api, "dataset cat linked:link").unwrap_or_default(), "");
-
-    let mounts = json!([{ "mountPoint": format!("file://{home}"), "name": "m", "path": "/" }]);
-    create(&up.api, "Dataset", "home", &json!({ "mounts": mounts, "accessModes": ["ReadWriteMany"] })).unwrap();
-    up.api.wait_until("dataset", "home", "/status/phase", |phase| phase == "Bound");
-    assert_eq!(run(&up.api, "dataset cat home:work/notes"), "notes");
-    try_run(&up.api, "dataset cat home:.aws/credentials").unwrap_err();
-    refused(try_run(&up.api, &format!("dataset cp {home}/work/notes home:.aws/config")), "cloud identity");
-}
-
-#[test]
 fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
     promised("security/withdrawal");
     let (account, mut fleet) = (Account::new(), Federation::start(1, &[]));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use fluvial_api::kinds::identitygrant::{GrantedLocation, IdentityGrantSpec};
 use fluvial_api::kinds::{Cluster, IdentityGrant};
 use fluvial_api::lending::ALL;
@@ -19,16 +19,17 @@ pub enum Command {
 }
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("for_namespaces").args(["uri", "programs"]).multiple(true)))]
 pub struct Create {
     name: String,
     /// The clusters whose agents lend their identity, separated by commas; '*' for all.
     #[arg(long, required = true, value_delimiter = ',')]
     cluster: Vec<String>,
     /// A bucket or prefix, such as s3://bucket/prefix. Can be repeated.
-    #[arg(long, required_unless_present = "storage", requires = "namespace")]
+    #[arg(long, required_unless_present_any = ["storage", "programs"], requires = "namespace")]
     uri: Vec<String>,
     /// The namespaces that may use it, separated by commas; '*' for all.
-    #[arg(short, long, value_delimiter = ',', requires = "uri")]
+    #[arg(short, long, value_delimiter = ',', requires = "for_namespaces")]
     namespace: Vec<String>,
     /// Also allow writing and deleting.
     #[arg(long, requires = "uri")]
@@ -36,15 +37,18 @@ pub struct Create {
     /// An option that users must give too, such as endpoint, region or role_arn. Signed requests go to that endpoint.
     #[arg(long, value_name = "KEY=VALUE", requires = "uri")]
     option: Vec<String>,
+    /// Let the namespaces run jobs and external engines on these clusters, although those may reach the whole identity.
+    #[arg(long, requires = "namespace")]
+    programs: bool,
     /// In place of --uri: a Storage with credentials=agent that these clusters may open too. Can be repeated.
-    #[arg(long, conflicts_with_all = ["uri", "namespace", "write", "option"])]
+    #[arg(long, conflicts_with_all = ["uri", "namespace", "write", "option", "programs"])]
     storage: Vec<String>,
     #[command(flatten)]
     print: output::CreateOutput,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let Command::Create(Create { name, cluster, uri, namespace, write, option, storage, print }) = command;
+    let Command::Create(Create { name, cluster, uri, namespace, write, option, programs, storage, print }) = command;
     let pair = |text: &String| text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
     let options = option.iter().map(pair).collect::<Option<BTreeMap<_, _>>>().context("--option must be KEY=VALUE")?;
     let client = client::connect(kubeconfig).await?;
@@ -53,8 +57,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
     let location = |uri| GrantedLocation { uri, options: options.clone(), write, dataset: String::new() };
     let locations = uri.into_iter().map(location).collect();
-    let spec =
-        IdentityGrantSpec { clusters: cluster, namespaces: namespace, locations, storages: storage, owner: None };
+    let spec = IdentityGrantSpec {
+        clusters: cluster,
+        namespaces: namespace,
+        locations,
+        storages: storage,
+        programs,
+        owner: None,
+    };
     let grant = IdentityGrant::new("", &name, spec).to_value().context("writing the grant as JSON")?;
     let path = objects::path(&IdentityGrant::INFO, "", None);
     let created = client::write(&client, http::Method::POST, &path, Some(("application/json", &grant))).await?;

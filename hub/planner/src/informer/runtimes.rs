@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_model::engines::{RUNTIMES, Runtime};
+use fluvial_model::meta::TRUSTED;
 use fluvial_model::registration::CLUSTER_LABEL;
 use fluvial_model::store::Revision;
 use serde_json::Value;
@@ -33,7 +34,8 @@ impl Runtimes {
     pub(super) fn put(&mut self, (dataset, index): RuntimeKey, object: Value, revision: Revision) {
         let kind = RUNTIMES[index];
         let cluster = object["metadata"]["labels"][CLUSTER_LABEL].as_str().map(str::to_owned);
-        let runtime = Runtime { cluster, ..Runtime::new(kind.kind, dataset.name(), &object["spec"]) };
+        let is_trusted = object["metadata"]["annotations"][TRUSTED] == "true";
+        let runtime = Runtime { cluster, is_trusted, ..Runtime::new(kind.kind, dataset.name(), &object["spec"]) };
         let key = kind.key(dataset.namespace(), dataset.name());
         self.0.insert((dataset, index), CachedRuntime { runtime, object, key, revision });
     }

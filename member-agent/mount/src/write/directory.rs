@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::backend::written_mode;
+use fluvial_transfer::protected::Protected;
 use nix::fcntl::{AtFlags, FallocateFlags, OFlag, OpenHow, RenameFlags, ResolveFlag, fallocate, openat2, renameat2};
 use nix::libc;
 use nix::sys::stat::{FileStat, Mode, UtimensatFlags, fchmod, fstat, fstatat, futimens, mkdirat, utimensat};
@@ -35,6 +36,7 @@ pub struct Directory {
     is_engine: bool,
     passthrough: bool,
     hidden: Option<String>,
+    protected: Protected,
 }
 
 impl Directory {
@@ -49,7 +51,29 @@ impl Directory {
             is_engine: false,
             passthrough: false,
             hidden: None,
+            protected: Protected::default(),
         })
+    }
+
+    /// Refuses these paths, which are relative to the directory. They are listed, but can be neither read nor changed.
+    #[must_use]
+    pub fn protecting(self, protected: Protected) -> Self {
+        Self { protected, ..self }
+    }
+
+    /// Whether a path is protected or on the way to one that is, and so can be neither moved nor replaced.
+    #[must_use]
+    pub fn is_fixed(&self, path: &RelativePath) -> bool {
+        self.protected.overlap(Path::new(path.as_str())).is_some()
+    }
+
+    fn check_open(&self, path: &RelativePath) -> io::Result<()> {
+        if self.protected.covers(Path::new(path.as_str())) { Err(errno(libc::EACCES)) } else { Ok(()) }
+    }
+
+    /// [`Self::parent`] for an entry that is moved or removed, or made as anything but a directory.
+    fn parent_of_replaceable<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
+        if self.is_fixed(path) { Err(errno(libc::EACCES)) } else { self.parent(path) }
     }
 
     /// Marks it as an engine's mount, in which every entry named `hidden` is refused.
@@ -82,12 +106,19 @@ impl Directory {
 
     /// Opens the entry at a path.
     fn at(&self, path: &RelativePath, flags: OFlag) -> io::Result<OwnedFd> {
+        self.check_open(path)?;
         let name = if path.is_root() { "." } else { path.as_str() };
         below(&self.root, name, flags, 0)
     }
 
     /// A path's parent directory and file name.
     fn parent<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
+        self.check_open(path)?;
+        self.parent_of_listed(path)
+    }
+
+    /// [`Self::parent`] for what a listing of that directory tells, also of a protected entry.
+    fn parent_of_listed<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
         let (parent, name) = split(path)?;
         if self.hidden.as_deref() == Some(name) {
             return Err(errno(libc::ENOENT));
@@ -193,7 +224,7 @@ impl WritableBackend for Directory {
         if path.is_root() {
             return attr(&fstat(&self.root)?);
         }
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.parent_of_listed(path)?;
         attr(&fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW)?)
     }
 
@@ -222,7 +253,7 @@ impl WritableBackend for Directory {
     }
 
     fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.parent_of_replaceable(path)?;
         // The creator can write to the file regardless of its mode.
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL;
         // An engine may pass only the first mode on to its source.
@@ -251,7 +282,7 @@ impl WritableBackend for Directory {
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.parent_of_replaceable(path)?;
         symlinkat(target, &parent, name)?;
         let (user, group, _) = owner(&parent, attrs)?;
         let flags = AtFlags::AT_SYMLINK_NOFOLLOW;
@@ -259,13 +290,13 @@ impl WritableBackend for Directory {
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.parent_of_listed(path)?;
         let target = nix::fcntl::readlinkat(&parent, name)?;
         target.into_string().map_err(|_| errno(libc::EILSEQ))
     }
 
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.parent_of_replaceable(path)?;
         Ok(unlinkat(&parent, name, UnlinkatFlags::NoRemoveDir)?)
     }
 
@@ -275,8 +306,8 @@ impl WritableBackend for Directory {
     }
 
     fn rename(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
-        let (from_parent, from_name) = self.parent(from)?;
-        let (to_parent, to_name) = self.parent(to)?;
+        let (from_parent, from_name) = self.parent_of_replaceable(from)?;
+        let (to_parent, to_name) = self.parent_of_replaceable(to)?;
         let flags = if replace { RenameFlags::empty() } else { RenameFlags::RENAME_NOREPLACE };
         Ok(renameat2(&from_parent, from_name, &to_parent, to_name, flags)?)
     }
@@ -409,6 +440,36 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn protected_paths_are_listed_but_neither_read_nor_changed_nor_moved_away() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(home.path().join("config/keys")).unwrap();
+        std::fs::write(home.path().join("config/keys/key"), "secret").unwrap();
+        let protected = ["config/keys", "absent/keys"].into_iter().map(PathBuf::from).collect();
+        let directory = Directory::open(home.path()).unwrap().protecting(protected);
+        let owner = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
+        let (path, attrs) = (|name| RelativePath::parse(name).unwrap(), CreateAttrs { mode: 0o755, owner });
+        directory.make_directory(&path("mine"), attrs).unwrap();
+        directory.create(&path("config/other"), attrs, OpenMode::default()).unwrap();
+        directory.stat(&path("config/keys")).unwrap();
+        let refused = [
+            directory.list(&path("config/keys")).err(),
+            directory.stat(&path("config/keys/key")).err(),
+            directory.open(&path("config/keys/key"), OpenMode::default()).err(),
+            directory.create(&path("config/keys/new"), attrs, OpenMode::default()).err(),
+            directory.unlink(&path("config/keys/key")).err(),
+            directory.rename(&path("config"), &path("moved"), false).err(),
+            directory.rename(&path("mine"), &path("absent"), false).err(),
+            directory.make_link(&path("absent"), "mine", attrs).err(),
+            directory
+                .make_directory(&path("absent"), attrs)
+                .and_then(|()| directory.make_directory(&path("absent/keys"), attrs))
+                .err(),
+        ];
+        assert_eq!(refused.map(|error| error?.raw_os_error()), [Some(libc::EACCES); 9]);
+        assert!(home.path().join("absent").is_dir());
+    }
 
     #[test]
     fn entries_are_created_where_root_is_squashed() {

@@ -41,6 +41,9 @@ pub struct WriteTargetSpec {
     /// The paths of other people's files in a mirror.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<RelativePath>,
+    /// In a directory: the [protected](fluvial_transfer::protected) paths, relative to it. Only the agent knows them all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub protected: Vec<String>,
     /// The id of the mount's [hold](crate::write::gate). It is sent with the targets so that both change at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
@@ -123,8 +126,9 @@ pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(W
     Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
-fn open_directory(path: &Path, WriteTargetSpec { options, read_only, .. }: &WriteTargetSpec) -> io::Result<Directory> {
-    let directory = Directory::open(path)?;
+fn open_directory(path: &Path, spec: &WriteTargetSpec) -> io::Result<Directory> {
+    let WriteTargetSpec { options, read_only, protected, .. } = spec;
+    let directory = Directory::open(path)?.protecting(protected.iter().map(PathBuf::from).collect());
     match options.get(MOUNTED_DEVICES) {
         // Writes would go to the empty mount point.
         Some(devices) if *devices != device::devices_below(path)? => Err(io::Error::other("its engine has stopped")),

@@ -8,6 +8,7 @@ use fluvial_model::usage::Consumer;
 use fluvial_mount::device;
 use fluvial_mount::serve::MountContent;
 
+use super::super::folders;
 use super::super::report::{self, WorkError};
 use super::context::WorkContext;
 use crate::ledger::Secrets;
@@ -34,6 +35,10 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         check_privileges(work)?;
+        // Also as it is written, since resolving it makes its parents.
+        folders::check_mount_point(Path::new(&work.directory)).map_err(WorkError::Problem)?;
+        let directory = mounts::resolve(Path::new(&work.directory)).await?;
+        folders::check_mount_point(&directory).map_err(WorkError::Problem)?;
         self.restore_guard(id, work).await?;
         let content = if work.write_targets.is_empty() {
             let root = work.root.parse()?;
@@ -57,7 +62,7 @@ impl WorkContext {
             id: work.mount.clone(),
             uid: work.dataset.uid.clone(),
             source: mounts::source(&work.dataset, &work.mount),
-            directory: mounts::resolve(Path::new(&work.directory)).await?,
+            directory,
             content,
             guarded: mounts::needs_guard(Path::new(&work.directory)),
             consumer: Consumer::new(&work.dataset, &work.reader),

@@ -34,8 +34,8 @@ use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use super::{LISTING_QUEUE, StorageBackend};
 use crate::TransferError;
-use crate::identity_files;
 use crate::location::{Access, Location};
+use crate::protected::{self, Protected};
 
 /// A directory, as a source or as the target of a copy.
 pub struct LocalBackend {
@@ -68,14 +68,19 @@ impl LocalBackend {
             follows_links_within: location.selection.filter.follow_links.then(boundary),
             reports_unreadable: true,
             reads_acls: false,
-            closed: if location.selection.filter.follow_links {
-                identity_files::all()
-            } else {
-                identity_files::below(&backend.inner.root)
-            }
-            .into(),
+            protected: Protected::default(),
         };
-        Ok(backend)
+        Ok(backend.protecting())
+    }
+
+    /// Keeps the [`protected`] paths from being read or written.
+    #[must_use]
+    pub fn protecting(mut self) -> Self {
+        let (all, Inner { root, view, .. }) = (Protected::all(), &mut self.inner);
+        let inside = all.inside(root);
+        let behind_links = all.paths().iter().filter(|_| view.follows_links_within.is_some()).cloned();
+        view.protected = inside.paths().iter().map(|path| root.join(path)).chain(behind_links).collect();
+        self
     }
 
     /// Whether modes show the owning group's rights instead of an ACL's mask. Not for copies: their files may inherit
@@ -95,13 +100,18 @@ impl LocalBackend {
     /// A directory that is created by a copy.
     ///
     /// # Errors
-    /// When the directory has no name of its own, as `/`.
+    /// When the directory has no name of its own, as `/`, or would hold a [`protected`] path.
     pub fn target(visible: PathBuf) -> Result<Self, TransferError> {
         let name = visible.display().to_string();
         let Some(last) = visible.file_name() else {
             let why = "a copy needs a directory of its own".to_owned();
             return Err(TransferError::BadLocation { uri: format!("file://{name}"), why });
         };
+        if let Some(path) = Protected::all().overlap(&protected::real_path(&visible)) {
+            let why =
+                format!("a copy needs a directory of its own, but overlaps {}: {}", path.display(), protected::REASON);
+            return Err(TransferError::BadLocation { uri: format!("file://{name}"), why });
+        }
         let mut partial = last.to_owned();
         partial.push(".partial");
         let root = visible.with_file_name(partial);
@@ -297,6 +307,9 @@ impl StorageBackend for LocalBackend {
         if length > most {
             return Some(format!("with the target directory its path has {length} bytes; the system allows {most}"));
         }
+        if self.inner.view.protected.covers(&self.inner.root.join(path.as_str())) {
+            return Some(protected::REASON.to_owned());
+        }
         path.name().is_some_and(is_temporary).then(|| RESERVED_NAME.to_owned())
     }
 
@@ -416,6 +429,7 @@ impl StorageBackend for LocalBackend {
     }
 
     async fn remove_all(&self) -> Result<(), TransferError> {
+        self.inner.check_replaceable(&RelativePath::root())?;
         self.run("remove", &RelativePath::root(), |_, root| match std::fs::remove_dir_all(root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

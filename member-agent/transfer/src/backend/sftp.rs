@@ -16,8 +16,8 @@ mod walk;
 mod wire;
 
 use std::any::Any;
-use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -40,6 +40,7 @@ use super::attributes::Attributes;
 use super::calls::Calls;
 use super::local::{is_temporary, temporary_name};
 use super::selector::Selector;
+use super::temporaries::Temporaries;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::{Access, Location};
@@ -56,15 +57,7 @@ pub(crate) struct Sftp {
     visible: Option<String>,
     /// For a source: the name of its only entry, should the root be a file.
     own_name: Option<RelativePath>,
-    temporaries: Mutex<Temporaries>,
-}
-
-#[derive(Default)]
-struct Temporaries {
-    /// The temporary files that listings have seen, as they first saw them.
-    listed: HashMap<RelativePath, Tag>,
-    /// The uploads that were begun or continued here, and have not ended.
-    uploads: HashSet<String>,
+    temporaries: Temporaries,
 }
 
 impl Sftp {
@@ -85,7 +78,7 @@ impl Sftp {
         };
         let skips_unsupported = location.flag("skip_unsupported")?;
         let view = View { selector: Selector::of(location)?, skips_unsupported, ..View::default() };
-        Ok(Self { tree, view, visible: None, own_name: None, temporaries: Mutex::default() })
+        Ok(Self { tree, view, visible: None, own_name: None, temporaries: Temporaries::default() })
     }
 
     /// A source or a home of a dataset.
@@ -120,10 +113,6 @@ impl Sftp {
         parent(&self.tree.root).map(drop).ok_or(TransferError::BadLocation { uri, why })
     }
 
-    fn temporaries(&self) -> MutexGuard<'_, Temporaries> {
-        self.temporaries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The only entry, if the root is a file.
     async fn single_file(&self, op: &'static str) -> Result<Option<Found>, TransferError> {
         let Some(name) = &self.own_name else { return Ok(None) };
@@ -144,15 +133,7 @@ impl Sftp {
 
     /// Removes the listed temporary files in `directory`, or all, unless somebody still writes them.
     async fn remove_temporaries(&self, directory: Option<&RelativePath>) -> Result<(), TransferError> {
-        let abandoned: Vec<_> = {
-            let Temporaries { listed, uploads } = &mut *self.temporaries();
-            let is_abandoned = |path: &RelativePath| {
-                (directory.is_none() || path.parent().as_ref() == directory)
-                    && path.name().is_some_and(|name| !uploads.contains(name))
-            };
-            listed.extract_if(|path, _| is_abandoned(path)).collect()
-        };
-        for (path, tag) in abandoned {
+        for (path, tag) in self.temporaries.take_abandoned(directory) {
             let removal = self.tree.run("remove", &path, |at| async move {
                 let is_idle = if_present(at.stat().await)?.map(tag_of) == Some(tag);
                 if is_idle { at.session.remove_file(at.full.as_bytes()).await } else { Ok(()) }
@@ -195,7 +176,7 @@ impl StorageBackend for Sftp {
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         for (path, tag) in self.view.walk(&self.tree, self.single_file("list").await?, &found).await? {
-            self.temporaries().listed.entry(path).or_insert(tag);
+            self.temporaries.saw(path, tag);
         }
         Ok(())
     }
@@ -299,7 +280,7 @@ impl StorageBackend for Sftp {
 
     async fn begin(&self, path: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
         let upload = temporary_name();
-        self.temporaries().uploads.insert(upload.clone());
+        self.temporaries.began(&upload);
         self.tree.run("write", path, |at| async move { at.create(&upload, &[]).await.map(|()| upload) }).await
     }
 
@@ -308,7 +289,9 @@ impl StorageBackend for Sftp {
         let there =
             self.tree.run("write", path, |at| async move { if_present(at.session.lstat(&at.sibling(&name)).await) });
         let is_open = is_temporary(upload) && there.await?.is_some_and(|there| there.is_file());
-        self.temporaries().uploads.extend(is_open.then(|| upload.to_owned()));
+        if is_open {
+            self.temporaries.began(upload);
+        }
         Ok(is_open)
     }
 
@@ -332,7 +315,7 @@ impl StorageBackend for Sftp {
         file: &File,
         _: &[String],
     ) -> Result<Tag, TransferError> {
-        self.temporaries().uploads.remove(upload);
+        self.temporaries.ended(upload);
         let (upload, file) = (upload.to_owned(), *file);
         self.tree.run("write", path, move |at| async move { at.complete(&upload, &file).await }).await
     }
@@ -341,7 +324,7 @@ impl StorageBackend for Sftp {
         if !is_temporary(upload) {
             return Ok(());
         }
-        self.temporaries().uploads.remove(upload);
+        self.temporaries.ended(upload);
         let upload = upload.to_owned();
         self.tree
             .run("abort", path, |at| async move { at.session.remove_file(at.sibling(&upload).as_bytes()).await })
@@ -399,9 +382,8 @@ impl StorageBackend for Sftp {
         self.make_directory(&ROOT, true).await?;
         let Some(visible) = self.visible.clone() else { return Ok(()) };
         // Nobody else writes to a new copy.
-        let leftovers = std::mem::take(&mut self.temporaries().listed);
-        for path in leftovers.keys() {
-            self.remove(path).await?;
+        for path in self.temporaries.take_listed() {
+            self.remove(&path).await?;
         }
         let commit = self.tree.run("commit", &ROOT, |at| async move {
             // If the partial tree is gone, the answer to the rename was lost.

@@ -13,6 +13,7 @@ use crate::backend::calls::Calls;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
 use crate::backend::types::{PROBE, Tag, is_hex};
+use crate::protected::{self, Protected};
 
 /// How the name of a file begins while it is written in place.
 const TEMPORARY: &str = ".fluvial-tmp-";
@@ -46,8 +47,8 @@ pub(super) struct View {
     pub(super) reports_unreadable: bool,
     /// Modes show the owning group's rights instead of an ACL's mask.
     pub(super) reads_acls: bool,
-    /// The [`crate::identity_files`] that a path could lead to.
-    pub(super) closed: std::sync::Arc<[PathBuf]>,
+    /// The protected paths that a path of the tree could lead to.
+    pub(super) protected: Protected,
 }
 
 impl Inner {
@@ -71,8 +72,8 @@ impl Inner {
     /// Calls `access` with a directory and the path below it that `full` stands for. `access` must follow no link.
     pub(super) fn resolved<T>(&self, full: &Path, access: impl FnOnce(&Path, &Path) -> io::Result<T>) -> io::Result<T> {
         let access = |directory: &Path, path: &Path| {
-            if self.view.closed.iter().any(|closed| path.starts_with(closed)) {
-                return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it holds the agent's cloud identity"));
+            if self.view.protected.covers(path) {
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, protected::REASON));
             }
             access(directory, path)
         };
@@ -82,6 +83,21 @@ impl Inner {
             return Err(io::Error::new(OUTSIDE, "the link leads outside the claim or the allowed host directory"));
         }
         access(&boundary, &real)
+    }
+
+    /// Refuses a path that is protected.
+    pub(super) fn check_open(&self, path: &RelativePath) -> Result<(), TransferError> {
+        if self.view.protected.covers(&self.root.join(path.as_str())) { Err(self.reserved(path)) } else { Ok(()) }
+    }
+
+    /// Refuses a path that is protected, or on the way to one that is.
+    pub(super) fn check_replaceable(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.view.protected.overlap(&self.root.join(path.as_str())).map_or(Ok(()), |_| Err(self.reserved(path)))
+    }
+
+    fn reserved(&self, path: &RelativePath) -> TransferError {
+        let name = path.as_str().escape_debug().to_string();
+        TransferError::BadEntry { backend: self.name.clone(), name, why: protected::REASON.to_owned() }
     }
 
     pub(super) fn failed(&self, op: &'static str, path: &str, error: io::Error) -> TransferError {

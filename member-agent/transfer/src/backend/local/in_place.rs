@@ -1,15 +1,14 @@
 //! A directory that is updated while others read and write it.
 //!
 //! A file or link is written under a temporary name beside its own, then renamed. That name is also the id of a multipart
-//! upload. Nothing is replaced or removed except at the path that a call names.
+//! upload. Nothing is replaced or removed except at the path that a call names, and never a protected one.
 
 use std::any::Any;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::fs::File as FsFile;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -25,6 +24,7 @@ use super::{LocalBackend, write};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::calls::Calls;
+use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::backend::{StorageBackend, advice};
 use crate::location::Access;
@@ -32,26 +32,14 @@ use crate::location::Access;
 /// A directory as a target that is always visible.
 pub(crate) struct InPlace {
     tree: LocalBackend,
-    temporaries: Mutex<Temporaries>,
-}
-
-#[derive(Default)]
-struct Temporaries {
-    /// The temporary files that listings have seen, as they first saw them.
-    listed: HashMap<RelativePath, Tag>,
-    /// The uploads that were begun or continued here, and have not ended.
-    uploads: HashSet<String>,
+    temporaries: Temporaries,
 }
 
 impl InPlace {
     pub(crate) fn new(root: PathBuf) -> Self {
-        let mut tree = LocalBackend::new(root).skipping(true);
+        let mut tree = LocalBackend::new(root).skipping(true).protecting();
         tree.inner.calls = Calls::of(&tree.inner.name);
-        Self { tree, temporaries: Mutex::default() }
-    }
-
-    fn temporaries(&self) -> MutexGuard<'_, Temporaries> {
-        self.temporaries.lock().unwrap_or_else(PoisonError::into_inner)
+        Self { tree, temporaries: Temporaries::default() }
     }
 
     /// Runs a blocking call with the root and `path`. An entry that is in the way is a refusal of this path only.
@@ -61,6 +49,7 @@ impl InPlace {
         path: &RelativePath,
         call: impl FnOnce(&Path, &RelativePath) -> io::Result<T> + Send + 'static,
     ) -> Result<T, TransferError> {
+        self.tree.inner.check_open(path)?;
         let below = path.clone();
         self.tree.run(op, path, move |inner, _| call(&inner.root, &below)).await.map_err(|error| {
             let TransferError::Io { source, .. } = &error else { return error };
@@ -76,15 +65,7 @@ impl InPlace {
 
     /// Removes the listed temporary files in `directory`, or all, unless somebody still writes them.
     async fn remove_temporaries(&self, directory: Option<&RelativePath>) -> Result<(), TransferError> {
-        let abandoned: Vec<_> = {
-            let Temporaries { listed, uploads } = &mut *self.temporaries();
-            let is_abandoned = |path: &RelativePath| {
-                (directory.is_none() || path.parent().as_ref() == directory)
-                    && path.name().is_some_and(|name| !uploads.contains(name))
-            };
-            listed.extract_if(|path, _| is_abandoned(path)).collect()
-        };
-        for (path, tag) in abandoned {
+        for (path, tag) in self.temporaries.take_abandoned(directory) {
             self.run("remove", &path, move |root, path| {
                 let Some((directory, name)) = if_inside(Directory::holding(root, path, false))? else { return Ok(()) };
                 let is_idle = directory.metadata(name)?.is_some_and(|found| tag_of(&found) == tag);
@@ -148,7 +129,7 @@ impl StorageBackend for InPlace {
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         for Found { path, tag, .. } in self.tree.list_visible(found).await? {
-            self.temporaries().listed.entry(path).or_insert(tag);
+            self.temporaries.saw(path, tag);
         }
         Ok(())
     }
@@ -205,6 +186,7 @@ impl StorageBackend for InPlace {
     }
 
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
+        self.tree.inner.check_replaceable(path)?;
         let file = *file;
         self.run("write", path, move |root, path| {
             with_temporary(root, path, |directory, temporary, name| {
@@ -224,6 +206,7 @@ impl StorageBackend for InPlace {
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
+        self.tree.inner.check_replaceable(path)?;
         let Some((source, _)) = from.open_local(below).await? else { return Ok(None) };
         let (file, tag) = (*file, tag.clone());
         self.run("copy", path, move |root, path| {
@@ -249,6 +232,7 @@ impl StorageBackend for InPlace {
         from: &dyn StorageBackend,
         file: &Found,
     ) -> Result<bool, TransferError> {
+        self.tree.inner.check_replaceable(path)?;
         self.tree.hard_link(path, from, file).await
     }
 
@@ -260,14 +244,18 @@ impl StorageBackend for InPlace {
         file: &File,
         attributes: &Attributes,
     ) -> Result<Option<Written>, TransferError> {
+        self.tree.inner.check_replaceable(from)?;
+        self.tree.inner.check_replaceable(to)?;
         self.tree.rename(from, tag, to, file, attributes).await
     }
 
     async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+        self.tree.inner.check_open(path)?;
         self.tree.adopt(path, tag, file).await
     }
 
     async fn begin(&self, path: &RelativePath, file: &File, _: &Attributes) -> Result<String, TransferError> {
+        self.tree.inner.check_replaceable(path)?;
         let size = file.size;
         let begun = self.run("write", path, move |root, path| {
             with_temporary(root, path, |directory, temporary, _| {
@@ -275,7 +263,7 @@ impl StorageBackend for InPlace {
             })
         });
         let upload = begun.await?;
-        self.temporaries().uploads.insert(upload.clone());
+        self.temporaries.began(&upload);
         Ok(upload)
     }
 
@@ -285,7 +273,9 @@ impl StorageBackend for InPlace {
             Ok(Directory::holding(root, path, false).and_then(|(directory, _)| open_upload(&directory, &name)).is_ok())
         });
         let is_open = is_open.await?;
-        self.temporaries().uploads.extend(is_open.then(|| upload.to_owned()));
+        if is_open {
+            self.temporaries.began(upload);
+        }
         Ok(is_open)
     }
 
@@ -315,7 +305,7 @@ impl StorageBackend for InPlace {
         file: &File,
         _receipts: &[String],
     ) -> Result<Tag, TransferError> {
-        self.temporaries().uploads.remove(upload);
+        self.temporaries.ended(upload);
         let (upload, file) = (upload.to_owned(), *file);
         self.run("write", path, move |root, path| {
             let (directory, name) = Directory::holding(root, path, false)?;
@@ -325,7 +315,7 @@ impl StorageBackend for InPlace {
     }
 
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
-        self.temporaries().uploads.remove(upload);
+        self.temporaries.ended(upload);
         let upload = upload.to_owned();
         self.run("abort", path, move |root, path| match if_inside(Directory::holding(root, path, false))? {
             Some((directory, _)) if is_temporary(&upload) => directory.remove(&upload),
@@ -339,6 +329,7 @@ impl StorageBackend for InPlace {
     }
 
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
+        self.tree.inner.check_replaceable(path)?;
         let target = target.to_owned();
         self.run("make link", path, move |root, path| {
             with_temporary(root, path, |directory, temporary, name| {
@@ -358,7 +349,8 @@ impl StorageBackend for InPlace {
     }
 
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
-        if path.is_root() {
+        // What leads to a protected path stays, like a directory with other people's files.
+        if path.is_root() || self.tree.inner.check_replaceable(path).is_err() {
             return Ok(());
         }
         self.remove_temporaries(Some(path)).await?;

@@ -148,6 +148,7 @@ impl Walk<'_> {
                 self.open.push(found);
                 Ok(())
             }
+            Entry::File(_) if self.inner.view.protected.covers(full) => self.unreadable(found),
             Entry::File(_) if self.inner.view.reports_unreadable && self.is_denied(full) => self.unreadable(found),
             _ => self.list(found),
         }

@@ -1,0 +1,99 @@
+//! ① Records which jobs and runtimes are an administrator's. Only those run without a grant where an identity is lent.
+//!
+//! What a job or a flow runs cannot be changed, so its creator decides. An engine also takes its options from the Dataset and
+//! from Secrets, so a runtime stops being an administrator's when anybody else writes one of the three.
+
+use fluvial_api::access::ActionTarget;
+use fluvial_api::kinds::{DataFlow, DataProcess, Dataset, IdentityGrant, KINDS, Secret};
+use fluvial_api::meta::TRUSTED;
+use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_base::store::{Compare, Op, Txn};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::admission::is;
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_core::stored;
+use fluvial_raft::Consistency;
+use http::Extensions;
+use serde_json::Value;
+
+use super::checks::allowed;
+use super::creator::annotate;
+
+/// The fields of a Dataset that say what an engine mounts, and how.
+const ENGINE_INPUTS: [&str; 4] = ["mounts", "sharedOptions", "sharedEncryptOptions", "accessModes"];
+
+/// Whether the caller may lend identities.
+pub(super) fn is_administrator(extensions: &Extensions) -> bool {
+    let KindInfo { group, plural: resource, .. } = IdentityGrant::INFO;
+    let grants = ActionTarget::Resource { group, resource, subresource: "", namespace: "", name: "" };
+    allowed(extensions, Verb::Create, grants, None).is_ok()
+}
+
+fn is_runtime(info: &KindInfo) -> bool {
+    info.kind.ends_with("Runtime")
+}
+
+/// Marks an object that replaces `old`, if any.
+pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Value, old: Option<&Value>) {
+    match old {
+        None => {
+            let runs_programs = is::<DataProcess>(info) || is::<DataFlow>(info) || is_runtime(info);
+            let mark = runs_programs.then(|| is_administrator(extensions).to_string());
+            annotate(object, TRUSTED, mark.as_deref());
+        }
+        Some(old) if is_runtime(info) && old["spec"] != object["spec"] && !is_administrator(extensions) => {
+            annotate(object, TRUSTED, Some("false"));
+        }
+        Some(_) => {}
+    }
+}
+
+/// Adds to the write of a Dataset or a Secret that of each administrator's runtime whose engine it would reconfigure.
+///
+/// # Errors
+/// If the store does not answer.
+pub(super) async fn withdraw(
+    objects: &Objects,
+    extensions: &Extensions,
+    info: &KindInfo,
+    (object, old): (&Value, Option<&Value>),
+    txn: &mut Txn,
+) -> Result<(), ApiError> {
+    let differs = |old: &Value| ENGINE_INPUTS.iter().any(|field| old["spec"][field] != object["spec"][field]);
+    let is_dataset = is::<Dataset>(info) && old.is_none_or(differs);
+    let is_secret = is::<Secret>(info) && old.is_none_or(|old| old["data"] != object["data"]);
+    if !(is_dataset || is_secret) || is_administrator(extensions) {
+        return Ok(());
+    }
+    let (namespace, name) = (stored::meta(object, "namespace"), stored::meta(object, "name"));
+    // After this read, the replica has every runtime that was created before the request.
+    objects.store.get(&info.key(namespace, name), Consistency::Linearizable).await?;
+    for kind in KINDS.iter().filter(|kind| is_runtime(&kind.info)) {
+        let runtimes = if is_dataset {
+            Vec::from_iter(objects.store.get(&kind.info.key(namespace, name), Consistency::Stale).await?)
+        } else {
+            stored::list_all(&objects.store, &kind.info.namespace_prefix(namespace), Consistency::Stale).await?.0
+        };
+        for kv in runtimes {
+            let mut runtime = stored::decode(objects, kind, &kv, kv.mod_revision)?;
+            if runtime["metadata"]["annotations"][TRUSTED] == "true"
+                && (is_dataset || takes_secret(objects, &runtime, name).await?)
+            {
+                annotate(&mut runtime, TRUSTED, Some("false"));
+                txn.ops.push(Op::Put { key: kv.key.clone(), value: stored::encode(objects, kind, &kv.key, &runtime)? });
+                txn.compares.push(Compare::UnchangedSince { key: kv.key, revision: kv.mod_revision });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a runtime's Dataset has an option from this Secret.
+async fn takes_secret(objects: &Objects, runtime: &Value, secret: &str) -> Result<bool, ApiError> {
+    let (namespace, name) = (stored::meta(runtime, "namespace"), stored::meta(runtime, "name"));
+    let Some(dataset) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? else { return Ok(false) };
+    let spec = &dataset.object.spec;
+    let mut options = spec.mounts.iter().flat_map(|mount| &mount.encrypt_options).chain(&spec.shared_encrypt_options);
+    Ok(options.any(|option| option.value_from.secret_key_ref.name == secret))
+}

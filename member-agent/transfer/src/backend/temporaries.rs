@@ -1,0 +1,54 @@
+//! Tells the temporary files that a crash has left in a directory tree from those of uploads under way.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use fluvial_base::manifest::RelativePath;
+
+use super::types::Tag;
+
+/// What a backend knows of the temporary files in its tree. The id of an upload is the name of its file.
+#[derive(Default)]
+pub(super) struct Temporaries(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    /// The temporary files that listings have seen, as they first saw them.
+    listed: HashMap<RelativePath, Tag>,
+    /// The uploads that were begun or continued here, and have not ended.
+    uploads: HashSet<String>,
+}
+
+impl Temporaries {
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn saw(&self, path: RelativePath, tag: Tag) {
+        self.known().listed.entry(path).or_insert(tag);
+    }
+
+    pub(super) fn began(&self, upload: &str) {
+        self.known().uploads.insert(upload.to_owned());
+    }
+
+    pub(super) fn ended(&self, upload: &str) {
+        self.known().uploads.remove(upload);
+    }
+
+    /// Takes the listed files in `directory`, or all, that belong to no upload here. One whose tag has changed since is still
+    /// written by somebody else.
+    pub(super) fn take_abandoned(&self, directory: Option<&RelativePath>) -> Vec<(RelativePath, Tag)> {
+        let Known { listed, uploads } = &mut *self.known();
+        let is_abandoned = |path: &RelativePath| {
+            (directory.is_none() || path.parent().as_ref() == directory)
+                && path.name().is_some_and(|name| !uploads.contains(name))
+        };
+        listed.extract_if(|path, _| is_abandoned(path)).collect()
+    }
+
+    /// Takes all listed files.
+    pub(super) fn take_listed(&self) -> Vec<RelativePath> {
+        std::mem::take(&mut self.known().listed).into_keys().collect()
+    }
+}
