@@ -5,7 +5,7 @@ use std::path::Path;
 pub use fluvial_transfer::protected::add as protect;
 
 /// What an agent keeps in its data directory. Other things there may be a user's, and stay usable.
-const ENTRIES: [&str; 13] = [
+const ENTRIES: [&str; 14] = [
     "agent.json",
     "agent.lock",
     "blocks",
@@ -16,6 +16,7 @@ const ENTRIES: [&str; 13] = [
     "engines",
     "key.pem",
     "processes",
+    "spool",
     "staging",
     "usage",
     "volumes.json",

@@ -94,8 +94,8 @@ fn azure_front(azurite: &Azurite, tokens: Tokens) -> Store {
 /// The bytes that an agent keeps on disk until a target takes them.
 fn spooled(data_dir: &Path) -> usize {
     let entries = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let spools = entries(data_dir).filter(|entry| entry.file_name().to_string_lossy().ends_with("-spool"));
-    spools.flat_map(|spool| entries(&spool.path())).filter_map(|file| Some(file.metadata().ok()?.len() as usize)).sum()
+    let files = entries(&data_dir.join("spool")).flat_map(|job| entries(&job.path()));
+    files.filter_map(|file| Some(file.metadata().ok()?.len() as usize)).sum()
 }
 
 #[track_caller]

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::listings::listing_file;
 use crate::Journal;
 use crate::backend::local::blocking;
 use crate::listing::Listed;
@@ -30,7 +29,7 @@ pub(super) struct Spool {
 impl Spool {
     /// `is_used` is false for sources that cost nothing to read again.
     pub(super) fn open(journal: &Journal, job: &str, is_used: bool) -> Self {
-        let directory = listing_file(journal, job, "spool");
+        let directory = directory(journal, job);
         Self { has_leftovers: is_used && directory.exists(), directory, is_used }
     }
 
@@ -78,6 +77,11 @@ impl Spool {
     }
 }
 
+/// All spools are in one directory beside the journal, which the agent keeps from users.
+fn directory(journal: &Journal, job: &str) -> PathBuf {
+    journal.file().with_file_name("spool").join(&blake3::hash(job.as_bytes()).to_hex()[..16])
+}
+
 fn write(file: &Path, data: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
     // What an earlier run has left stays whole until it is delivered.
@@ -92,5 +96,5 @@ fn write(file: &Path, data: &[u8]) -> io::Result<()> {
 /// Drops what a job has spooled.
 pub fn clear_spool(journal: &Journal, job: &str) {
     // Most jobs have none.
-    let _ = fs::remove_dir_all(listing_file(journal, job, "spool"));
+    let _ = fs::remove_dir_all(directory(journal, job));
 }
