@@ -306,6 +306,11 @@ spec:
                   bottleneck:
                     type: string
                     description: What limits the rate of a running copy.
+                  nodes:
+                    type: integer
+                    format: int64
+                    maximum: 4294967295
+                    description: How many machines carry out a running copy, if there are several.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:

@@ -15,6 +15,7 @@
 //! | [`nodes`] | the other machines of the cluster: their assignments and reports | 1 for each node |
 //! | [`workers`] | which nodes keep a dataset for the cluster | |
 //! | [`share`] | exchanges ranges of cached files with the other nodes | |
+//! | `copies` | lets the nodes take part in the copies of the cluster's agent | 1 for each node and copy |
 //! | [`relay`] | sources served to, and read through, other agents | |
 //! | [`uplink`] | keeps a session with some hub: desired state into the ledger, reports out of it | 1 |
 //! | [`ledger`] | durable assignments and reports | |
@@ -42,6 +43,7 @@
 pub mod blocks;
 pub mod connect;
 mod control_group;
+mod copies;
 pub mod csi;
 pub mod denied;
 pub mod dial;

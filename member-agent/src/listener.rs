@@ -5,6 +5,7 @@
 //! |---|---|
 //! | relay | any cluster agent, limited by its assignment ([`crate::relay`]). On a node: only this cluster's agent. On a PVC exporter: this cluster's agent and nodes |
 //! | share | this cluster's agent and nodes; its reader pods, for their own dataset ([`crate::share`]) |
+//! | copy | on a node: this cluster's agent |
 //! | agent | on the cluster agent: this cluster's nodes and joined pods |
 //! | join | anyone, if nodes join through this agent: the request carries its own credential |
 //!
@@ -20,6 +21,7 @@ use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer, RequestHandler, R
 use fluvial_certs::tls::ALPN_REVERSE;
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_proto::v1::agent_service_server::SERVICE_NAME as AGENT;
+use fluvial_proto::v1::copy_service_server::SERVICE_NAME as COPY;
 use fluvial_proto::v1::join_service_server::SERVICE_NAME as JOIN;
 use fluvial_proto::v1::relay_service_server::SERVICE_NAME as RELAY;
 use fluvial_proto::v1::share_service_server::SERVICE_NAME as SHARE;
@@ -130,6 +132,7 @@ impl Rules {
             (RELAY, Some(Identity::Cluster { .. } | Identity::Node { .. })) if self.is_pvc_exporter => is_ours,
             (RELAY, Some(Identity::Cluster { .. })) => self.is_cluster_agent || is_ours,
             (SHARE, Some(Identity::Cluster { .. } | Identity::Node { .. } | Identity::Reader { .. })) => is_ours,
+            (COPY, Some(Identity::Cluster { .. })) => is_ours && !self.is_cluster_agent && !self.is_pvc_exporter,
             (AGENT, Some(Identity::Node { .. } | Identity::Reader { .. } | Identity::Claims { .. })) => {
                 self.is_cluster_agent && is_ours
             }
@@ -282,6 +285,9 @@ mod tests {
             (SHARE, is_cluster_agent, [no, yes, no, yes, no, yes, no, no, no, no]),
             (SHARE, is_node, [no, yes, no, yes, no, yes, no, no, no, no]),
             (AGENT, is_cluster_agent, [no, no, no, yes, no, yes, no, yes, no, no]),
+            (COPY, is_node, [no, yes, no, no, no, no, no, no, no, no]),
+            (COPY, is_cluster_agent, [no; 10]),
+            (COPY, is_pvc_exporter, [no; 10]),
             (AGENT, is_node, [no; 10]),
             (JOIN, is_cluster_agent, [no; 10]),
             ("fluvial.v1.HubService", is_cluster_agent, [no; 10]),

@@ -193,6 +193,24 @@ impl Nodes {
         self.table().nodes.iter().filter_map(own).collect()
     }
 
+    /// The name of the cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &str {
+        &self.shared.cluster
+    }
+
+    /// The names of the connected nodes.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        self.table().nodes.keys().cloned().collect()
+    }
+
+    /// What a connected node says of itself.
+    #[must_use]
+    pub fn agent_report(&self, node: &str) -> Option<AgentReport> {
+        Some(self.table().nodes.get(node)?.report.clone())
+    }
+
     /// The node chosen for work that only one node needs to do.
     #[must_use]
     pub fn first(&self) -> Option<String> {

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::blocks::HubLink;
+use crate::copies::CopyServer;
 use crate::csi::{self, Driver};
 use crate::denied::{self, Denials};
 use crate::dial::Dialler;
@@ -305,6 +306,7 @@ impl Agent {
             let services = GrpcServices::default()
                 .relay_service(Box::new(relays.clone()))
                 .agent_service(Box::new(nodes.clone()))
+                .copy_service(Box::new(CopyServer::new(memory)))
                 .share_service(Box::new(RangeServer::new(cache.clone(), memory.served())));
             let services = match gate {
                 Some(gate) => services.join_service(Box::new(gate)),

@@ -22,13 +22,24 @@ pub const SOURCE_FILTERS: &str = "source-filters";
 pub const NESTED_SOURCES: &str = "nested-sources";
 /// Caches, mounts and volumes that are pinned to a version.
 pub const VERSIONS: &str = "versions";
+/// A node copies files and parts for the agent of its cluster.
+pub const SHARED_COPIES: &str = "shared-copies";
 
 /// `credentials=agent`, where the hub has lent it.
 pub const AGENT_IDENTITY: &str = "agent-identity";
 
 /// The features of this build, besides those in the table of backends.
-const SUPPORTED: &[&str] =
-    &[AGENT_IDENTITY, DIRECT_WRITES, KEPT_VERSIONS, NESTED_SOURCES, SOURCE_FILTERS, SYNC, USAGE, VERSIONS];
+const SUPPORTED: &[&str] = &[
+    AGENT_IDENTITY,
+    DIRECT_WRITES,
+    KEPT_VERSIONS,
+    NESTED_SOURCES,
+    SHARED_COPIES,
+    SOURCE_FILTERS,
+    SYNC,
+    USAGE,
+    VERSIONS,
+];
 
 /// The reason in a status when work waits for the upgrade of an agent.
 pub const AGENT_TOO_OLD: &str = "AgentTooOld";

@@ -191,6 +191,7 @@ pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
         bytes_per_second: reported.iter().map(|load| load.progress.bytes_per_second).sum(),
         eta_seconds: reported.iter().filter_map(|load| load.progress.eta_seconds).reduce(f64::max),
         bottleneck: None,
+        nodes: None,
     };
     let is_over = !reported.is_empty() && reported.iter().all(|load| load.phase != LoadPhase::Loading);
     let phase = match reported.iter().any(|load| load.phase == LoadPhase::Failed) {

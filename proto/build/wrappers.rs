@@ -4,8 +4,8 @@ use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
 /// The services that hubs and agents call. Only the Raft store and `join` call the others.
-const WITH_CLIENT: [&str; 6] =
-    ["AgentService", "HubService", "NodeService", "ReadService", "RelayService", "ShareService"];
+const WITH_CLIENT: [&str; 7] =
+    ["AgentService", "CopyService", "HubService", "NodeService", "ReadService", "RelayService", "ShareService"];
 
 /// A call of `service!` for each service.
 pub fn services(descriptors: &FileDescriptorSet) -> String {

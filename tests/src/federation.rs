@@ -612,9 +612,9 @@ impl Federation {
         self.members.insert(name.to_owned(), process);
     }
 
-    /// A member's pid.
+    /// The pid of a member or a node.
     pub fn member_process(&self, name: &str) -> u32 {
-        self.members[name].id()
+        self.members.get(name).unwrap_or_else(|| &self.nodes[name]).id()
     }
 
     /// A member's exit status, if it has exited.

@@ -9,9 +9,11 @@ mod calls;
 mod list;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, Request};
+use http::request::Parts;
+use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -29,6 +31,19 @@ pub struct MemoryS3 {
     store: Arc<Mutex<Store>>,
 }
 
+/// What becomes of a request that has arrived whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Pass,
+    /// It waits, and is judged again for as long as its client is connected.
+    Hold,
+    /// It gets status 403.
+    Deny,
+}
+
+/// How often a held request is judged.
+const HOLD: Duration = Duration::from_millis(25);
+
 fn lock(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
     store.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -40,17 +55,32 @@ impl MemoryS3 {
 
     /// Starts it on loopback.
     pub fn start() -> Self {
+        Self::start_with_gate(|_| Verdict::Pass)
+    }
+
+    /// Like `start`, with a function that judges each request.
+    pub fn start_with_gate(gate: impl Fn(&Parts) -> Verdict + Clone + Send + Sync + 'static) -> Self {
         let store = Arc::new(Mutex::new(Store::default()));
         let shared = store.clone();
         let server = ServerThread::start("127.0.0.1", move |stream, _| {
-            let store = shared.clone();
+            let (store, gate) = (shared.clone(), gate.clone());
             let service = service_fn(move |request: Request<Incoming>| {
-                let store = store.clone();
+                let (store, gate) = (store.clone(), gate.clone());
                 async move {
                     let (head, mut body) = request.into_parts();
                     let mut hasher = Hasher::default();
                     while let Some(frame) = body.frame().await {
                         hasher.push(&frame?.into_data().unwrap_or_default());
+                    }
+                    loop {
+                        match gate(&head) {
+                            Verdict::Pass => break,
+                            Verdict::Hold => tokio::time::sleep(HOLD).await,
+                            Verdict::Deny => {
+                                let denied = Response::builder().status(403).body(Full::default());
+                                return Ok(denied.expect("the status is valid"));
+                            }
+                        }
                     }
                     Ok::<_, hyper::Error>(lock(&store).respond(&head, hasher.finish(&head.headers)).map(Full::new))
                 }
@@ -80,6 +110,12 @@ impl MemoryS3 {
 
     pub fn get_object(&self, bucket: &str, key: &str) -> Option<Bytes> {
         lock(&self.store).bucket(bucket).get(key).map(|object| object.read(0..object.size()))
+    }
+
+    /// The objects of a bucket, except generated ones, and the unfinished uploads of all buckets.
+    pub fn count_objects_and_uploads(&self, bucket: &str) -> (usize, usize) {
+        let mut store = lock(&self.store);
+        (store.bucket(bucket).objects.len(), store.count_uploads())
     }
 
     /// Removes the objects whose keys begin with `prefix`, except generated ones.

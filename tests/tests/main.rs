@@ -63,6 +63,7 @@ mod release;
 mod rights;
 mod runtime_specs;
 mod schedules;
+mod shared_copies;
 mod source_filters;
 mod sources;
 mod sql_clients;

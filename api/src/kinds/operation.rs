@@ -243,6 +243,9 @@ pub struct Progress {
     /// What limits the rate of a running copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bottleneck: Option<Bottleneck>,
+    /// How many machines carry out a running copy, if there are several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<u32>,
 }
 
 /// The status reason of an operation that is waiting for a free slot.
@@ -349,6 +352,7 @@ impl OperationStatus {
         self.progress.bytes_per_second = 0.0;
         self.progress.eta_seconds = None;
         self.progress.bottleneck = None;
+        self.progress.nodes = None;
     }
 
     /// Returns to the phase before the pause.
@@ -406,6 +410,7 @@ impl OperationStatus {
         self.end(phase, reason, message, now);
         self.progress.eta_seconds = None;
         self.progress.bottleneck = None;
+        self.progress.nodes = None;
         let condition = Condition {
             kind: phase.as_str().to_owned(),
             status: ConditionStatus::True,

@@ -74,6 +74,7 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.RelayService/ReadBatch", Rule::Nobody),
     ("/fluvial.v1.RelayService/Cut", Rule::Nobody),
     ("/fluvial.v1.ShareService/ReadShared", Rule::Nobody),
+    ("/fluvial.v1.CopyService/TakePart", Rule::Nobody),
 ];
 
 /// Fails the build if a protocol method has no rule, or a rule has no method.

@@ -188,6 +188,7 @@ fn report(work: &LoadWork, prefetched: &PrefetchProgress, took: Duration) -> Loa
             bytes_per_second: rate,
             eta_seconds: (rate > 0.0).then(|| left / rate),
             bottleneck: None,
+            nodes: None,
         },
         page_cache_bytes: work.page_cache.then_some(prefetched.page_cache_bytes),
         message: String::new(),

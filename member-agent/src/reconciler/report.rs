@@ -253,6 +253,7 @@ pub fn progress(progress: &Progress) -> kinds::Progress {
         bytes_per_second: progress.bytes_per_second,
         eta_seconds: progress.eta_seconds,
         bottleneck: progress.bottleneck,
+        nodes: progress.nodes,
     }
 }
 /// Builds a mount's status report.

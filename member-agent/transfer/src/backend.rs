@@ -5,7 +5,7 @@
 
 pub mod advice;
 mod attributes;
-mod calls;
+pub(crate) mod calls;
 mod checksum_probe;
 mod dal;
 mod exchange;

@@ -10,7 +10,7 @@
 //!
 //! Invariants: a new copy is never partially visible; each file is read at a single version; nothing counts as done until
 //! verified by a target-side checksum or a read-back. [`mod@file`] copies one file, and [`record`] makes progress
-//! durable.
+//! durable. Large copies lease their transfers to the other [`nodes`] of the cluster.
 
 mod buffered;
 mod delta;
@@ -19,7 +19,9 @@ mod discard;
 mod ends;
 mod file;
 mod job;
+mod leased;
 mod listings;
+mod nodes;
 mod parts;
 mod pass;
 mod plan;
@@ -33,6 +35,7 @@ mod steps;
 mod top_modes;
 mod traffic;
 mod verify;
+mod worker;
 
 use std::sync::Arc;
 
@@ -43,8 +46,10 @@ use self::buffered::Buffered;
 pub use self::buffered::STOP_LIMIT;
 pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
 pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Verify};
+pub use self::nodes::{Cluster, MESSAGE_QUEUE, Order, Replies, Reply, Settings};
 pub use self::progress::{Clock, Phase, Progress};
 pub use self::spool::clear_spool;
+pub use self::worker::{NodeJob, work};
 use crate::TransferError;
 use crate::backend::{StorageBackend, TargetState};
 use crate::journal::Stage;

@@ -113,7 +113,7 @@ pub(crate) struct Flow {
     memory: Arc<Semaphore>,
     memory_units: u32,
     part_size: u64,
-    adapts: bool,
+    pub(crate) adapts: bool,
     /// The source and the target.
     ends: [End; 2],
     /// The most parts that are ever in flight.

@@ -290,6 +290,7 @@ impl<'a> State<'a> {
         if phase == OperationPhase::Complete {
             operation.progress.eta_seconds = None;
             operation.progress.bottleneck = None;
+            operation.progress.nodes = None;
             operation.progress.bytes_per_second = operation.average_rate(now);
         }
         Next::Idle

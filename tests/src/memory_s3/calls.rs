@@ -65,6 +65,10 @@ impl Store {
         self.buckets.entry(name.to_owned()).or_default()
     }
 
+    pub(super) fn count_uploads(&self) -> usize {
+        self.uploads.len()
+    }
+
     pub(super) fn respond(&mut self, head: &Parts, body: Object) -> Response<Bytes> {
         let (response, body) = self.call(head, body).unwrap_or_else(|(status, code)| {
             (Response::builder().status(status), format!("<Error><Code>{code}</Code></Error>").into())

@@ -108,6 +108,7 @@ fn phase_rate_and_eta(status: &CommonStatus) -> String {
     if let Some(eta) = status.progress.eta_seconds.filter(|eta| eta.is_finite() && *eta >= 0.0) {
         parts.push(format!("{eta:.0} s left"));
     }
+    parts.extend(status.progress.nodes.map(|nodes| format!("on {nodes} nodes")));
     parts.extend(status.progress.bottleneck.map(|limit| format!("bottleneck: {}", limit.as_str())));
     if !status.message.is_empty() {
         parts.push(output::plain(&status.message));
@@ -141,6 +142,7 @@ mod tests {
             bytes_per_second: 2048.0,
             eta_seconds: Some(1536.4),
             bottleneck: Some(fluvial_base::transfer::Bottleneck::Line),
+            nodes: Some(4),
         };
         let status = CommonStatus {
             phase: OperationPhase::Executing,
@@ -150,7 +152,7 @@ mod tests {
         };
         assert_eq!(
             line(&status),
-            "1.00 MiB of 4.00 MiB, 1 of 4 files, Copying, 2.00 KiB/s, 1536 s left, bottleneck: line"
+            "1.00 MiB of 4.00 MiB, 1 of 4 files, Copying, 2.00 KiB/s, 1536 s left, on 4 nodes, bottleneck: line"
         );
         assert_eq!(line(&CommonStatus::default()), "0 B of 0 B, 0 of 0 files, Pending");
     }

@@ -264,5 +264,6 @@ fn progress(meter: &Meter, started: Instant) -> kinds::Progress {
         bytes_per_second: rate,
         eta_seconds,
         bottleneck: None,
+        nodes: None,
     }
 }

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::report::{self, WorkError};
 use super::context::{WorkContext, ticker};
+use crate::copies::CopyClient;
 use crate::ledger::Secrets;
 use crate::{blocks, locate};
 
@@ -56,7 +57,7 @@ fn check_overlap(work: &MigrateWork) -> Result<(), WorkError> {
 
 impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation. A relay counts its own bytes, after compression.
-    async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> Vec<OpenMount> {
+    async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
         let rate = self.env.rates.of(operation).await;
         let rate: Rate = Arc::new(move || rate.now());
         let limit = Arc::new(Limit::new(rate.clone()));
@@ -67,7 +68,7 @@ impl WorkContext {
             }
             mount
         };
-        sources.into_iter().map(limited).collect()
+        (sources.into_iter().map(limited).collect(), limit)
     }
 
     pub(super) async fn migrate(
@@ -115,14 +116,18 @@ impl WorkContext {
         }
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
-        let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
+        let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
             // An estimate is a listing, and must not wait for copies to end.
             let permits = if job.dry_run { &self.scans } else { &self.copies };
             let admitted = cancel.run_until_cancelled(async {
                 let permit = permits.acquire().await.ok()?;
-                let is_free = job.dry_run || sources.is_empty();
-                Some((permit, if is_free { sources } else { self.limited(&work.operation, sources).await }))
+                if job.dry_run || sources.is_empty() {
+                    return Some((permit, sources));
+                }
+                let (sources, limit) = self.limited(&work.operation, sources).await;
+                context.cluster = CopyClient::of(work, secrets, limit, &self.env.nodes, &self.env.dialler);
+                Some((permit, sources))
             });
             let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
             copy_between(job, context, sources, to).await.map_err(|error| self.copy_error(work, error))

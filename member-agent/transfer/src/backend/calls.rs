@@ -23,17 +23,17 @@ static TARGETS: LazyLock<Mutex<HashMap<String, Weak<TaskTracker>>>> = LazyLock::
 
 /// The in-flight calls on one target.
 #[derive(Clone, Default)]
-pub(super) struct Calls(Arc<TaskTracker>);
+pub(crate) struct Calls(Arc<TaskTracker>);
 
 /// Counts a call as in flight until dropped.
-pub(super) struct Call {
+pub(crate) struct Call {
     _counted: TaskTrackerToken,
     _known: Calls,
 }
 
 impl Calls {
     /// Returns the tracker shared by all backends with this name.
-    pub(super) fn of(target: &str) -> Self {
+    pub(crate) fn of(target: &str) -> Self {
         let mut targets = TARGETS.lock().unwrap_or_else(PoisonError::into_inner);
         targets.retain(|_, calls| calls.strong_count() > 0);
         let calls = Self(targets.get(target).and_then(Weak::upgrade).unwrap_or_default());
@@ -41,7 +41,7 @@ impl Calls {
         calls
     }
 
-    pub(super) fn begin(&self) -> Call {
+    pub(crate) fn begin(&self) -> Call {
         Call { _counted: self.0.token(), _known: self.clone() }
     }
 

@@ -54,6 +54,11 @@ impl Buffered {
         }
     }
 
+    /// Waits until the run is ending.
+    pub(super) async fn ending(&self) {
+        self.ending.cancelled().await;
+    }
+
     /// Counts a buffer until the result is dropped.
     pub(super) fn hold(&self) -> TaskTrackerToken {
         self.held.token()

@@ -14,6 +14,7 @@ use fluvial_base::manifest::{Digest, Entry, File};
 use super::buffered::deliver;
 use super::delta::Delta;
 use super::job::Mode;
+use super::leased::Offered;
 use super::reuse::Candidates;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
@@ -37,7 +38,8 @@ enum Outcome {
 /// Copies a file or symlink, or reports why it cannot.
 pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), TransferError> {
     let (candidates, listed_size) = (shared.candidates(&row)?, row.size());
-    let mut outcome = Box::pin(shared.attempt(&row, &candidates)).await;
+    let mut outcome =
+        Box::pin(shared.attempt(&row, &candidates)).await.map_err(|error| shared.unless_in_doubt(&row, error));
     let attempts = if row.size() > shared.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
     for attempt in 1..attempts {
         if !matches!(outcome, Err(FileError::Changed)) || shared.job.source_root.is_some() {
@@ -116,6 +118,7 @@ impl Shared {
             self.report_dropped(row, &attributes)?;
             return Ok(Outcome::Written);
         }
+        let Offered::Here(_lease) = self.offer_file(row, candidates).await? else { return Ok(Outcome::Written) };
         let slot = self.flow.admit(Load::File, listed.size).await?;
         let (backend, path) = self.source(row);
         let (entry, attributes, data) = if let Some(data) = self.spool.read(row, 0, listed.size).await {

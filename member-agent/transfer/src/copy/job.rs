@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::nodes::Cluster;
 use super::progress::{Clock, Progress};
 use crate::backend::StorageBackend;
 use crate::flow::Limits;
@@ -191,6 +192,8 @@ pub struct CopyContext {
     pub cancel: CancellationToken,
     /// The time, for rates.
     pub clock: Clock,
+    /// The other nodes, if they can reach the sources and the target, which must be an object store.
+    pub cluster: Option<Arc<dyn Cluster>>,
 }
 
 impl CopyContext {
@@ -202,7 +205,7 @@ impl CopyContext {
         progress: watch::Sender<Progress>,
         cancel: CancellationToken,
     ) -> Self {
-        Self { journal, blocks, progress, cancel, clock: Arc::new(jiff::Timestamp::now) }
+        Self { journal, blocks, progress, cancel, clock: Arc::new(jiff::Timestamp::now), cluster: None }
     }
 }
 

@@ -7,6 +7,7 @@ use fluvial_base::manifest::{Entry, File, RelativePath};
 
 use super::buffered::deliver;
 use super::delta::Delta;
+use super::leased::Offered;
 use super::shared::{FileError, Shared, hash, part_length};
 use crate::TransferError;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
@@ -205,6 +206,10 @@ impl Shared {
         offset: u64,
         length: u64,
     ) -> Result<DonePart, FileError> {
+        let _lease = match self.offer_part(row, upload, number, offset, length).await? {
+            Offered::Done(part) => return Ok(part),
+            Offered::Here(lease) => lease,
+        };
         let (data, slot) = if let Some(delta) = delta {
             self.read_changed(row, delta, offset, length).await?
         } else {

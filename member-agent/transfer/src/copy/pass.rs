@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Aspect, Built, Change, RelativePath, Root, TreeBuilder, diff};
@@ -75,6 +75,8 @@ pub(super) async fn run(
         spool: Spool::open(&ctx.journal, &job.id, source != End::Local),
         journal: ctx.journal,
         blocks: ctx.blocks,
+        cluster: ctx.cluster,
+        pool: OnceLock::new(),
         job,
         sources,
         target,
@@ -129,7 +131,7 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
         shared.journal.start(&job.id, &job.target.redacted(), previous)?;
         shared.journal.set_stage(&job.id, &Stage::Updating)?;
     }
-    let has_written = write(shared).await?;
+    let has_written = shared.with_nodes(traffic.written, Box::pin(write(shared))).await?;
     planned.removed += shared.steps.wrong_pairs()?;
     let has_removals = !shared.steps.removals(false, None)?.is_empty();
     let files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
@@ -222,7 +224,7 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
         shared.buffered.before_failing(created.as_ref().err()).await;
         created?;
         for row in files {
-            while set.len() >= shared.flow.open_files()
+            while set.len() >= shared.open_files()
                 && let Some(joined) = set.join_next().await
             {
                 settle(joined)?;

@@ -49,6 +49,8 @@ pub struct Progress {
     pub eta_seconds: Option<f64>,
     /// What limits the rate, while files are copied.
     pub bottleneck: Option<Bottleneck>,
+    /// How many machines copy files, if this one is not alone.
+    pub nodes: Option<u32>,
     /// The files that the plan has to leave out, in a line; empty if there are none.
     pub skipped: String,
     /// The error of the target, while the copy waits for it to come back.
@@ -92,6 +94,10 @@ impl Meter {
     pub(super) fn limited_by(&self, bottleneck: Option<Bottleneck>) {
         self.sender
             .send_modify(|progress| progress.bottleneck = bottleneck.filter(|_| progress.phase == Phase::Copying));
+    }
+
+    pub(super) fn nodes(&self, nodes: Option<u32>) {
+        self.sender.send_modify(|progress| progress.nodes = nodes);
     }
 
     pub(super) fn found(&self, skipped: String) {

@@ -28,7 +28,7 @@ pub(super) struct Candidates {
     /// What the job has recorded for the path.
     recorded: Option<DoneFile>,
     /// The record of the file that the plan takes for its old name.
-    old_name: Option<DoneFile>,
+    pub(super) old_name: Option<DoneFile>,
     /// What the previous copy of the series has at the path.
     pub(super) in_previous: Option<DoneFile>,
 }

@@ -1,6 +1,6 @@
 //! What the planner and all streams of a pass share: listings, limits on memory and streams, and the tally.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
 use super::job::{CopyJob, Verify};
+use super::nodes::{Cluster, Pool};
 use super::progress::Meter;
 use super::record::Recorder;
 use super::spool::Spool;
@@ -74,6 +75,9 @@ pub(super) struct Shared {
     pub(super) at_target: Listing,
     pub(super) steps: Steps,
     pub(super) keeper: Option<Keeper>,
+    pub(super) cluster: Option<Arc<dyn Cluster>>,
+    /// Set once the plan has turned out to be enough for several machines.
+    pub(super) pool: OnceLock<Arc<Pool>>,
     /// What has been done.
     pub(super) tally: Mutex<Changes>,
 }

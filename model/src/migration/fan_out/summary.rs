@@ -45,6 +45,7 @@ pub(super) fn progress(targets: &[TargetStatus]) -> Progress {
         sum.bytes_total += progress.bytes_total;
         sum.bytes_per_second += if phase.is_final() { 0.0 } else { progress.bytes_per_second };
         sum.bottleneck = sum.bottleneck.or(progress.bottleneck);
+        sum.nodes = sum.nodes.max(progress.nodes);
     }
     sum
 }

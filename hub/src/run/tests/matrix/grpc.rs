@@ -60,6 +60,7 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("RelayService/ReadBatch", NONE, Code::Unimplemented),
     ("RelayService/Cut", NONE, Code::Unimplemented),
     ("ShareService/ReadShared", NONE, Code::Unimplemented),
+    ("CopyService/TakePart", NONE, Code::Unimplemented),
     // Nonexistent methods.
     ("AgentService/Unknown", NONE, Code::Unimplemented),
     ("UnknownService/Call", NONE, Code::Unimplemented),

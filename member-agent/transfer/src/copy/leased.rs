@@ -1,0 +1,180 @@
+//! The pass's side of transfers on other [`nodes`](super::nodes): offers them files and parts, and journals their answers.
+//!
+//! What a node declines or fails is done here, so that errors and changing files are handled in one place.
+//!
+//! Invariant: nodes write only files that the target lacks, and all writes of a pass to such a path have the same contents.
+//! A late write of a lost node therefore destroys nothing.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_base::file_report::Reason;
+use fluvial_base::manifest::Entry;
+use fluvial_base::transfer::Payload;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::job::Verify;
+use super::nodes::{
+    Cluster, CopiedFile, FileTask, Lease, Outcome, PartTask, Pool, Sessions, Settings, SourceFile, Task, machines_for,
+};
+use super::reuse::Candidates;
+use super::shared::{FileError, Shared};
+use crate::TransferError;
+use crate::backend::{Detail, Tag};
+use crate::flow::{Load, Step};
+use crate::journal::{Done, DonePart};
+use crate::listing::Listed;
+
+/// How often new nodes are looked for, and how long work is left for those that were there at the start.
+const INVITE_INTERVAL: Duration = Duration::from_secs(1);
+/// Bounds this machine's memory for files that are under way on others.
+const MAX_OPEN_FILES: usize = 8192;
+/// The back-off of a task that comes back undone. It lets the last requests of a lost node arrive before its files are written
+/// again: where each write gets a new tag, a later one fails the verification.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// Where a transfer takes place.
+pub(super) enum Offered<T> {
+    /// A node has done it.
+    Done(T),
+    /// On this machine, while the lease is held.
+    Here(Option<Lease>),
+}
+
+fn source_file(row: &Listed) -> SourceFile {
+    SourceFile { mount: row.mount, path: row.path.clone(), tag: row.tag.0.clone() }
+}
+
+impl Shared {
+    /// Runs `write`, which transfers about `work`, with as many nodes as that is enough for.
+    pub(super) async fn with_nodes<T>(&self, work: Payload, write: impl Future<Output = T>) -> T {
+        let Some(cluster) = self.cluster.clone().filter(|_| machines_for(work) > 1) else { return write.await };
+        let written = tokio::select! {
+            // The pool must be there before the first transfer.
+            biased;
+            never = Box::pin(self.keep_nodes(cluster, work)) => match never {},
+            written = write => written,
+        };
+        self.meter.nodes(None);
+        written
+    }
+
+    async fn keep_nodes(&self, cluster: Arc<dyn Cluster>, work: Payload) -> Infallible {
+        let (limits, wanted) = (self.job.limits(), machines_for(work));
+        let pool = self.pool.get_or_init(|| Pool::new(cluster, work, limits));
+        let settings = Settings {
+            streams: limits.streams,
+            most_streams: limits.most_streams,
+            part_size: limits.part_size,
+            reads_back: self.job.verify == Verify::ReadBack,
+            mean_bytes: work.bytes / work.requests.max(1),
+        };
+        let mut sessions = Sessions::new(pool.clone(), settings, self.target.name(), wanted - 1);
+        pool.expect(wanted.min(sessions.invite() + 1));
+        let invite = async move {
+            let mut shares = 1;
+            loop {
+                // A fixed number of streams is that of all machines together.
+                let more = if self.flow.adapts { pool.shares().saturating_sub(shares) } else { 0 };
+                self.streams.add_permits(more * self.flow.most_parts);
+                shares += more;
+                tokio::time::sleep(INVITE_INTERVAL).await;
+                pool.expect(0);
+                sessions.invite();
+                self.meter.nodes(u32::try_from(pool.machines()).ok().filter(|machines| *machines > 1));
+            }
+        };
+        tokio::select! {
+            never = invite => never,
+            () = self.buffered.ending() => std::future::pending().await,
+        }
+    }
+
+    /// How many files to work on, on all machines together.
+    pub(super) fn open_files(&self) -> usize {
+        let shares = self.pool.get().filter(|_| self.flow.adapts).map_or(1, |pool| pool.shares());
+        (self.flow.open_files() * shares).min(MAX_OPEN_FILES)
+    }
+
+    /// Leases a task until a node has done it or it falls to this machine. A pause waits for the token.
+    async fn offer(
+        &self,
+        pool: &Arc<Pool>,
+        load: Load,
+        bytes: u64,
+        task: Task,
+    ) -> Offered<(Outcome, TaskTrackerToken)> {
+        loop {
+            let lease = self.buffered.read(pool.lease(&self.flow, load, bytes)).await;
+            let Some(node) = &lease.node else { return Offered::Here(Some(lease)) };
+            self.buffered.read(pool.cluster.charge(bytes)).await;
+            let held = self.buffered.hold();
+            let outcome = node.ask(task.clone()).await;
+            if let (Task::File(file), None | Some(Outcome::Failed(_))) = (&task, &outcome) {
+                pool.doubt(&file.source.path);
+            }
+            match outcome {
+                Some(done @ (Outcome::File(_) | Outcome::Part(..))) => return Offered::Done((done, held)),
+                Some(Outcome::Declined | Outcome::Failed(_)) => return Offered::Here(None),
+                Some(Outcome::Returned) | None => {
+                    drop((held, lease));
+                    tokio::time::sleep(SETTLE).await;
+                }
+            }
+        }
+    }
+
+    /// Has any machine copy a file of one part, unless it must be compared with what the target has.
+    pub(super) async fn offer_file(&self, row: &Listed, candidates: &Candidates) -> Result<Offered<()>, TransferError> {
+        let is_new = candidates.there.is_none() && candidates.old_name.is_none();
+        let (Some(pool), Entry::File(listed), true) = (self.pool.get(), &row.entry, is_new) else {
+            return Ok(Offered::Here(None));
+        };
+        let is_described = self.detail(row) == Detail::Full;
+        let task = Task::File(FileTask { source: source_file(row), listed: (*listed).into(), is_described });
+        match Box::pin(self.offer(pool, Load::File, listed.size, task)).await {
+            Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _held)) => {
+                self.meter.copied(listed.size);
+                self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
+                dropped.map_or(Ok(()), |what| self.report(&row.path, Reason::MetadataDropped, &what))?;
+                Ok(Offered::Done(()))
+            }
+            Offered::Done(_) => Ok(Offered::Here(None)),
+            Offered::Here(lease) => Ok(Offered::Here(lease)),
+        }
+    }
+
+    /// Has any machine copy a part.
+    pub(super) async fn offer_part(
+        &self,
+        row: &Listed,
+        upload: &str,
+        number: usize,
+        offset: u64,
+        length: u64,
+    ) -> Result<Offered<DonePart>, TransferError> {
+        let (Some(pool), Ok(number)) = (self.pool.get(), u32::try_from(number)) else { return Ok(Offered::Here(None)) };
+        let task = Task::Part(PartTask { source: source_file(row), upload: upload.to_owned(), number, offset, length });
+        match Box::pin(self.offer(pool, Load::Part, length, task)).await {
+            Offered::Done((Outcome::Part(value, receipt), _held)) => {
+                self.meter.copied(length);
+                let part = DonePart { path: row.path.clone(), number, value, receipt };
+                self.flow.time(Step::Record, self.recorder.record(Done::Part(part.clone()))).await?;
+                Ok(Offered::Done(part))
+            }
+            Offered::Done(_) => Ok(Offered::Here(None)),
+            Offered::Here(lease) => Ok(Offered::Here(lease)),
+        }
+    }
+
+    /// Keeps the new state of a changed file from being copied while a node may still write the listed one over it.
+    pub(super) fn unless_in_doubt(&self, row: &Listed, error: FileError) -> FileError {
+        let is_in_doubt = || self.pool.get().is_some_and(|pool| pool.is_in_doubt(&row.path));
+        if matches!(error, FileError::Changed) && self.job.source_root.is_none() && is_in_doubt() {
+            let why = "it changed while a node that was lost may still have been writing it";
+            return FileError::Skipped(Reason::Changing, why.to_owned());
+        }
+        error
+    }
+}

@@ -1,0 +1,21 @@
+//! Leases the transfers of a pass to the other nodes of its cluster (`docs/decisions/0055-copies-on-all-nodes.md`).
+//!
+//! The pass keeps the listings, the journal and the uploads. A node gets single files and parts, and answers with their
+//! digests and receipts. [`session`] keeps a [`connection`] to each node of the [`cluster`], over which they exchange
+//! [`messages`]; a transfer waits in the [`pool`] until [`leases`] chooses a machine for it.
+//!
+//! Invariants: no failure of a node fails a pass; a node's lease ends before its work is given to another for its silence.
+
+mod cluster;
+mod connection;
+mod leases;
+mod messages;
+mod pool;
+mod session;
+
+pub use self::cluster::{Cluster, Replies};
+pub(super) use self::leases::{MAX_LEASES, machines_for};
+pub(super) use self::messages::{CopiedFile, FileTask, LEASE, Outcome, PartTask, SourceFile, Task};
+pub use self::messages::{MESSAGE_QUEUE, Order, Reply, Settings};
+pub(super) use self::pool::{Lease, Pool};
+pub(super) use self::session::Sessions;

@@ -1,0 +1,61 @@
+//! Sends tasks to one node, and matches its answers to them.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::messages::{Order, Outcome, Task};
+use crate::backend::calls::{Call, Calls};
+
+/// The unanswered tasks by number. Each counts as a call on the target, so that no clean-up overtakes its write.
+type Waiting = HashMap<u64, (oneshot::Sender<Outcome>, Call)>;
+
+pub struct Connection {
+    orders: mpsc::Sender<Order>,
+    calls: Calls,
+    tasks: AtomicU64,
+    /// `None` once the node is gone.
+    waiting: Mutex<Option<Waiting>>,
+}
+
+impl Connection {
+    /// `target` is the name of the copy's target.
+    pub(super) fn new(orders: mpsc::Sender<Order>, target: &str) -> Self {
+        Self { orders, calls: Calls::of(target), tasks: AtomicU64::new(0), waiting: Mutex::new(Some(Waiting::new())) }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Option<Waiting>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has the node carry out a task. `None` if it was lost with it, and may or may not have written.
+    pub async fn ask(&self, task: Task) -> Option<Outcome> {
+        let (number, (sender, answer)) = (self.tasks.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        match &mut *self.waiting() {
+            Some(waiting) if self.send(Order::Task(number, Box::new(task))) => {
+                waiting.insert(number, (sender, self.calls.begin()));
+            }
+            _ => return Some(Outcome::Returned),
+        }
+        answer.await.ok()
+    }
+
+    /// Returns whether the node still takes orders.
+    pub(super) fn send(&self, order: Order) -> bool {
+        self.orders.try_send(order).is_ok()
+    }
+
+    pub(super) fn answer(&self, number: u64, outcome: Outcome) {
+        if let Some((sender, _call)) = self.waiting().as_mut().and_then(|waiting| waiting.remove(&number)) {
+            // Nobody waits for the parts of a file that was given up.
+            let _ = sender.send(outcome);
+        }
+    }
+
+    /// Gives up on the unanswered tasks.
+    pub(super) fn close(&self) {
+        self.waiting().take();
+    }
+}

@@ -1,0 +1,187 @@
+//! Decides which machine gets the next transfer of a copy. Pure.
+//!
+//! It goes to the machine that holds the least, among those within their allowance. What a machine holds must cross both of
+//! its lines at the start and at the end of a copy, while the other line or the other machines are idle. An allowance is
+//! therefore a small fraction of the machine's share, and grows only while its transfers are quick.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fluvial_base::transfer::Payload;
+
+use crate::flow::Load;
+
+/// The machine of the pass itself.
+pub(super) const HERE: u64 = 0;
+/// The most transfers that a machine holds, half of them whole files: the largest concurrency limit that it can have.
+pub const MAX_LEASES: usize = 2048;
+/// A request counts as this many bytes.
+const REQUEST_COST: u64 = 16 << 10;
+/// A smaller copy is over before other machines would pay off.
+const SHARED_FROM: u64 = 64 << 20;
+/// The least work that another machine is asked for.
+const WORK_PER_MACHINE: u64 = 16 << 20;
+/// At first a machine holds one in this many bytes of its share.
+const ROUNDS: u64 = 16;
+const MIN_ALLOWANCE: u64 = 4 << 20;
+/// One transfer for each of a machine's two lines.
+const MIN_LEASES: usize = 2;
+/// A transfer that ends within this time raises the allowance by its size, and any other takes that back.
+const QUICK: Duration = Duration::from_millis(750);
+
+fn cost(work: Payload) -> u64 {
+    work.bytes.saturating_add(work.requests.saturating_mul(REQUEST_COST))
+}
+
+/// How many machines this work is enough for.
+pub fn machines_for(work: Payload) -> usize {
+    if cost(work) < SHARED_FROM { 1 } else { u16::try_from(cost(work) / WORK_PER_MACHINE).unwrap_or(u16::MAX).into() }
+}
+
+/// A machine's leases of one [`Load`].
+#[derive(Debug, Clone, Copy, Default)]
+struct Held {
+    count: usize,
+    cost: u64,
+    /// What quick transfers have added to the allowance.
+    earned: u64,
+}
+
+#[derive(Debug)]
+struct Machine {
+    memory: u64,
+    /// By [`Load`].
+    held: [Held; 2],
+}
+
+impl Machine {
+    fn cost(&self) -> u64 {
+        self.held.iter().map(|held| held.cost).sum()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    work: u64,
+    /// The parts that one machine alone would begin with.
+    streams: usize,
+    /// How many machines are about to be there. Work is left for them.
+    pub(super) expected: usize,
+    machines: BTreeMap<u64, Machine>,
+}
+
+impl Leases {
+    pub(super) fn new(work: Payload, streams: usize, memory: u64) -> Self {
+        let mut leases = Self { work: cost(work), streams, ..Self::default() };
+        leases.add(HERE, memory);
+        leases
+    }
+
+    pub(super) fn add(&mut self, machine: u64, memory: u64) {
+        self.machines.insert(machine, Machine { memory, held: Default::default() });
+    }
+
+    pub(super) fn remove(&mut self, machine: u64) {
+        self.machines.remove(&machine);
+    }
+
+    /// The machines that the work is divided by.
+    pub(super) fn shares(&self) -> usize {
+        self.machines.len().max(self.expected).max(1)
+    }
+
+    fn has_room(&self, machine: &Machine, load: Load, cost: u64, most_alone: usize) -> bool {
+        let (held, shares) = (machine.held[load as usize], self.shares());
+        if shares == 1 {
+            return held.count < most_alone;
+        }
+        if held.count < MIN_LEASES {
+            return true;
+        }
+        let allowance = MIN_ALLOWANCE.max(self.work / shares as u64 / ROUNDS) + held.earned;
+        let is_allowed =
+            held.cost + cost <= allowance || (load == Load::Part && held.count < self.streams.div_ceil(shares));
+        is_allowed && held.count < MAX_LEASES / 2 && machine.cost() + cost <= machine.memory
+    }
+
+    /// Leases a transfer, and returns the machine; `None` if all are busy. A machine that is alone holds up to
+    /// `most_alone`, as it would without a cluster. The rest waits for nodes that are late.
+    pub(super) fn begin(&mut self, load: Load, bytes: u64, most_alone: usize) -> Option<u64> {
+        let cost = cost(Payload { bytes, requests: 1 });
+        let free = self.machines.iter().filter(|(_, machine)| self.has_room(machine, load, cost, most_alone));
+        let chosen = *free.min_by_key(|(_, machine)| machine.cost())?.0;
+        let held = &mut self.machines.get_mut(&chosen)?.held[load as usize];
+        (held.count, held.cost) = (held.count + 1, held.cost + cost);
+        Some(chosen)
+    }
+
+    pub(super) fn end(&mut self, machine: u64, load: Load, bytes: u64, took: Duration) {
+        let Some(Machine { memory, held }) = self.machines.get_mut(&machine) else { return };
+        let (held, cost) = (&mut held[load as usize], cost(Payload { bytes, requests: 1 }));
+        (held.count, held.cost) = (held.count - 1, held.cost - cost);
+        held.earned = if took < QUICK { (held.earned + cost).min(*memory) } else { held.earned.saturating_sub(cost) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn four_machines(files: u64) -> Leases {
+        let mut leases = Leases::new(Payload { bytes: files * MIB, requests: files }, 16, 119 * MIB);
+        (1..4).for_each(|machine| leases.add(machine, 119 * MIB));
+        leases
+    }
+
+    /// Leases transfers until all machines are busy, and counts those of each.
+    fn fill(leases: &mut Leases, load: Load, bytes: u64) -> [usize; 4] {
+        let mut counts = [0; 4];
+        while let Some(machine) = leases.begin(load, bytes, 128) {
+            counts[machine as usize] += 1;
+        }
+        counts
+    }
+
+    #[test]
+    fn small_copies_stay_on_one_machine() {
+        for (bytes, requests, machines) in [(0, 0, 1), (60 * MIB, 60, 1), (64 * MIB, 10, 4), (MIB, 10_000, 9)] {
+            assert_eq!(machines_for(Payload { bytes, requests }), machines, "{bytes} {requests}");
+        }
+    }
+
+    #[test]
+    fn a_machine_holds_a_sixteenth_of_its_share_within_its_memory() {
+        assert_eq!(fill(&mut four_machines(320), Load::File, MIB), [5; 4]);
+        assert_eq!(fill(&mut four_machines(320), Load::Part, 8 * MIB), [4; 4], "as many as one machine would begin");
+        let mut large = four_machines(1 << 20);
+        large.add(3, 42 * MIB);
+        assert_eq!(fill(&mut large, Load::Part, 8 * MIB), [14, 14, 14, 5]);
+        assert_eq!(fill(&mut four_machines(1 << 20), Load::File, 0), [MAX_LEASES / 2; 4]);
+    }
+
+    #[test]
+    fn only_quick_transfers_raise_an_allowance() {
+        let mut leases = four_machines(320);
+        fill(&mut leases, Load::File, MIB);
+        leases.end(1, Load::File, MIB, QUICK / 2);
+        leases.end(2, Load::File, MIB, QUICK);
+        assert_eq!(fill(&mut leases, Load::File, MIB), [0, 2, 1, 0]);
+        leases.end(1, Load::File, MIB, QUICK);
+        assert_eq!(leases.begin(Load::File, MIB, 128), None);
+    }
+
+    #[test]
+    fn work_is_left_for_expected_machines_and_one_alone_has_no_allowance() {
+        let mut leases = Leases::new(Payload { bytes: 320 * MIB, requests: 320 }, 16, 119 * MIB);
+        leases.expected = 4;
+        assert_eq!(fill(&mut leases, Load::File, MIB), [5, 0, 0, 0]);
+        leases.add(2, 119 * MIB);
+        assert_eq!(fill(&mut leases, Load::File, MIB), [0, 0, 5, 0]);
+        leases.remove(2);
+        leases.end(2, Load::File, MIB, QUICK);
+        leases.expected = 0;
+        assert_eq!(fill(&mut leases, Load::File, MIB), [128 - 5, 0, 0, 0]);
+    }
+}

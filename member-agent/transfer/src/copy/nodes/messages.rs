@@ -1,0 +1,130 @@
+//! The messages between a pass and a node. They travel as JSON: fields are added, never renamed.
+
+use std::time::Duration;
+
+use blake3::hazmat::ChainingValue;
+use fluvial_base::manifest::{Digest, File, RelativePath};
+use serde::{Deserialize, Serialize};
+
+/// How long after sending a [`Reply::Ping`] that was echoed a node may begin writes.
+pub const LEASE: Duration = Duration::from_secs(10);
+/// Messages that may wait in each direction: twice a node's leases. A connection that has more is given up.
+pub const MESSAGE_QUEUE: usize = 4096;
+
+/// How a node is to run a copy's transfers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    pub(crate) streams: usize,
+    /// How far `streams` may grow; `None` fixes it.
+    pub(crate) most_streams: Option<usize>,
+    pub(crate) part_size: u64,
+    /// Whether files are read back even if the target has checked them.
+    pub(crate) reads_back: bool,
+    /// The mean size of a transfer.
+    pub(crate) mean_bytes: u64,
+}
+
+/// From a pass to a node.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Order {
+    /// A transfer, with the number that its answer is to have.
+    Task(u64, Box<Task>),
+    /// Echoes a [`Reply::Ping`], which renews the node's lease.
+    Pong(u64),
+    /// Write what has been read, return the other tasks, and hang up once no write is under way.
+    Stop,
+}
+
+/// From a node to a pass.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Reply {
+    /// First: it reaches both ends, and has this many bytes of memory for the copy.
+    Ready(u64),
+    /// First and last: why it cannot take part.
+    Unable(String),
+    /// Milliseconds on the node's own clock.
+    Ping(u64),
+    /// What has become of the task with this number.
+    Answer(u64, Outcome),
+}
+
+/// One transfer.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Task {
+    File(FileTask),
+    Part(PartTask),
+}
+
+/// One version of a file at a source.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SourceFile {
+    /// The index of the source.
+    pub mount: usize,
+    /// The path in the dataset, and so at the target.
+    pub path: RelativePath,
+    pub tag: String,
+}
+
+/// A file of one part, which the target does not have.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FileTask {
+    pub source: SourceFile,
+    pub listed: Metadata,
+    /// Whether `listed` is complete. If not, the metadata comes with the contents.
+    pub is_described: bool,
+}
+
+/// A part of an upload that the pass has begun and will complete.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PartTask {
+    pub source: SourceFile,
+    pub upload: String,
+    pub number: u32,
+    pub offset: u64,
+    pub length: u64,
+}
+
+/// A [`File`] in a message.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Metadata {
+    size: u64,
+    mtime_ns: i64,
+    mode: u32,
+    digest: Option<[u8; 32]>,
+}
+
+impl From<File> for Metadata {
+    fn from(File { size, mtime_ns, mode, digest }: File) -> Self {
+        Self { size, mtime_ns, mode, digest: digest.map(|digest| *digest.as_bytes()) }
+    }
+}
+
+impl From<Metadata> for File {
+    fn from(Metadata { size, mtime_ns, mode, digest }: Metadata) -> Self {
+        Self { size, mtime_ns, mode, digest: digest.map(Digest::from_bytes) }
+    }
+}
+
+/// A file that is at the target, verified.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CopiedFile {
+    /// With its digest.
+    pub file: Metadata,
+    pub target_tag: String,
+    /// A sentence on the attributes that the target did not take.
+    pub dropped: Option<String>,
+}
+
+/// How a task has ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    File(CopiedFile),
+    /// The part's hash, and the target's receipt.
+    Part(ChainingValue, String),
+    /// Nothing was written, and any machine may try.
+    Returned,
+    /// Nothing was written, and the pass must see to it: the file has changed or is a link, or its upload is gone.
+    Declined,
+    /// The error. The write may have taken effect.
+    Failed(String),
+}

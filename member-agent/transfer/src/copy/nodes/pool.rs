@@ -1,0 +1,127 @@
+//! The machines that take part in a pass, and the queue of transfers that wait for one.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::transfer::Payload;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::cluster::Cluster;
+use super::connection::Connection;
+use super::leases::{HERE, Leases};
+use crate::flow::{Flow, Limits, Load};
+
+#[derive(Default)]
+struct State {
+    leases: Leases,
+    nodes: HashMap<u64, Arc<Connection>>,
+    joined: u64,
+    /// The files that a node may still write although the pass has no answer for them: those of lost and failed tasks.
+    in_doubt: HashSet<RelativePath>,
+}
+
+pub struct Pool {
+    pub cluster: Arc<dyn Cluster>,
+    state: Mutex<State>,
+    /// By [`Load`]. Held by the first in the queue.
+    gates: [tokio::sync::Mutex<()>; 2],
+    changed: Notify,
+}
+
+/// A transfer's place on a machine.
+pub struct Lease {
+    /// `None` for the machine of the pass.
+    pub node: Option<Arc<Connection>>,
+    pool: Arc<Pool>,
+    machine: u64,
+    load: Load,
+    bytes: u64,
+    began: Instant,
+}
+
+impl Pool {
+    /// A pool of this machine alone, which has these `limits`.
+    pub(crate) fn new(cluster: Arc<dyn Cluster>, work: Payload, limits: Limits) -> Arc<Self> {
+        let state =
+            State { leases: Leases::new(work, limits.streams, limits.memory), joined: HERE, ..State::default() };
+        Arc::new(Self { cluster, state: Mutex::new(state), gates: Default::default(), changed: Notify::new() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.state());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Returns the number by which the node leaves.
+    pub(super) fn join(&self, node: Arc<Connection>, memory: u64) -> u64 {
+        self.change(|state| {
+            state.joined += 1;
+            state.leases.add(state.joined, memory);
+            state.nodes.insert(state.joined, node);
+            state.joined
+        })
+    }
+
+    pub(super) fn leave(&self, machine: u64) {
+        self.change(|state| {
+            state.leases.remove(machine);
+            state.nodes.remove(&machine);
+        });
+    }
+
+    /// Leaves work for this many machines, also before they have joined.
+    pub fn expect(&self, machines: usize) {
+        self.change(|state| state.leases.expected = machines);
+    }
+
+    /// The machines that take part, this one among them.
+    pub fn machines(&self) -> usize {
+        self.state().nodes.len() + 1
+    }
+
+    /// The same, with those that are expected.
+    pub fn shares(&self) -> usize {
+        self.state().leases.shares()
+    }
+
+    /// Waits until a machine has room for a transfer. This one, which has this `flow`, does once its own transfers end.
+    pub(crate) async fn lease(self: &Arc<Self>, flow: &Flow, load: Load, bytes: u64) -> Lease {
+        let _first = self.gates[load as usize].lock().await;
+        loop {
+            let changed = self.changed.notified();
+            let most_alone = if load == Load::File { flow.open_files() } else { flow.most_parts };
+            if let Some(lease) = self.try_lease(load, bytes, most_alone) {
+                return lease;
+            }
+            changed.await;
+        }
+    }
+
+    fn try_lease(self: &Arc<Self>, load: Load, bytes: u64, most_alone: usize) -> Option<Lease> {
+        let mut state = self.state();
+        let machine = state.leases.begin(load, bytes, most_alone)?;
+        let node = state.nodes.get(&machine).cloned();
+        Some(Lease { node, pool: self.clone(), machine, load, bytes, began: Instant::now() })
+    }
+
+    pub fn doubt(&self, path: &RelativePath) {
+        self.state().in_doubt.insert(path.clone());
+    }
+
+    pub fn is_in_doubt(&self, path: &RelativePath) -> bool {
+        self.state().in_doubt.contains(path)
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.pool.change(|state| state.leases.end(self.machine, self.load, self.bytes, self.began.elapsed()));
+    }
+}

@@ -1,0 +1,203 @@
+//! Keeps a session with each node for as long as a pass writes, and says in the log who takes part, and who does not and why.
+//!
+//! A session outlives its pass until the node has hung up, for only then have the node's writes ended.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use rand::seq::SliceRandom as _;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::cluster::Replies;
+use super::connection::Connection;
+use super::messages::{LEASE, MESSAGE_QUEUE, Order, Outcome, Reply, Settings};
+use super::pool::Pool;
+
+/// How long a node may take to reach both ends. A request that hangs fails after 30 s.
+const START_LIMIT: Duration = Duration::from_secs(40);
+/// After this silence a node's work goes to the others. Its lease has ended by then.
+const SILENCE: Duration = LEASE.saturating_add(Duration::from_secs(2));
+/// How long a node that is told to stop may take to hang up.
+const HANG_UP_LIMIT: Duration = Duration::from_secs(45);
+/// A node is left out when this many of its tasks fail in a row.
+const MAX_FAILURES: u32 = 3;
+/// The back-off before a node that was left out is asked again.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+
+/// What the sessions of a pass share.
+struct Context {
+    pool: Arc<Pool>,
+    settings: Settings,
+    /// The name of the target.
+    target: String,
+    /// One for each node that the copy has work for.
+    seats: Semaphore,
+    stop: CancellationToken,
+}
+
+/// The sessions of a pass. Dropping them stops the nodes.
+pub struct Sessions {
+    context: Arc<Context>,
+    by_node: HashMap<String, JoinHandle<()>>,
+}
+
+impl Sessions {
+    /// No sessions yet, and at most `seats` at a time.
+    pub fn new(pool: Arc<Pool>, settings: Settings, target: &str, seats: usize) -> Self {
+        let (target, seats, stop) = (target.to_owned(), Semaphore::new(seats), CancellationToken::new());
+        Self { context: Arc::new(Context { pool, settings, target, seats, stop }), by_node: HashMap::new() }
+    }
+
+    /// Asks the nodes that are new to take part. Returns how many nodes there are.
+    pub fn invite(&mut self) -> usize {
+        self.by_node.retain(|_, task| !task.is_finished());
+        let mut nodes = self.context.pool.cluster.nodes();
+        // Copies that need only some nodes should not all take the same.
+        nodes.shuffle(&mut rand::rng());
+        for node in nodes {
+            let context = self.context.clone();
+            self.by_node.entry(node.clone()).or_insert_with(|| fluvial_seams::spawn(context.keep_asking(node)));
+        }
+        self.by_node.len()
+    }
+}
+
+impl Drop for Sessions {
+    fn drop(&mut self) {
+        self.context.stop.cancel();
+    }
+}
+
+impl Context {
+    /// Runs sessions with a node until the pass stops or the node has left the cluster.
+    async fn keep_asking(self: Arc<Self>, node: String) {
+        let (mut pause, mut logged) = (FIRST_PAUSE, None);
+        loop {
+            let Some(Ok(seat)) = self.stop.run_until_cancelled(self.seats.acquire()).await else { return };
+            let (orders, receiver) = mpsc::channel(MESSAGE_QUEUE);
+            let ended = match self.stop.run_until_cancelled(self.start(&node, receiver)).await {
+                Some(Ok((replies, memory))) => {
+                    logged = None;
+                    self.take_part(&node, Connection::new(orders, &self.target), replies, memory).await
+                }
+                Some(Err(why)) => Err(why),
+                None => Ok(()),
+            };
+            drop(seat);
+            let Err(why) = ended else { return };
+            if logged.as_ref() != Some(&why) {
+                tracing::warn!(node, to = self.target, why, "a node is left out of a copy");
+                logged = Some(why);
+            }
+            let is_stopped = self.stop.run_until_cancelled(sleep(pause)).await.is_none();
+            if is_stopped || !self.pool.cluster.nodes().contains(&node) {
+                return;
+            }
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+
+    /// Returns the replies and the memory of a node that is ready.
+    async fn start(&self, node: &str, orders: mpsc::Receiver<Order>) -> Result<(Replies, u64), String> {
+        let start = async {
+            let mut replies = self.pool.cluster.connect(node, self.settings, orders).await?;
+            match replies.next().await {
+                Some(Ok(Reply::Ready(memory))) => Ok((replies, memory)),
+                Some(Ok(Reply::Unable(why)) | Err(why)) => Err(why),
+                _ => Err("it did not say whether it is ready".to_owned()),
+            }
+        };
+        let late = |_| format!("it did not reach the source and the target within {} s", START_LIMIT.as_secs());
+        timeout(START_LIMIT, start).await.map_err(late)?
+    }
+
+    /// Keeps a node in the pool until the pass stops, or returns why it was left out.
+    async fn take_part(&self, node: &str, to: Connection, mut replies: Replies, memory: u64) -> Result<(), String> {
+        tracing::info!(node, to = self.target, "a node takes part in a copy");
+        let to = Arc::new(to);
+        let machine = self.pool.join(to.clone(), memory);
+        let mut tally = Tally::default();
+        let ended = tally.follow(&to, &mut replies, &self.stop).await;
+        self.pool.leave(machine);
+        if !matches!(ended, End::Lost(_)) && to.send(Order::Stop) {
+            let never = CancellationToken::new();
+            let hung_up = async { while !matches!(tally.follow(&to, &mut replies, &never).await, End::Lost(_)) {} };
+            if timeout(HANG_UP_LIMIT, hung_up).await.is_err() {
+                tracing::warn!(node, to = self.target, "a node did not stop in time, and may still write");
+            }
+        }
+        to.close();
+        let Tally { files, parts, .. } = tally;
+        tracing::info!(node, to = self.target, files, parts, "a node has ended its part in a copy");
+        match ended {
+            End::Stopped => Ok(()),
+            End::Failing(why) | End::Lost(why) => Err(why),
+        }
+    }
+}
+
+/// Why a node gets no more tasks.
+enum End {
+    Stopped,
+    Failing(String),
+    Lost(String),
+}
+
+/// What a node has done in one session.
+#[derive(Default)]
+struct Tally {
+    files: u64,
+    parts: u64,
+    failures_in_a_row: u32,
+}
+
+impl Tally {
+    /// Passes on a node's answers, and renews its lease.
+    async fn follow(&mut self, to: &Connection, replies: &mut Replies, stop: &CancellationToken) -> End {
+        loop {
+            let reply = tokio::select! {
+                biased;
+                () = stop.cancelled() => return End::Stopped,
+                reply = replies.next() => reply,
+                () = sleep(SILENCE) => {
+                    return End::Lost(format!("it has been silent for {} s", SILENCE.as_secs()));
+                }
+            };
+            match reply {
+                Some(Ok(Reply::Answer(number, outcome))) => {
+                    let failure = self.count(&outcome);
+                    to.answer(number, outcome);
+                    if let Some(why) = failure {
+                        return End::Failing(why);
+                    }
+                }
+                // A node that has stopped reading orders may still have answers on their way.
+                Some(Ok(Reply::Ping(time))) => _ = to.send(Order::Pong(time)),
+                Some(Ok(Reply::Ready(_))) => {}
+                Some(Ok(Reply::Unable(why)) | Err(why)) => return End::Lost(why),
+                None => return End::Lost("it has hung up".to_owned()),
+            }
+        }
+    }
+
+    /// Returns why the node is to be left out, if it is.
+    fn count(&mut self, outcome: &Outcome) -> Option<String> {
+        match outcome {
+            Outcome::File(_) => (self.files, self.failures_in_a_row) = (self.files + 1, 0),
+            Outcome::Part(..) => (self.parts, self.failures_in_a_row) = (self.parts + 1, 0),
+            Outcome::Returned | Outcome::Declined => {}
+            Outcome::Failed(why) => {
+                tracing::debug!(why, "a node has failed a transfer");
+                self.failures_in_a_row += 1;
+                return (self.failures_in_a_row >= MAX_FAILURES).then(|| format!("its transfers fail: {why}"));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,257 @@
+//! A node's side of a copy: reads, hashes, writes and verifies the files and parts that the pass leases to it.
+//!
+//! It keeps nothing on disk, and has a flow control and a memory limit of its own.
+//!
+//! Invariant: it begins no write once its lease has ended. The lease runs from when the node *sent* the last ping that came
+//! back, so a node that was frozen cannot take old messages for a renewal.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::{Digest, Entry, File};
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::buffered::STOP_LIMIT;
+use super::nodes::{
+    CopiedFile, FileTask, LEASE, MAX_LEASES, Order, Outcome, PartTask, Reply, Settings, SourceFile, Task,
+};
+use super::shared::{hash, version};
+use crate::backend::{Attributes, Detail, StorageBackend, Tag, Written};
+use crate::digest::part_value;
+use crate::flow::{End, Flow, Limits, Load, Step};
+use crate::listing::OpenMount;
+use crate::{Access, TransferError};
+
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node's part in one copy.
+pub struct NodeJob {
+    /// The copy's sources, in the order that the pass has them.
+    pub sources: Vec<OpenMount>,
+    /// An object store.
+    pub target: Arc<dyn StorageBackend>,
+    /// As the pass has sent them.
+    pub settings: Settings,
+    /// The node's memory for this copy, in bytes.
+    pub memory: u64,
+}
+
+/// Carries out `orders` until they end, say stop, or fail to renew the lease. Returns once no write is under way.
+pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Sender<Reply>) -> BoxFuture<'static, ()> {
+    async move {
+        let (Settings { streams, most_streams, part_size, mean_bytes, .. }, memory) = (job.settings, job.memory);
+        let source = job.sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
+        let flow = Flow::new(Limits { streams, most_streams, memory, part_size }, source, End::of(&*job.target));
+        let reached = tokio::select! {
+            reached = reach(&job, &flow) => reached,
+            () = replies.closed() => return,
+        };
+        if let Err(error) = reached {
+            let _ = replies.try_send(Reply::Unable(chain(&error)));
+            return;
+        }
+        flow.prepare(mean_bytes);
+        let (began, renewed, stopping) = (Instant::now(), AtomicU64::new(0), CancellationToken::new());
+        let worker = Arc::new(Worker { job, flow, began, renewed, stopping });
+        let _ = replies.try_send(Reply::Ready(memory));
+        let serve = async {
+            let why = worker.serve(orders, &replies).await;
+            tracing::info!(to = worker.job.target.name(), why, "this node stops its part in a copy");
+            if let Err(error) = worker.job.target.wait_for_pending_calls().await {
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "writes of a stopped copy are still under way"
+                );
+            }
+        };
+        let ping = async {
+            let mut ticks = interval(PING_INTERVAL);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                ticks.tick().await;
+                let _ = replies.try_send(Reply::Ping(worker.now()));
+            }
+        };
+        tokio::select! {
+            () = serve => {}
+            () = ping => {}
+        }
+    }
+    .boxed()
+}
+
+/// Checks that this machine may list both ends. Whether it may write shows with its first tasks.
+async fn reach(job: &NodeJob, flow: &Arc<Flow>) -> Result<(), TransferError> {
+    let sources = futures::future::try_join_all(job.sources.iter().map(|mount| mount.backend.probe(Access::Read)));
+    tokio::try_join!(flow.observe(Step::Source, sources), flow.observe(Step::Target, job.target.target_state()))
+        .map(drop)
+}
+
+struct Worker {
+    job: NodeJob,
+    flow: Arc<Flow>,
+    began: Instant,
+    /// When the lease was last renewed, as [`Worker::now`] has it.
+    renewed: AtomicU64,
+    /// Ends all reads.
+    stopping: CancellationToken,
+}
+
+/// The outcome of a task whose read has failed.
+fn unread(error: TransferError) -> Outcome {
+    match error {
+        TransferError::Changed { .. } | TransferError::NotFound { .. } => Outcome::Declined,
+        error => failed(error),
+    }
+}
+
+fn failed(error: TransferError) -> Outcome {
+    if error.lost_part() { Outcome::Declined } else { Outcome::Failed(chain(&error)) }
+}
+
+impl Worker {
+    /// Milliseconds since the node was ready.
+    fn now(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn lease_ends(&self) -> Instant {
+        self.began + Duration::from_millis(self.renewed.load(Ordering::Relaxed)) + LEASE
+    }
+
+    /// Returns why it has ended.
+    async fn serve(
+        self: &Arc<Self>,
+        mut orders: BoxStream<'static, Order>,
+        replies: &mpsc::Sender<Reply>,
+    ) -> &'static str {
+        let (mut tasks, mut stop_by) = (JoinSet::new(), None::<Instant>);
+        let why = loop {
+            if stop_by.is_some_and(|deadline| tasks.is_empty() || deadline <= Instant::now()) {
+                break "the cluster's agent has told it to";
+            }
+            if self.lease_ends() <= Instant::now() {
+                break "the cluster's agent has not renewed its lease";
+            }
+            let (number, outcome) = tokio::select! {
+                () = sleep_until(self.lease_ends().min(stop_by.unwrap_or_else(|| self.lease_ends()))) => continue,
+                Some(joined) = tasks.join_next() => match joined {
+                    Ok(answer) => answer,
+                    Err(_) => break "a transfer has panicked",
+                },
+                order = orders.next() => match order {
+                    Some(Order::Task(number, _)) if tasks.len() >= MAX_LEASES => (number, Outcome::Returned),
+                    Some(Order::Task(number, task)) => {
+                        tasks.spawn(self.clone().carry_out(*task).map(move |outcome| (number, outcome)).boxed());
+                        continue;
+                    }
+                    Some(Order::Pong(sent)) => {
+                        self.renewed.fetch_max(sent.min(self.now()), Ordering::Relaxed);
+                        continue;
+                    }
+                    Some(Order::Stop) => {
+                        tracing::info!(to = self.job.target.name(), "this node writes what it has read, and reads no more");
+                        self.stopping.cancel();
+                        stop_by.get_or_insert(Instant::now() + STOP_LIMIT);
+                        continue;
+                    }
+                    None => break "the connection to the cluster's agent has ended",
+                },
+            };
+            if replies.try_send(Reply::Answer(number, outcome)).is_err() {
+                break "the cluster's agent takes no more answers";
+            }
+        };
+        tasks.shutdown().await;
+        why
+    }
+
+    async fn carry_out(self: Arc<Self>, task: Task) -> Outcome {
+        let done = match task {
+            Task::File(task) => self.copy_file(task).await,
+            Task::Part(task) => self.copy_part(task).await,
+        };
+        done.unwrap_or_else(|outcome| outcome)
+    }
+
+    /// Runs the steps before a write, unless the node stops first.
+    async fn before_writing<T>(&self, steps: impl Future<Output = Result<T, Outcome>>) -> Result<T, Outcome> {
+        let done = self.stopping.run_until_cancelled(steps).await.ok_or(Outcome::Returned)??;
+        if Instant::now() < self.lease_ends() { Ok(done) } else { Err(Outcome::Returned) }
+    }
+
+    fn mount(&self, source: &SourceFile) -> Result<&OpenMount, Outcome> {
+        self.job.sources.get(source.mount).ok_or(Outcome::Declined)
+    }
+
+    async fn read(&self, source: &SourceFile, offset: u64, length: u64) -> Result<Bytes, Outcome> {
+        let (mount, tag) = (self.mount(source)?, Tag(source.tag.clone()));
+        let data =
+            mount.backend.read(&mount.below(&source.path), version(&tag), offset, length).await.map_err(unread)?;
+        if data.len() as u64 == length { Ok(data) } else { Err(Outcome::Declined) }
+    }
+
+    async fn read_whole(&self, task: &FileTask) -> Result<(File, Attributes, Bytes), Outcome> {
+        let (FileTask { source, is_described, .. }, listed) = (task, File::from(task.listed));
+        let mount = self.mount(source)?;
+        if mount.backend.source_detail() == Detail::Full {
+            return Ok((listed, Attributes::default(), self.read(source, 0, listed.size).await?));
+        }
+        let (path, tag) = (mount.below(&source.path), Tag(source.tag.clone()));
+        match mount.backend.read_listed(&path, &tag, listed.size).await.map_err(unread)? {
+            (_, attributes, data) if *is_described => Ok((listed, attributes, data)),
+            (Entry::File(file), attributes, data) => Ok((file, attributes, data)),
+            _ => Err(Outcome::Declined),
+        }
+    }
+
+    async fn copy_file(&self, task: FileTask) -> Result<Outcome, Outcome> {
+        let (target, path) = (&self.job.target, &task.source.path);
+        let read = async {
+            let slot = self.flow.admit(Load::File, File::from(task.listed).size).await.map_err(failed)?;
+            let (file, attributes, data) = slot.run(Step::Source, self.read_whole(&task)).await?;
+            let digest = hash(data.clone(), Digest::of).await.map_err(failed)?;
+            if data.len() as u64 != file.size || file.digest.is_some_and(|expected| expected != digest) {
+                return Err(Outcome::Declined);
+            }
+            Ok((slot, File { digest: Some(digest), ..file }, attributes, data))
+        };
+        let (slot, file, attributes, data) = self.before_writing(read).await?;
+        let write = async {
+            let Written { tag, checked } = target.put_checked(path, &file, &attributes, data).await?;
+            if !checked || self.job.settings.reads_back {
+                // One extra byte shows trailing data.
+                let back = target.read(path, Some(&tag), 0, file.size + 1).await?;
+                if Some(hash(back, Digest::of).await?) != file.digest {
+                    let (backend, path) = (target.name().to_owned(), path.to_string());
+                    return Err(TransferError::DigestMismatch { backend, path });
+                }
+            }
+            Ok(tag.0)
+        };
+        let target_tag = slot.run(Step::Target, write).await.map_err(|error| Outcome::Failed(chain(&error)))?;
+        Ok(Outcome::File(CopiedFile { file: file.into(), target_tag, dropped: target.dropped_attributes(&attributes) }))
+    }
+
+    async fn copy_part(&self, task: PartTask) -> Result<Outcome, Outcome> {
+        let PartTask { source, upload, number, offset, length } = task;
+        let read = async {
+            let slot = self.flow.admit(Load::Part, length).await.map_err(failed)?;
+            let data = slot.read_part(|at, length| self.read(&source, offset + at, length)).await?;
+            let value = hash(data.clone(), move |data| part_value(offset, data)).await.map_err(failed)?;
+            Ok((slot, data, value))
+        };
+        let (slot, data, value) = self.before_writing(read).await?;
+        let put = self.job.target.put_part(&source.path, &upload, number, offset, data);
+        Ok(Outcome::Part(value, slot.run(Step::Target, put).await.map_err(failed)?))
+    }
+}
