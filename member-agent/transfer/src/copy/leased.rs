@@ -127,7 +127,9 @@ impl Shared {
 
     /// Has any machine copy a file of one part, unless it must be compared with what the target has.
     pub(super) async fn offer_file(&self, row: &Listed, candidates: &Candidates) -> Result<Offered<()>, TransferError> {
-        let is_new = candidates.there.is_none() && candidates.old_name.is_none();
+        let is_new = candidates.there.is_none()
+            && candidates.old_name.is_none()
+            && self.spool.leftover(row, 0, row.size()).is_none();
         let (Some(pool), Entry::File(listed), true) = (self.pool.get(), &row.entry, is_new) else {
             return Ok(Offered::Here(None));
         };
@@ -154,7 +156,8 @@ impl Shared {
         offset: u64,
         length: u64,
     ) -> Result<Offered<DonePart>, TransferError> {
-        let (Some(pool), Ok(number)) = (self.pool.get(), u32::try_from(number)) else { return Ok(Offered::Here(None)) };
+        let pool = self.pool.get().filter(|_| self.spool.leftover(row, offset, length).is_none());
+        let (Some(pool), Ok(number)) = (pool, u32::try_from(number)) else { return Ok(Offered::Here(None)) };
         let task = Task::Part(PartTask { source: source_file(row), upload: upload.to_owned(), number, offset, length });
         match Box::pin(self.offer(pool, Load::Part, length, task)).await {
             Offered::Done((Outcome::Part(value, receipt), _held)) => {

@@ -39,9 +39,14 @@ impl Spool {
         (self.is_used && !row.tag.0.is_empty()).then(|| self.directory.join(name().as_str()))
     }
 
-    /// A range that an earlier run has left.
+    /// The file of a range that an earlier run has left.
+    pub(super) fn leftover(&self, row: &Listed, offset: u64, length: u64) -> Option<PathBuf> {
+        self.has_leftovers.then(|| self.file(row, offset, length))?.filter(|file| file.exists())
+    }
+
+    /// The contents of that file, if it is whole.
     pub(super) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Option<Bytes> {
-        let file = self.has_leftovers.then(|| self.file(row, offset, length))??;
+        let file = self.leftover(row, offset, length)?;
         let read = move || {
             let mut data = Bytes::from(fs::read(file).ok()?);
             let digest = data.split_off(data.len().checked_sub(blake3::OUT_LEN)?);
