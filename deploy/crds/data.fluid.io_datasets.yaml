@@ -466,6 +466,11 @@ spec:
                       type: array
                       items:
                         type: string
+                    updates:
+                      description: How often they were added to. The more often, the shorter new ones are.
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
                   x-kubernetes-preserve-unknown-fields: true
                 description: Where the latest of those changes are. One that is missing here may be anywhere.
               fullScanTime:

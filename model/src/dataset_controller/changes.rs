@@ -9,6 +9,8 @@ use crate::kinds::dataset::changes::ReportedChange;
 const MAX_PREFIX_BYTES: usize = 256;
 /// The prefixes of one change: some two hundred keys.
 const MAX_BYTES: usize = 8 << 10;
+/// So many notifications of one change keep their keys whole.
+const EXACT_UPDATES: u32 = 100;
 /// Older changes are for followers whose pass has outlasted several scans.
 const KEPT_CHANGES: usize = 16;
 const KEPT_BYTES: usize = 2 * MAX_BYTES;
@@ -33,18 +35,22 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
     let is_new = count(status);
     let (number, changes) = (status.source_changes, &mut status.reported_changes);
     if is_new {
-        changes.push(ReportedChange { number, prefixes: Vec::new() });
+        changes.push(ReportedChange { number, ..ReportedChange::default() });
     }
     let Some(change) = changes.last_mut().filter(|change| change.number == number) else { return false };
-    let prefixes = bounded(change.prefixes.iter().chain(paths));
-    if prefixes == change.prefixes {
+    let known = || change.prefixes.iter().map(String::as_str);
+    let mut new = paths.iter().filter(|path| !known().any(|prefix| path.starts_with(prefix))).peekable();
+    if new.peek().is_none() {
         return is_new;
     }
+    // Each new path is a write to the store, so in a burst paths lose 3, 15, 63 and then all of their last bytes.
+    let lost = 4_usize.saturating_pow(change.updates / EXACT_UPDATES) - 1;
+    let prefixes = bounded(known().chain(new.map(|path| cut(path, path.len().saturating_sub(lost)))));
     if prefixes == [""] {
         changes.pop();
         return true;
     }
-    change.prefixes = prefixes;
+    (change.prefixes, change.updates) = (prefixes, change.updates + 1);
     while changes.len() > KEPT_CHANGES || changes.iter().map(|it| bytes(&it.prefixes)).sum::<usize>() > KEPT_BYTES {
         changes.remove(0);
     }
@@ -64,10 +70,9 @@ fn bytes(prefixes: &[String]) -> usize {
     prefixes.iter().map(|prefix| prefix.len() + 3).sum()
 }
 
-/// Prefixes that cover `paths`, as long as [`MAX_BYTES`] allows. Once they must be cut, they leave room for as many again, so
-/// that a burst of notifications soon causes no more writes.
-fn bounded<'a>(paths: impl Iterator<Item = &'a String>) -> Vec<String> {
-    let whole = disjoint(paths.map(String::as_str), MAX_PREFIX_BYTES);
+/// Prefixes that cover `paths`, as long as [`MAX_BYTES`] allows. Once they must be cut, they leave room for as many again.
+fn bounded<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let whole = disjoint(paths, MAX_PREFIX_BYTES);
     if bytes(&whole) <= MAX_BYTES {
         return whole;
     }
@@ -127,10 +132,13 @@ mod tests {
         let burst = (0..3000).map(|n| format!("später/{}/shard-{n:05}.tar", n % 3));
         let paths: Vec<_> = std::iter::once("lone/key".to_owned()).chain(burst).chain(["é".repeat(200)]).collect();
         let writes = paths.iter().filter(|path| notify(&mut status, path)).count();
-        let found = prefixes(&status, 0, 1);
-        assert!(paths.iter().all(|path| found.iter().any(|prefix| path.starts_with(prefix))));
-        assert!(found.contains(&"lone/key".to_owned()) && bytes(&found) <= MAX_BYTES, "{found:?}");
-        assert!(writes < paths.len() / 2, "{writes}");
+        assert!(writes < 250, "{writes}");
+        let mut at_once = DatasetStatus::default();
+        record_paths(&mut at_once, &paths);
+        for found in [prefixes(&status, 0, 1), prefixes(&at_once, 0, 1)] {
+            assert!(paths.iter().all(|path| found.iter().any(|prefix| path.starts_with(prefix))));
+            assert!(found.contains(&"lone/key".to_owned()) && bytes(&found) <= MAX_BYTES, "{found:?}");
+        }
     }
 
     #[test]

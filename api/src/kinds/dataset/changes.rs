@@ -10,4 +10,6 @@ pub struct ReportedChange {
     pub number: u64,
     /// Each changed path of the dataset begins with one of these.
     pub prefixes: Vec<String>,
+    /// How often they were added to. The more often, the shorter new ones are.
+    pub updates: u32,
 }
