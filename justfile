@@ -14,7 +14,7 @@ check:
     tests/bed/install ruff mypy python-sdk protoc
     ruff check .
     ruff format --check .
-    mypy --strict deploy/release.py
+    mypy --strict deploy/release.py tests/upgrade.py
     sdk/python/tools/check
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --locked -- -D warnings
@@ -37,6 +37,10 @@ fix:
 faults *SEEDS:
     tests/bed/install tests
     cargo run -p fluvial-tests --bin faults -- {{SEEDS}}
+
+# Upgrade a fleet of commit 6b5c7dcb (or `--from COMMIT`) to this checkout under load. Builds both. Needs root.
+upgrade *ARGS:
+    tests/upgrade.py {{ARGS}}
 
 # Spark and DuckDB on an agent's S3 endpoint. CI leaves them out because they download over 1 GB. Needs micromamba.
 s3-clients:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Packs the program as users install it: an archive, a wheel, an image and the chart, with their checksums.
+"""Packs the program as users install it: an archive, a wheel, an image and the charts, with their checksums.
 
     deploy/release.py [--program FILE] [--out FOLDER]
 
@@ -103,11 +103,11 @@ def write_tarball(path: Path, files: Iterable[tuple[str, bytes, int]], level: in
             archive.addfile(header, io.BytesIO(content))
 
 
-def chart_files() -> list[tuple[str, bytes, int]]:
-    """The chart's files, with symbolic links followed."""
-    chart = ROOT / "deploy/chart"
-    files = sorted(Path(folder, name) for folder, _, names in os.walk(chart, followlinks=True) for name in names)
-    return [(f"fluvial/{file.relative_to(chart).as_posix()}", file.read_bytes(), 0o644) for file in files]
+def chart_files(directory: str, name: str) -> list[tuple[str, bytes, int]]:
+    """A chart's files, with symbolic links followed."""
+    chart = ROOT / "deploy" / directory
+    files = sorted(Path(folder, file) for folder, _, files in os.walk(chart, followlinks=True) for file in files)
+    return [(f"{name}/{file.relative_to(chart).as_posix()}", file.read_bytes(), 0o644) for file in files]
 
 
 def sdk_metadata(version: str) -> tuple[str, str]:
@@ -183,7 +183,8 @@ def main() -> None:
     tag = f"py3-none-manylinux_{major}_{minor}_{machine}"
     image, tarball = out / f"{name}-image.tar", out / f"{name}.tar.gz"
     wheel_file, chart = out / f"fluvial-{version}-{tag}.whl", out / f"fluvial-chart-{version}.tgz"
-    made = [image, tarball, wheel_file, chart]
+    hub_chart = out / f"fluvial-hub-chart-{version}.tgz"
+    made = [image, tarball, wheel_file, chart, hub_chart]
     for path in made:
         path.unlink(missing_ok=True)
 
@@ -195,10 +196,12 @@ def main() -> None:
         (BILL, json.dumps(bill, indent=1).encode()),
     ]
     texts = [*documents, ("README.md", (ROOT / "README.md").read_bytes())]
+    texts += [(f"systemd/{unit.name}", unit.read_bytes()) for unit in sorted((ROOT / "deploy/systemd").iterdir())]
     packed = [(f"{name}/fluvial", program, 0o755), *((f"{name}/{text}", content, 0o644) for text, content in texts)]
     write_tarball(tarball, packed, given.compression)
     wheel(wheel_file, version, tag, program, documents, given.compression)
-    write_tarball(chart, chart_files(), given.compression)
+    write_tarball(chart, chart_files("chart", "fluvial"), given.compression)
+    write_tarball(hub_chart, chart_files("hub-chart", "fluvial-hub"), given.compression)
 
     sums = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in made]
     (out / "SHA256SUMS").write_text("".join(sums), encoding="utf-8")

@@ -6,6 +6,7 @@ pub mod cacheruntime;
 pub mod cacheruntimeclass;
 pub mod cachetiers;
 pub mod cluster;
+pub mod clusterissuer;
 pub mod core;
 pub mod databackup;
 pub mod dataflow;
@@ -19,6 +20,7 @@ pub mod embedded;
 pub mod fluid_runtimes;
 pub mod identitygrant;
 pub mod identityprovider;
+pub mod join_policy;
 pub mod jointoken;
 mod json_spec;
 pub mod link;
@@ -45,6 +47,7 @@ pub use self::cacheruntime::CacheRuntime;
 pub use self::cacheruntimeclass::CacheRuntimeClass;
 pub use self::cachetiers::LoadTier;
 pub use self::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
+pub use self::clusterissuer::ClusterIssuer;
 pub use self::core::{Event, Namespace, Secret};
 pub use self::databackup::{DataBackup, DataBackupSpec, DataBackupStatus};
 pub use self::dataflow::{DataFlow, DataFlowSpec, DataFlowStatus, StepKind, StepPhase};
@@ -64,6 +67,7 @@ pub use self::identitygrant::IdentityGrant;
 pub use self::identityprovider::{
     ClaimProblem, IdentityProvider, IdentityProviderSpec, IdentityProviderStatus, OidcUser,
 };
+pub use self::join_policy::JoinPolicy;
 pub use self::jointoken::{JoinToken, JoinTokenSpec, JoinTokenStatus};
 pub use self::link::{Link, LinkSpec, LinkStatus};
 pub use self::nodecacheruntime::NodeCacheRuntime;
@@ -121,6 +125,7 @@ pub static KINDS: &[Kind] = &[
     Kind::of::<SourceHook>(),
     Kind { validate: validate_quota, ..Kind::of::<Quota>() },
     Kind::of::<JoinToken>(),
+    Kind::of::<ClusterIssuer>(),
     Kind::of::<Role>(),
     Kind::of::<RoleBinding>(),
     Kind::of::<ClusterRole>(),

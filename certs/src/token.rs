@@ -1,4 +1,4 @@
-//! Join tokens: single-use, short-lived, for one purpose, and pinned to the CA.
+//! Join tokens: pinned to the CA and, unless they are reusable, single-use, short-lived and for one purpose.
 //!
 //! The format is `fluvial.<id>.<secret>.<pin>`: a public id by which the hub finds its record, 32 secret bytes in
 //! base64url, and the hex pin with which the joining peer verifies the hub *before* sending the secret. The hub stores
@@ -26,6 +26,9 @@ pub const REISSUE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 pub const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 /// Maximum lifetime of a token.
 pub const TOKEN_LIFETIME_MAX: SignedDuration = SignedDuration::from_hours(24);
+/// Default and maximum lifetime of a token with which many clusters register.
+pub const REUSABLE_LIFETIME: SignedDuration = SignedDuration::from_hours(24);
+pub const REUSABLE_LIFETIME_MAX: SignedDuration = SignedDuration::from_hours(365 * 24);
 /// Random bytes that [`JoinToken::mint`] takes: 8 for the id, 32 for the secret.
 pub const MINT_BYTES: usize = ID_BYTES + SECRET_BYTES;
 
@@ -93,6 +96,11 @@ impl JoinToken {
     /// SHA-256 of the secret, lower-case hex: what the hub stores.
     pub fn secret_hash(&self) -> String {
         hex::encode(Sha256::digest(self.secret.expose_secret()))
+    }
+
+    /// Whether `hash` is this token's [`Self::secret_hash`], compared in constant time.
+    pub fn has_secret(&self, hash: &str) -> bool {
+        self.secret_hash().as_bytes().ct_eq(hash.as_bytes()).into()
     }
 }
 
@@ -204,8 +212,7 @@ pub fn verdict(
     requested: &Purpose,
     now: Timestamp,
 ) -> Result<Verdict, Refusal> {
-    let same_secret = presented.secret_hash().as_bytes().ct_eq(record.secret_hash.as_bytes());
-    if !bool::from(same_secret) {
+    if !presented.has_secret(&record.secret_hash) {
         return Err(Refusal::WrongSecret);
     }
     if *requested != record.purpose {

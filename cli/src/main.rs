@@ -66,7 +66,7 @@ impl Command {
         matches!(
             self,
             Self::Up(_)
-                | Self::Hub(hub::Command::Run { .. })
+                | Self::Hub(hub::Command::Run(_) | hub::Command::Pod(_))
                 | Self::Member(member::Command::Run { .. })
                 | Self::Node(node::Command::Run { .. } | node::Command::Sidecar { .. } | node::Command::Claims { .. })
         )
@@ -87,6 +87,10 @@ fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
 
 /// The demo's log filter. Errors from stopping hubs and from the removed agent are expected.
 const QUIET_DEMO: &str = "error,openraft=off,fluvial_member_agent::uplink=off";
+
+/// What hubs and agents log besides warnings: starts, elections, joins, connections and shutdowns.
+const MILESTONES: &str = "fluvial::commands::hub=info,fluvial_hub::run=info,fluvial_hub_fleet::enrol=info,\
+                          fluvial_member_commands=info";
 
 /// The filter that the user asked for if it is valid, else `default`.
 fn log_filter(asked: Option<&str>, default: &str) -> EnvFilter {
@@ -109,7 +113,9 @@ fn main() -> ExitCode {
         // openraft logs every failed call to a peer; `fluvial_raft` logs once when a peer goes away and once when it is back.
         "warn,kube_client=off,s3s=off,openraft=error,openraft::replication::snapshot_transmitter=off"
     };
-    let filter = log_filter(std::env::var(EnvFilter::DEFAULT_ENV).ok().as_deref(), default);
+    let is_service = arguments.command.is_server() && !matches!(arguments.command, Command::Up(_));
+    let default = if is_service { format!("{default},{MILESTONES}") } else { default.to_owned() };
+    let filter = log_filter(std::env::var(EnvFilter::DEFAULT_ENV).ok().as_deref(), &default);
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
     // Several libraries include a crypto provider, so choose one before any of them uses TLS.

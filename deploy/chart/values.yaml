@@ -2,8 +2,13 @@
 
 # A hub, https://HOST:PORT.
 hub: ""
-# A join token from `fluvial token create --cluster NAME`. It is single-use and expires after 15 minutes.
+# A join token: from `fluvial token create --reusable` for many clusters, or `--cluster NAME` for one.
 token: ""
+# In place of a token: what `fluvial hub pin` prints. The agent then registers with its service account, which a
+# ClusterIssuer on the hub must trust.
+hubPin: ""
+# The name to ask for. Default: the label fluvial.io/cluster-name of the namespace kube-system, else the hub's choice.
+clusterName: ""
 # The image with the program `fluvial` as its entrypoint.
 image: fluvial:0.1.0
 # The kubelet's root directory.

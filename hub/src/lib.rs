@@ -20,8 +20,10 @@ pub use fluvial_hub_api::{self as api, catalog};
 pub use fluvial_hub_core::{
     access, admission, audit, clock, liveness, objects, oidc, path, revocations, rights, status, vault,
 };
-pub use fluvial_hub_fleet::{blocks, data_dir, enrol, error, hub_registry, keys, peers, recovery, sessions, snapshot};
+pub use fluvial_hub_fleet::{
+    address, blocks, data_dir, enrol, error, hub_registry, keys, peers, recovery, sessions, snapshot,
+};
 pub use fluvial_hub_planner as planner;
 
 use fluvial_hub_core::defaults;
-use fluvial_hub_fleet::{address, reads};
+use fluvial_hub_fleet::reads;

@@ -7,6 +7,7 @@
 //! Invariants: a data directory belongs to one hub forever; several hubs may run in one process;
 //! [`RunningHub::shutdown`] stops everything in dependency order.
 
+mod elections;
 mod join_fleet;
 mod kubeconfig;
 mod log_limits;
@@ -38,13 +39,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use fluvial_raft::Failure;
+pub use fluvial_raft::{Consistency, Failure};
 pub use join_fleet::{JoinOptions, join};
 pub use kubeconfig::admin_kubeconfig;
 pub use setup::{InitOptions, InitReport, init};
 pub use store::HubStore;
 
 pub use self::log_limits::LogLimits;
+use crate::address::HubNames;
 use crate::api::ApiState;
 use crate::api::namespaces::Namespaces;
 use crate::api::watches::Watches;
@@ -86,6 +88,7 @@ pub struct HubConfig {
     pub data_dir: PathBuf,
     /// A bound listener that overrides the address in the data directory.
     pub listener: Option<Listener>,
+    pub names: HubNames,
     /// Where PostgreSQL clients are served, if at all.
     pub postgres_listen: Option<SocketAddr>,
     pub timings: Timings,
@@ -115,6 +118,7 @@ impl HubConfig {
         Self {
             data_dir: data_dir.into(),
             listener: None,
+            names: HubNames::default(),
             postgres_listen: None,
             timings: Timings::default(),
             clock: None,
@@ -150,6 +154,7 @@ pub struct RunningHub {
     denied_changed: watch::Receiver<u64>,
     server: RunningServer,
     sessions: Sessions,
+    saver: Arc<Saver>,
     audit: AuditBuffer,
     cancel: CancellationToken,
     tasks: JoinSet<()>,
@@ -168,8 +173,15 @@ impl Hub {
             let dir = DataDirectory::new(&config.data_dir);
             let record = dir.record()?;
             let keys = Arc::new(Keys::open(dir.clone())?);
-            let certificate =
-                Arc::new(OwnCertificate::open(dir.clone(), keys.clone(), record.clone(), clock.clone(), lifetime)?);
+            let names = config.names.for_certificate();
+            let certificate = Arc::new(OwnCertificate::open(
+                dir.clone(),
+                keys.clone(),
+                record.clone(),
+                names,
+                clock.clone(),
+                lifetime,
+            )?);
             let credentials = certificate.credentials();
             let listener = match config.listener {
                 Some(listener) => listener,
@@ -192,7 +204,8 @@ impl Hub {
             let shared: Arc<dyn Store> = Arc::new(store.clone());
             let objects = Objects { store: shared.clone(), vault: keys.vault() };
             let membership: Arc<dyn Membership> = Arc::new(store.clone());
-            let peers = Arc::new(Peers::new(record.node_id, dialler.clone(), membership.clone()));
+            let peers =
+                Arc::new(Peers::new(record.node_id, dialler.clone(), membership, config.names.public_addresses));
             let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
             blocks.ask_peers(peers.clone());
             let files = FileIndex::new(dir.file_index(), Arc::new(store.clone()), blocks.getter());
@@ -216,10 +229,11 @@ impl Hub {
             };
             let saver =
                 Saver::new(objects.clone(), blocks.clone(), keys.clone(), record.cluster_id.clone(), clock.clone());
+            let saver = Arc::new(saver);
             let sessions = Sessions::new(context.clone());
             let audit = AuditBuffer::new(shared.clone());
             let rights = AuthorizationCache::default();
-            let joins = Joins::new(issuer.clone(), membership, record.cluster_id.clone(), audit.clone());
+            let joins = Joins::new(issuer.clone(), peers.clone(), record.cluster_id.clone(), audit.clone());
             let services = GrpcServices::default()
                 .join_service(Box::new(joins))
                 .read_service(Box::new(ReadCalls::new(&context, rights.clone())))
@@ -248,14 +262,14 @@ impl Hub {
                 issuer,
                 blocks,
                 &context,
-                record.advertise.clone(),
-                Arc::new(saver),
+                peers.public_addresses().first().unwrap_or(&record.advertise).clone(),
+                saver.clone(),
                 Arc::new(metrics),
                 (api.catalog.clone(), audit.clone()),
             );
             let api = crate::api::router(api);
             let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
-            let services = Services { grpc, rest, requests };
+            let services = Services { grpc, rest, requests, peers: peers.clone() };
             let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
             let grace = config.certificate_grace_period;
             let server = server::serve(listener, guard, services, rights.clone(), audit.clone(), clock.clone(), grace)
@@ -289,6 +303,9 @@ impl Hub {
             } else {
                 tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()).boxed());
             }
+            if config.plans {
+                tasks.spawn(elections::report(store.clone(), objects.clone(), clock.clone()).boxed());
+            }
             let planning = PlannerContext {
                 objects: objects.clone(),
                 clock,
@@ -310,6 +327,7 @@ impl Hub {
                 denied_changed,
                 server,
                 sessions,
+                saver,
                 audit,
                 cancel,
                 tasks: tasks.set,
@@ -387,6 +405,12 @@ impl RunningHub {
         &self.store
     }
 
+    /// Saves snapshots without a request to the API.
+    #[must_use]
+    pub fn saver(&self) -> &Arc<Saver> {
+        &self.saver
+    }
+
     /// When each cluster was last seen.
     #[must_use]
     pub fn liveness(&self) -> &Arc<Liveness> {
@@ -430,6 +454,7 @@ impl RunningHub {
     /// Transfers leadership, redirects agents, drains requests, stops all tasks and closes the store.
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         async move {
+            tracing::info!(id = self.record.node_id, "the hub is shutting down");
             if !self.store.hand_over(HAND_OVER).await {
                 tracing::warn!("no other hub took over leadership in time: the others will elect a leader");
             }

@@ -21,6 +21,7 @@ pub mod dependency;
 pub mod desired;
 mod endpoint;
 pub mod engines;
+pub mod enrolment;
 pub mod expiry;
 pub mod features;
 pub mod job;

@@ -330,6 +330,12 @@ impl RaftStore {
         }
     }
 
+    /// Serves stale reads of what this replica knows to be committed, although no leader has confirmed that since the start.
+    /// They may then be older than reads before the restart. For saving a survivor's state, never for serving clients.
+    pub fn read_unconfirmed(&self) {
+        self.inner.recovered.send_replace(true);
+    }
+
     /// Waits for log replay, so that stale reads never go backwards across a restart.
     async fn recovered(&self) -> Result<(), StoreError> {
         let mut recovered = self.inner.recovered.subscribe();

@@ -126,6 +126,8 @@ impl Api {
     pub fn command(&self) -> Command {
         let mut command = Command::new(fluvial_bin());
         command.arg("--kubeconfig").arg(&self.kubeconfig);
+        // It caches the addresses of the other hubs.
+        command.env("XDG_CACHE_HOME", self.kubeconfig.with_file_name("client-cache"));
         command
     }
 

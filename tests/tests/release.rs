@@ -91,6 +91,7 @@ fn released_binary_runs_the_demo_without_rust() {
     container.args(["--mount", "--pid", "--fork", "--kill-child"]).arg(format!("--mount-proc={}/proc", root.display()));
     container.arg("chroot").arg(&root).args(["/fluvial", "demo"]);
     assert_demo_completed(&stdout_of(container.env_remove("HOME").env_remove("CARGO_HOME").env_remove("TMPDIR")));
-    let chart = stdout_of(Command::new(bed_bin("helm")).args(["lint"]).arg(find(&files, ".tgz")));
-    assert!(chart.contains("0 chart(s) failed"), "{chart}");
+    let charts = ["fluvial-chart", "fluvial-hub-chart"].map(|name| format!("{name}-{}.tgz", env!("CARGO_PKG_VERSION")));
+    let linted = stdout_of(Command::new(bed_bin("helm")).arg("lint").args(charts).current_dir(&files));
+    assert!(linted.contains("2 chart(s) linted, 0 chart(s) failed"), "{linted}");
 }

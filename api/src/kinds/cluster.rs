@@ -25,6 +25,9 @@ pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The finalizer that a cluster keeps until its work has been unassigned.
 pub const CLUSTER_FINALIZER: &str = "fluvial.io/leave";
 
+/// The annotation that says, for people, who asked to register a cluster.
+pub const REQUESTED_BY: &str = "fluvial.io/requested-by";
+
 /// Maximum nodes per Cluster that wait for their revocation.
 const MAX_REVOKED_NODES: usize = 256;
 
@@ -52,6 +55,29 @@ pub struct ClusterSpec {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, crate::schema::Time>")]
     pub revoked_nodes: BTreeMap<String, Timestamp>,
+    /// An agent that registers itself gets a certificate only if this is `Approved`. To deny it, delete the Cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approval: Option<Approval>,
+}
+
+/// Whether an agent that registers itself is admitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Approval {
+    Pending,
+    Approved,
+}
+
+/// The agent that asked for a cluster's name, with a reusable token or a service account token.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Applicant {
+    /// `jointoken/NAME` or `clusterissuer/NAME`.
+    pub credential: String,
+    /// The issuer of its service account token.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub issuer: String,
+    /// SHA-256 of its public key, hex.
+    pub key_hash: String,
 }
 
 /// Keeps away placements that do not tolerate it.
@@ -125,6 +151,8 @@ pub struct ClusterStatus {
     /// Where the agents of other clusters, and the nodes of this one, reach the agent: `HOST:PORT`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub address: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applicant: Option<Box<Applicant>>,
     pub conditions: Vec<Condition>,
     /// For routing: where the agent's identity is lent. It is never stored or sent; the hub attaches it before it decides.
     #[serde(skip)]
@@ -150,6 +178,7 @@ impl Resource for Cluster {
             PrinterColumn { name: "Version", kind: "string", pointer: "/status/agentVersion", priority: 0 },
             PrinterColumn { name: "Capacity", kind: "integer", pointer: "/status/capacityBytes", priority: 0 },
             PrinterColumn { name: "Used", kind: "integer", pointer: "/status/usedBytes", priority: 0 },
+            PrinterColumn { name: "Approval", kind: "string", pointer: "/spec/approval", priority: 1 },
             PrinterColumn { name: "Address", kind: "string", pointer: "/status/address", priority: 1 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
         ],

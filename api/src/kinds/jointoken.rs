@@ -4,13 +4,14 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::join_policy::JoinPolicy;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::FieldErrors;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
-    /// A token that one cluster, or one hub, may join with, once. Its name is the token's public id.
+    /// A token that one cluster, or one hub, may join with once, or many clusters under a policy. Its name is the token's public id.
     JoinToken,
     JoinTokenSpec,
     JoinTokenStatus
@@ -20,13 +21,16 @@ object!(
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinTokenSpec {
-    /// The cluster that may join; empty for a hub's token.
+    /// The cluster that may join; empty for a hub's token and a reusable one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
     /// For a hub, not a cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hub: bool,
-    /// SHA-256 of the secret part, hex.
+    /// Makes the token reusable: any cluster that this allows may register with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<JoinPolicy>,
+    /// SHA-256 of the secret part, hex. That of a reusable token has a prefix, so that older hubs refuse it.
     pub secret_hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
@@ -43,6 +47,9 @@ pub struct JoinTokenStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub used_at: Option<Timestamp>,
+    /// How many clusters have registered with a reusable token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clusters: Option<usize>,
 }
 
 impl Resource for JoinToken {
@@ -63,6 +70,8 @@ impl Resource for JoinToken {
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
             PrinterColumn { name: "Expires", kind: "string", pointer: "/spec/expiresAt", priority: 0 },
             PrinterColumn { name: "Used", kind: "string", pointer: "/status/usedAt", priority: 0 },
+            PrinterColumn { name: "Names", kind: "string", pointer: "/spec/policy/names", priority: 0 },
+            PrinterColumn { name: "Registered", kind: "integer", pointer: "/status/clusters", priority: 0 },
         ],
         secret: false,
     };

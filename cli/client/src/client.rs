@@ -3,15 +3,18 @@
 //! Invariants: a write is retried only if the hub reports that nothing was changed; every request has a timeout; errors
 //! never include the request body.
 
+mod failover;
+mod known_hubs;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
-use kube::client::{Body, ClientBuilder};
+use kube::client::Body;
 use kube::config::KubeConfigOptions;
 use kube::core::Status;
 use kube::{Client, Config};
@@ -20,8 +23,9 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::time::Instant;
 use tower::BoxError;
-use tower::util::MapErrLayer;
 
+use self::failover::Failover;
+pub(crate) use self::known_hubs::KnownHubs;
 use crate::output;
 
 /// The response timeout: the hub's longest allowed query plus network time.
@@ -54,7 +58,8 @@ pub enum Failure {
 
 impl Failure {
     /// The HTTP status of a refusal.
-    pub(crate) fn code(&self) -> Option<u16> {
+    #[must_use]
+    pub fn code(&self) -> Option<u16> {
         match self {
             Self::Refused(status) => Some(status.code),
             Self::Unreachable { .. } | Self::Silent | Self::Answer { .. } => None,
@@ -92,14 +97,6 @@ fn refusal(status: &Status) -> String {
     format!("{head} is invalid:{}", lines.concat())
 }
 
-/// The connection as a whole failed, not one call.
-#[derive(Debug, Error)]
-#[error("the hub at {url} cannot be reached")]
-struct Unreachable {
-    url: String,
-    source: BoxError,
-}
-
 /// The kubeconfig to use: the one named, else the user's.
 fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
     match named.or_else(|| home.map(|home| home.join(DEFAULT_KUBECONFIG))) {
@@ -120,7 +117,7 @@ pub fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
     settings(named, std::env::var_os("HOME").map(PathBuf::from))
 }
 
-/// Connects to the hub that the kubeconfig names.
+/// Connects to the hub that the kubeconfig names or, if that does not answer, to another of its fleet.
 ///
 /// # Errors
 /// If there is none, or it cannot be used.
@@ -128,25 +125,25 @@ pub async fn connect(named: Option<PathBuf>) -> Result<Client> {
     connect_to(named, None).await
 }
 
-/// Like [`connect`], but to `server` instead of the hub that the kubeconfig names.
+/// Like [`connect`], but only to `server`, if that is given.
 ///
 /// # Errors
 /// Also if the server is not a hub: a Kubernetes API server would accept most of our calls, deletions included.
-pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> Result<Client> {
+pub async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> Result<Client> {
+    Ok(connect_with_hubs(named, server).await?.0)
+}
+
+/// Like [`connect_to`]; also returns what the client knows of the hubs.
+pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&str>) -> Result<(Client, Failover)> {
     let path = kubeconfig(named)?;
     let shown = || format!("reading {}", path.display());
     let file = fluvial_kube::read_kubeconfig(&path).with_context(shown)?;
-    let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(shown)?;
-    if let Some(server) = server {
-        config.cluster_url = server.parse().with_context(|| format!("\"{server}\" is not a URL"))?;
-    }
-    // The built-in retry would repeat calls with unknown outcomes; [`call`] knows which are safe to retry.
-    config.default_retry = false;
-    fluvial_kube::choose_proxy(&mut config);
-    let url = config.cluster_url.to_string().trim_end_matches('/').to_owned();
-    let layer = MapErrLayer::new(move |source: BoxError| Unreachable { url: url.clone(), source });
-    let server = config.cluster_url.clone();
-    let client = ClientBuilder::try_from(config).context("setting up the connection")?.with_layer(&layer).build();
+    let hubs = server.map_or_else(|| KnownHubs::of(&file), KnownHubs::only);
+    let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(shown)?;
+    let server = hubs.server.clone();
+    server.parse::<http::Uri>().with_context(|| format!("\"{server}\" is not a URL"))?;
+    let hubs = Failover::new(config, hubs).map_err(|error| anyhow!(error)).context("setting up the connection")?;
+    let client = hubs.client();
     let version = get(&client, "/version", JSON).await?;
     if !version["gitVersion"].as_str().is_some_and(|version| version.contains("+fluvial")) {
         bail!(
@@ -156,7 +153,7 @@ pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> 
             version["gitVersion"]
         );
     }
-    Ok(client)
+    Ok((client, hubs))
 }
 
 /// The root cause of an error.

@@ -19,7 +19,9 @@ pub use self::table::table;
 /// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Form {
+    // These tables have no further columns, so `wide` is the same.
     #[default]
+    #[value(alias = "wide")]
     Table,
     Json,
     Yaml,

@@ -16,6 +16,7 @@ use clap::{Args, Subcommand};
 use fluvial_client::args::duration;
 use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
+use fluvial_member_agent::join::{Registration, register};
 use fluvial_member_agent::platform::host::TierConfig;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
 use futures::future::LocalBoxFuture;
@@ -28,7 +29,7 @@ use crate::engines::EngineOptions;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Join this machine or a Kubernetes cluster to the fleet, with a token from `fluvial token create --cluster`.
+    /// Join this machine or a Kubernetes cluster to the fleet, with a token from `fluvial token create`.
     Join {
         /// What joins: this machine, or the Kubernetes cluster that --kubeconfig names.
         #[arg(long, value_enum, default_value_t)]
@@ -38,10 +39,7 @@ pub enum Command {
         /// The agent's data directory, for --platform host.
         #[arg(long)]
         data_dir: Option<PathBuf>,
-        /// Fail unless the token is for this cluster.
-        #[arg(long)]
-        cluster: Option<String>,
-        /// How long to wait for a Kubernetes cluster to join.
+        /// How long to wait for approval, or for a Kubernetes cluster to join.
         #[arg(long, default_value = "5m", value_parser = duration)]
         timeout: Duration,
     },
@@ -160,7 +158,7 @@ pub fn run(
 
 async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: image::BuildSbom) -> Result<()> {
     match command {
-        Command::Join { platform: kubernetes::Kind::Kubernetes, manifest, data_dir, cluster, timeout } => {
+        Command::Join { platform: kubernetes::Kind::Kubernetes, manifest, data_dir, timeout } => {
             if data_dir.is_some() {
                 bail!(
                     "--data-dir applies only to a machine: on Kubernetes, the agent's state is stored in the cluster"
@@ -169,14 +167,16 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             // `FLUVIAL_KUBECONFIG` points at a hub, not at the cluster that joins.
             let kubeconfig = kubeconfig
                 .filter(|path| std::env::var_os("FLUVIAL_KUBECONFIG").is_none_or(|hub| hub != path.as_os_str()));
-            install::join(kubeconfig, manifest, cluster, timeout).await
+            install::join(kubeconfig, manifest, timeout).await
         }
-        Command::Join { manifest, data_dir, cluster, .. } => {
-            let manifest::Options { hub, token, .. } = manifest;
+        Command::Join { manifest, data_dir, timeout, .. } => {
+            let manifest::Options { hub, token, cluster, .. } = manifest;
             let data_dir = data_dir.context("--data-dir DIR is required: the directory for the agent's files")?;
             let shown = data_dir.display().to_string();
             let token = SecretString::from(token);
-            let joined = fluvial_member_agent::join(JoinConfig { hub, token, data_dir, cluster, node: None }).await?;
+            let config = JoinConfig { hub, token, data_dir, cluster, node: None };
+            let registration = Registration { timeout: Some(timeout), ..Registration::default() };
+            let joined = register(config, registration, |reason| eprintln!("waiting: {reason}")).await?;
             eprintln!("cluster \"{}\" has joined; start it: fluvial member run --data-dir {shown}", joined.cluster);
             Ok(())
         }
@@ -242,13 +242,16 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
     let ended = loop {
         match &*state.borrow_and_update() {
             UplinkState::Connecting | UplinkState::Stopped => {}
-            UplinkState::Connected { hub } => eprintln!("cluster \"{cluster}\" is connected to hub {hub}"),
+            UplinkState::Connected { hub } => tracing::info!("cluster \"{cluster}\" is connected to hub {hub}"),
             UplinkState::Conflict { message } | UplinkState::Revoked { message } => {
-                eprintln!("cluster \"{cluster}\": the hub refuses this agent: {message}");
+                tracing::error!("cluster \"{cluster}\": the hub refuses this agent: {message}");
             }
         }
         tokio::select! {
-            () = &mut stop => break Ok(()),
+            () = &mut stop => {
+                tracing::info!("the agent of cluster \"{cluster}\" is shutting down");
+                break Ok(());
+            }
             changed = state.changed() => if changed.is_err() {
                 break Err(anyhow!("the agent of cluster \"{cluster}\" exited unexpectedly"));
             },

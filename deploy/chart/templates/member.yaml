@@ -13,6 +13,8 @@ metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
 stringData:
   hub: {{ .Values.hub | quote }}
   token: {{ .Values.token | quote }}
+  hub-pin: {{ .Values.hubPin | quote }}
+  cluster: {{ .Values.clusterName | quote }}
 ---
 # The nodes' join settings. The nodes wait until the agent has filled them in.
 apiVersion: v1
@@ -107,11 +109,15 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
+            - { name: hub-token, mountPath: /var/run/secrets/fluvial-hub, readOnly: true }
             - { name: data, mountPath: /data }
             - { name: temporary, mountPath: /tmp }
             - { name: metrics, mountPath: /metrics, readOnly: true }
       volumes:
         # Scrapes are refused until this Secret exists.
         - { name: metrics, secret: { secretName: fluvial-metrics, optional: true } }
+        # Proves the cluster to the hub; the API server does not accept it.
+        - name: hub-token
+          projected: { sources: [serviceAccountToken: { audience: fluvial-hub, expirationSeconds: 600, path: token }] }
         - { name: data, emptyDir: {} }
         - { name: temporary, emptyDir: {} }

@@ -11,14 +11,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_api::kinds::IdentityProvider;
+use fluvial_api::kinds::clusterissuer::AUDIENCE;
+use fluvial_api::kinds::{ClusterIssuer, IdentityProvider, IdentityProviderSpec};
 use fluvial_base::causes::chain;
 use fluvial_certs::Identity;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use jsonwebtoken::jwk::{Jwk, JwkSet, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -63,6 +64,8 @@ pub enum Problem {
     Key,
     #[error("the bearer token's signature is wrong")]
     Signature,
+    #[error("the bearer token is not of {expected}")]
+    Subject { expected: String },
     #[error(transparent)]
     Claims(#[from] fluvial_api::kinds::ClaimProblem),
     #[error("cannot fetch the keys of identity provider \"{name}\": {why}")]
@@ -117,25 +120,10 @@ impl Providers {
         now: Timestamp,
     ) -> BoxFuture<'a, Result<OidcIdentity, Problem>> {
         Box::pin(async move {
-            if token.len() > MAX_TOKEN {
-                return Err(Problem::Unknown);
-            }
-            let header = jsonwebtoken::decode_header(token).map_err(|_| Problem::Unknown)?;
-            if !ALGORITHMS.contains(&header.alg) {
-                return Err(Problem::Algorithm(header.alg));
-            }
-            // Unverified, and used only to select the provider.
-            let claimed: Issued =
-                jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Problem::Unknown)?;
-            let provider = rights.provider(&claimed.iss).ok_or(Problem::Unknown)?;
+            let (header, issuer) = unverified(token)?;
+            let provider = rights.provider(&issuer).ok_or(Problem::Unknown)?;
             let key = self.key(&provider, header.kid.as_deref(), header.alg).await?;
-            let mut validation = Validation::new(header.alg);
-            // Expiry and audience are validated with the other claims, using the hub's clock.
-            validation.validate_exp = false;
-            validation.validate_aud = false;
-            validation.required_spec_claims.clear();
-            let claims =
-                jsonwebtoken::decode::<Value>(token, &key, &validation).map_err(|_| Problem::Signature)?.claims;
+            let claims = verified_claims(token, &key, header.alg)?;
             let vouched = provider.user(&claims, now)?;
             let identity = Identity::User { name: vouched.user, groups: vouched.groups };
             Ok(OidcIdentity { identity, until: vouched.until, provider: provider.metadata.uid })
@@ -180,6 +168,57 @@ impl Providers {
             (None, ..) => Err(Problem::Key),
         }
     }
+}
+
+/// A token's header and the issuer that it claims, which serve only to select the keys that verify it.
+fn unverified(token: &str) -> Result<(Header, String), Problem> {
+    if token.len() > MAX_TOKEN {
+        return Err(Problem::Unknown);
+    }
+    let header = jsonwebtoken::decode_header(token).map_err(|_| Problem::Unknown)?;
+    if !ALGORITHMS.contains(&header.alg) {
+        return Err(Problem::Algorithm(header.alg));
+    }
+    let claimed: Issued = jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Problem::Unknown)?;
+    Ok((header, claimed.iss))
+}
+
+fn verified_claims(token: &str, key: &DecodingKey, alg: Algorithm) -> Result<Value, Problem> {
+    let mut validation = Validation::new(alg);
+    // Expiry and audience are validated with the other claims, using the hub's clock.
+    validation.validate_exp = false;
+    validation.validate_aud = false;
+    validation.required_spec_claims.clear();
+    Ok(jsonwebtoken::decode::<Value>(token, key, &validation).map_err(|_| Problem::Signature)?.claims)
+}
+
+/// The issuer that a token claims; `None` if it is not a signed JSON web token.
+#[must_use]
+pub fn claimed_issuer(token: &str) -> Option<String> {
+    unverified(token).ok().map(|(_, issuer)| issuer)
+}
+
+/// Verifies that `token` is for the hub, from a cluster of `trusted`, and of its agent's service account. Keys are not
+/// cached: clusters register once, and the callers are rate-limited.
+///
+/// # Errors
+/// See [`Problem`].
+pub async fn verify_agent(trusted: &ClusterIssuer, token: &str, now: Timestamp) -> Result<(), Problem> {
+    let ((header, issuer), name) = (unverified(token)?, &trusted.metadata.name);
+    trusted.spec.wildcard_segments(&issuer).ok_or(Problem::Unknown)?;
+    let (audiences, ca_bundle) = (vec![AUDIENCE.to_owned()], trusted.spec.ca_bundle.clone());
+    let spec = IdentityProviderSpec { issuer, audiences, ca_bundle, ..IdentityProviderSpec::default() };
+    let provider = IdentityProvider::new("", "cluster", spec);
+    let set = match trusted.spec.keys.as_str() {
+        "" => fetch(&provider).await,
+        keys => serde_json::from_str(keys).map_err(|error| format!("spec.keys: {error}")),
+    };
+    let set = set.map_err(|why| Problem::Unreachable { name: name.clone(), why })?;
+    let key = find(&set, header.kid.as_deref(), header.alg).ok_or(Problem::Key)?;
+    let claims = verified_claims(token, &key, header.alg)?;
+    provider.user(&claims, now)?;
+    let expected = trusted.spec.subject();
+    if claims["sub"] == expected.as_str() { Ok(()) } else { Err(Problem::Subject { expected }) }
 }
 
 /// The key with this id, or, for a token without one, the only key.

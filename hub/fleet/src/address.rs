@@ -1,4 +1,4 @@
-//! The address under which others reach a hub.
+//! The addresses and names under which others reach a hub.
 
 use std::net::SocketAddr;
 
@@ -6,6 +6,24 @@ use fluvial_certs::SubjectAltName;
 
 use crate::error::RunError;
 use crate::peers::split_address;
+
+/// How a hub is reached besides the address that it advertises to the other hubs.
+#[derive(Debug, Clone, Default)]
+pub struct HubNames {
+    /// Further host names and IP addresses for its certificate.
+    pub hosts: Vec<String>,
+    /// What agents and clients are told to connect to, as `HOST:PORT`, in place of the hubs' own addresses.
+    pub public_addresses: Vec<String>,
+}
+
+impl HubNames {
+    /// The subject alternative names for all of them.
+    #[must_use]
+    pub fn for_certificate(&self) -> Vec<SubjectAltName> {
+        let public = self.public_addresses.iter().filter_map(|address| Some(split_address(address)?.0));
+        self.hosts.iter().map(String::as_str).chain(public).map(SubjectAltName::from_host).collect()
+    }
+}
 
 /// Resolves the advertised address. Wildcard addresses and port 0 are rejected.
 pub fn advertised(advertise: Option<String>, listen: SocketAddr) -> Result<String, RunError> {

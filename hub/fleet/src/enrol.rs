@@ -1,6 +1,7 @@
 //! Enrolment of agents, nodes and hubs.
 //!
-//! [`tokens`] creates join tokens and [`join`] redeems each once; [`issuer`] issues and renews certificates; [`rate`]
+//! [`tokens`] creates join tokens and [`join`] redeems each once; [`register`] handles clusters that bring a reusable
+//! token or a service account token; [`issuer`] issues and renews certificates; [`rate`]
 //! limits failed joins; [`nodes`] serves the nodes of clusters. [`fluvial_hub_core::revocations`] revokes an enrolment.
 //!
 //! Invariants: the store holds hashes of tokens, never tokens; a token is consumed by the same transaction that creates
@@ -13,6 +14,8 @@ pub mod issuer;
 pub mod join;
 pub mod nodes;
 mod rate;
+mod register;
+mod status;
 pub mod tokens;
 
 pub use issuer::Issuer;

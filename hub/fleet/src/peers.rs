@@ -38,6 +38,8 @@ const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 /// Timeout for short peer calls, such as fetching a block or locating a session.
 const SHORT: Duration = Duration::from_secs(5);
+/// A person waits for this call.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest message between hubs outside consensus: a file chunk or block of 1 MiB and its frame.
 pub const MAX_MESSAGE: usize = 3 * 512 * 1024;
 
@@ -178,6 +180,7 @@ pub struct Peers {
     own: u64,
     dialler: Dialler,
     membership: Arc<dyn Membership>,
+    public_addresses: Vec<String>,
     channels: Mutex<HashMap<(u64, String), Channel>>,
 }
 
@@ -189,8 +192,39 @@ impl fmt::Debug for Peers {
 
 impl Peers {
     #[must_use]
-    pub fn new(own: u64, dialler: Dialler, membership: Arc<dyn Membership>) -> Self {
-        Self { own, dialler, membership, channels: Mutex::default() }
+    pub fn new(own: u64, dialler: Dialler, membership: Arc<dyn Membership>, public_addresses: Vec<String>) -> Self {
+        Self { own, dialler, membership, public_addresses, channels: Mutex::default() }
+    }
+
+    /// This hub's id.
+    #[must_use]
+    pub fn own(&self) -> u64 {
+        self.own
+    }
+
+    /// The addresses that were configured for agents and clients; empty if they use the hubs' own.
+    #[must_use]
+    pub fn public_addresses(&self) -> &[String] {
+        &self.public_addresses
+    }
+
+    /// Where agents and clients reach the fleet.
+    #[must_use]
+    pub fn addresses_for_clients(&self) -> Vec<String> {
+        match self.public_addresses.as_slice() {
+            [] => self.hubs().into_iter().map(|hub| hub.address).collect(),
+            public => public.to_vec(),
+        }
+    }
+
+    /// Asks another hub for its state.
+    ///
+    /// # Errors
+    /// If it does not answer in time, or is too old for the call.
+    pub async fn describe(&self, hub: &Hub) -> Result<v1::HubState, Status> {
+        let mut client = self.client(hub).map_err(|error| Status::unavailable(error.to_string()))?;
+        let answer = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe(v1::DescribeRequest {})).await;
+        Ok(answer.map_err(|_| Status::deadline_exceeded("the hub does not answer"))??.into_inner())
     }
 
     /// Every hub, this one too.

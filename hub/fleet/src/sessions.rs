@@ -54,7 +54,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::context::Outgoing;
 pub use self::context::SessionContext;
 use self::grpc_status::object_status;
-pub use self::store_epoch::{EPOCH_KEY, epoch};
+pub use self::store_epoch::{EPOCH_KEY, epoch, epoch_at};
 use crate::blocks::{BlockError, block_hash};
 
 /// Messages buffered per agent; the rest are queued as ids. An assignment can be a megabyte, and an agent that does not

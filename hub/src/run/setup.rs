@@ -69,7 +69,7 @@ pub fn init(options: InitOptions) -> Result<InitReport, RunError> {
         first: true,
         etcd: options.etcd,
     };
-    own_certificate::issue(&dir, &authority, &authority.cert_pem(), &record, now, LEAF_LIFETIME)?;
+    own_certificate::issue(&dir, &authority, &authority.cert_pem(), (&record, &[]), now, LEAF_LIFETIME)?;
     dir.write_record(&record)?;
     Ok(InitReport { record, pin: authority.spki_pin() })
 }

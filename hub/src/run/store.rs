@@ -143,6 +143,15 @@ impl HubStore {
         }
     }
 
+    /// Lets a hub that has started without a majority read its own replica. With etcd, the state is not in the hub.
+    pub fn read_unconfirmed(&self) {
+        match self {
+            Self::Raft(store) => store.read_unconfirmed(),
+            #[cfg(feature = "etcd")]
+            Self::Etcd(_) => {}
+        }
+    }
+
     /// Whether no disk operation is outstanding.
     #[must_use]
     pub fn disk_is_idle(&self) -> bool {

@@ -56,6 +56,7 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.HubService/Beats", Rule::Hubs),
     ("/fluvial.v1.HubService/Renew", Rule::Hubs),
     ("/fluvial.v1.HubService/GetSharedKey", Rule::Hubs),
+    ("/fluvial.v1.HubService/Describe", Rule::Hubs),
     ("/fluvial.v1.PeerService/AppendStream", Rule::HubsAsThemselves),
     ("/fluvial.v1.PeerService/Append", Rule::HubsAsThemselves),
     ("/fluvial.v1.PeerService/Vote", Rule::HubsAsThemselves),

@@ -34,6 +34,9 @@ const HUB_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 const AGENT_STREAMS: u32 = 16;
 const STREAMS: u32 = 256;
 
+/// A user who sends this header gets it back with the addresses of the fleet, separated by commas.
+const HUBS_HEADER: &str = "fluvial-hubs";
+
 /// The hub's rules and services; clones share them.
 #[derive(Clone)]
 pub(super) struct RequestHandler {
@@ -64,10 +67,14 @@ impl listen::RequestHandler for RequestHandler {
             let (method, uri) = (request.method().clone(), request.uri().clone());
             let mut origin = Origin::new(&peer);
             let response = match handler.admit(&peer, &mut origin, request).await {
-                Ok((router, request)) => match router.oneshot(request.map(Body::new)).await {
-                    Ok(response) => response,
-                    Err(never) => match never {},
-                },
+                Ok((router, request)) => {
+                    let hubs = handler.hubs_asked_for(&request);
+                    let Ok(mut response) = router.oneshot(request.map(Body::new)).await;
+                    if let Some(hubs) = hubs {
+                        response.headers_mut().insert(HUBS_HEADER, hubs);
+                    }
+                    response
+                }
                 Err(refusal) => *refusal,
             };
             handler.services.requests.record(is_grpc, &response, started.elapsed());
@@ -83,6 +90,12 @@ impl listen::RequestHandler for RequestHandler {
 }
 
 impl RequestHandler {
+    fn hubs_asked_for(&self, request: &Request<Incoming>) -> Option<header::HeaderValue> {
+        request.headers().get(HUBS_HEADER)?;
+        request.extensions().get::<Caller>()?.0.as_ref()?;
+        self.services.peers.addresses_for_clients().join(",").parse().ok()
+    }
+
     /// Authenticates and authorizes a request. Returns its router or an error response, and records the caller in
     /// `origin`.
     async fn admit(

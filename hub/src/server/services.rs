@@ -1,6 +1,9 @@
 //! The services behind the hub's port.
 
+use std::sync::Arc;
+
 use crate::metrics::RequestMetrics;
+use crate::peers::Peers;
 
 /// The gRPC and REST routers.
 #[derive(Debug, Clone)]
@@ -9,4 +12,6 @@ pub struct Services {
     pub rest: axum::Router,
     /// Counts the requests to both.
     pub requests: RequestMetrics,
+    /// Knows the addresses that clients may go on to.
+    pub peers: Arc<Peers>,
 }

@@ -7,22 +7,28 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_proto::v1;
 use fluvial_raft::Consistency;
+use futures::future::join_all;
 use serde_json::json;
+use tonic::Code;
 
 use super::state::ViewsState;
 use crate::api::options::Options;
 use crate::audit::{AuditAction, Origin};
 use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
+use crate::peers::Hub;
+use crate::sessions::hubs::own_state;
 use crate::status::ApiError;
 
 /// How long a removal may take to begin, unless the request says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `GET hubs`. `changing` means that a change of voters is in progress.
-pub(super) async fn list(State(state): State<ViewsState>) -> Response {
+/// `GET hubs?details=true`. `changing` means that a change of voters is in progress. With details, each hub is asked for
+/// its state and version; `lag` is how many revisions it is behind the most advanced one.
+pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQuery) -> Response {
     let leader = state.objects.store.confirmed_leadership().await.leader;
-    let hub = |hub: crate::peers::Hub| {
+    let describe = |hub: &Hub| {
         json!({
             "id": hub.id,
             "name": format!("hub-{}", hub.id),
@@ -31,10 +37,40 @@ pub(super) async fn list(State(state): State<ViewsState>) -> Response {
             "leader": leader == Some(hub.id),
         })
     };
-    let items: Vec<_> = state.peers.hubs().into_iter().map(hub).collect();
-    let changing = state.peers.is_changing();
-    let list = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "HubList", "changing": changing, "items": items });
-    axum::Json(list).into_response()
+    let hubs = state.peers.hubs();
+    let mut items: Vec<_> = hubs.iter().map(describe).collect();
+    if query.is_some_and(|query| query.split('&').any(|pair| pair == "details=true")) {
+        let states = join_all(hubs.iter().map(|hub| ask(&state, hub))).await;
+        let newest = states.iter().flatten().map(|hub| hub.revision).max().unwrap_or_default();
+        for (item, answer) in items.iter_mut().zip(states) {
+            let (state, version, lag) = match answer {
+                Ok(hub) => {
+                    (if hub.is_ready { "Ready" } else { "NotReady" }, Some(hub.version), Some(newest - hub.revision))
+                }
+                // A hub refuses a call that it has no access rule for.
+                Err(status) if status.code() == Code::PermissionDenied => ("Unknown", Some("older".to_owned()), None),
+                Err(_) => ("Unreachable", None, None),
+            };
+            (item["state"], item["version"], item["lag"]) = (json!(state), json!(version), json!(lag));
+        }
+    }
+    axum::Json(json!({
+        "apiVersion": "fluvial.io/v1alpha1",
+        "kind": "HubList",
+        "changing": state.peers.is_changing(),
+        "publicAddresses": state.peers.public_addresses(),
+        "pin": state.issuer.keys.trust().issuing.spki_pin().to_string(),
+        "items": items,
+    }))
+    .into_response()
+}
+
+async fn ask(state: &ViewsState, hub: &Hub) -> Result<v1::HubState, tonic::Status> {
+    if hub.id == state.peers.own() {
+        Ok(own_state(&*state.objects.store).await)
+    } else {
+        state.peers.describe(hub).await
+    }
 }
 
 /// `DELETE hubs/ID?timeoutSeconds=`: the leader removes the hub from the fleet and revokes its certificates. It begins

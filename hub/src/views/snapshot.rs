@@ -6,6 +6,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use fluvial_raft::Consistency;
 use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
@@ -29,9 +30,12 @@ struct SaveRequest {
     derivation: Derivation,
     /// The key, in base64.
     key: String,
+    /// Save what this hub has applied, without asking for a majority.
+    #[serde(default)]
+    stale: bool,
 }
 
-/// `POST hubs/snapshot`: `{"derivation": {…}, "key": KEY}`, answered with the snapshot as it is written.
+/// `POST hubs/snapshot`: `{"derivation": {…}, "key": KEY}` and `"stale"`, answered with the snapshot as it is written.
 pub(super) async fn save(State(state): State<ViewsState>, body: Bytes) -> Result<Response, ApiError> {
     let bad = |what: &str| ApiError::BadRequest(what.to_owned());
     if body.len() > MAX_BODY {
@@ -45,7 +49,8 @@ pub(super) async fn save(State(state): State<ViewsState>, body: Bytes) -> Result
     let key = STANDARD.decode(text.as_bytes()).map(Zeroizing::new).ok();
     let key = key.and_then(|key| <[u8; KEY_BYTES]>::try_from(key.as_slice()).ok()).map(Zeroizing::new);
     let key = key.ok_or_else(|| bad("key: must be 32 bytes in base64"))?;
-    let chunks = state.saver.begin(request.derivation, key).await.map_err(refused)?;
+    let consistency = if request.stale { Consistency::Stale } else { Consistency::Linearizable };
+    let chunks = state.saver.begin(request.derivation, key, consistency).await.map_err(refused)?;
     Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(ReceiverStream::new(chunks))).into_response())
 }
 

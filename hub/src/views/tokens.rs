@@ -20,9 +20,9 @@ use crate::enrol::{TokenRequest, mint};
 use crate::status::ApiError;
 
 /// Maximum request size.
-const MAX_BODY: usize = 4096;
+const MAX_BODY: usize = 64 * 1024;
 
-/// `POST tokens`: `{"cluster": NAME}` or `{"hub": true}`, and `"ttlSeconds"`.
+/// `POST tokens`: `{"cluster": NAME}`, `{"hub": true}` or `{"policy": {…}}`, and `"ttlSeconds"`.
 pub(super) async fn create(
     State(state): State<ViewsState>,
     extensions: Extensions,
@@ -54,6 +54,8 @@ pub(super) async fn create(
     let url = format!("https://{}", state.advertise);
     let command = if request.hub {
         format!("fluvial hub join --hub {url} --token {token} --data-dir fluvial-hub --listen HOST:PORT")
+    } else if request.policy.is_some() {
+        format!("fluvial member join --hub {url} --token {token} --data-dir fluvial-member")
     } else {
         format!("fluvial member join --hub {url} --token {token} --data-dir fluvial-{}", request.cluster)
     };
@@ -65,7 +67,7 @@ fn refused(error: TokenError) -> ApiError {
     match error {
         TokenError::Store(source) => source.into(),
         TokenError::Collision => ApiError::Unavailable { message: error.to_string(), retry_after_seconds: 1 },
-        TokenError::Purpose | TokenError::Cluster { .. } | TokenError::Lifetime { .. } => {
+        TokenError::Purpose | TokenError::Cluster { .. } | TokenError::Lifetime { .. } | TokenError::Policy(_) => {
             ApiError::BadRequest(error.to_string())
         }
     }

@@ -32,6 +32,11 @@ pub enum Error {
     Connect(#[source] connect::Error),
     #[error("join: the hub refuses: {message}")]
     Refused { message: String },
+    #[error(
+        "cluster \"{cluster}\" (key {key:.16}) is not approved yet: an administrator must run `fluvial cluster \
+         approve {cluster}`"
+    )]
+    AwaitsApproval { cluster: String, key: String },
     #[error("join: the hub does not answer; the same command may be repeated with the same token")]
     NoAnswer(#[source] JoinFailure),
     #[error("join: the hub's response cannot be used: {why}")]

@@ -1,5 +1,6 @@
 //! A real cluster that joins the way users do: with one command that installs the agent image.
 
+use std::path::Path;
 use std::process::Command;
 
 use super::Node;
@@ -10,7 +11,17 @@ use crate::federation::Federation;
 use crate::output::stdout_of;
 
 /// The agent image name.
-const IMAGE: &str = "docker.io/local/fluvial:1";
+pub const IMAGE: &str = "docker.io/local/fluvial:1";
+
+/// Builds [`IMAGE`] as `image.tar` in `folder`, and gives it to the node.
+#[track_caller]
+pub fn load_fluvial(node: &Node, folder: &Path) {
+    // Strip debug symbols, which are most of the binary.
+    let (program, archive) = (folder.join("fluvial"), folder.join("image.tar"));
+    succeed(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
+    succeed(Command::new(&program).args(["member", "image", "--image", IMAGE]).arg(&archive));
+    node.load(&archive);
+}
 
 /// A cluster with one real node, which has the image, and a hub that the cluster's pods reach.
 pub struct Installation {
@@ -26,11 +37,7 @@ impl Installation {
         let mut cluster = Cluster::start();
         let node = cluster.node("one");
         let federation = Federation::start_at(&cluster.network.address(0));
-        // Strip debug symbols, which are most of the binary.
-        let (program, archive) = (federation.folder().join("fluvial"), federation.folder().join("image.tar"));
-        succeed(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
-        succeed(Command::new(&program).args(["member", "image", "--image", IMAGE]).arg(&archive));
-        node.load(&archive);
+        load_fluvial(&node, federation.folder());
         Self { federation, node, cluster }
     }
 

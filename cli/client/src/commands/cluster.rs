@@ -1,10 +1,11 @@
-//! `fluvial cluster`: list, drain and remove member clusters.
+//! `fluvial cluster`: list, approve, drain and remove member clusters.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
+use fluvial_api::kinds::cluster::REQUESTED_BY;
 use fluvial_api::kinds::{CacheLocation, Cluster, Storage};
 use fluvial_api::resource::Resource;
 use http::Method;
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use super::delete::copies::{CopyOptions, Target};
 use super::delete::{gone, remove as delete};
 use super::get::{self, Form, ObjectFilter};
+use super::query;
 use crate::args::duration;
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
@@ -34,6 +36,11 @@ pub enum Command {
         name: String,
         #[arg(short, long, value_enum, default_value_t)]
         output: Form,
+    },
+    /// Admit clusters that have registered themselves. To deny one, remove it.
+    Approve {
+        #[arg(required = true)]
+        names: Vec<String>,
     },
     /// Stop assigning work to a cluster and move its caches elsewhere.
     Drain {
@@ -73,6 +80,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             get::one_kind(&client, "clusters", ObjectFilter { name: Some(&name), ..ObjectFilter::default() }, output)
                 .await
         }
+        Command::Approve { names } => {
+            for name in &names {
+                approve(&client, name).await?;
+            }
+            Ok(())
+        }
         Command::Drain { name, undo } => {
             let patch = json!({ "spec": { "drain": !undo } });
             client::write(&client, Method::PATCH, &path(&name)?, Some((MERGE_PATCH, &patch))).await?;
@@ -98,6 +111,33 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 
 fn path(name: &str) -> Result<String> {
     Ok(objects::path(&Cluster::INFO, "", Some(in_path("cluster", name)?)))
+}
+
+async fn approve(client: &Client, name: &str) -> Result<()> {
+    let patch = json!({ "spec": { "approval": "Approved" } });
+    let cluster = client::write(client, Method::PATCH, &path(name)?, Some((MERGE_PATCH, &patch))).await?;
+    ensure!(cluster["spec"]["approval"] == "Approved", "this hub is too old to approve clusters: upgrade it");
+    output::print(&match cluster["metadata"]["annotations"][REQUESTED_BY].as_str() {
+        Some(by) => format!("cluster \"{name}\" is approved, as requested with {}", output::plain(by)),
+        None => format!("cluster \"{name}\" is approved; if no agent has that name yet, the first that asks gets it"),
+    })
+}
+
+/// The clusters whose agents wait for approval, as rows of `fluvial status`.
+pub(super) async fn waiting(client: &Client) -> Result<Vec<Value>> {
+    let sql = "select name from clusters where state = 'Pending' order by name limit 20";
+    let names = query::ask(client, sql, query::Form::Json, "linearizable").await?;
+    let mut rows = Vec::new();
+    for row in serde_json::from_slice::<Vec<Value>>(&names).context("reading the hub's response")? {
+        let cluster = match client::get(client, &path(&output::cell(&row["name"]))?, JSON).await {
+            Err(failure) if matches!(failure.code(), Some(403 | 404)) => continue,
+            cluster => cluster?,
+        };
+        if !cluster["status"]["applicant"].is_null() && cluster["spec"]["approval"] != "Approved" {
+            rows.push(json!({ "name": row["name"], "request": cluster["metadata"]["annotations"][REQUESTED_BY] }));
+        }
+    }
+    Ok(rows)
 }
 
 async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {

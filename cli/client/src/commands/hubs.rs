@@ -22,12 +22,14 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the hubs of the fleet.
+    /// List the hubs of the fleet, with their versions and how many revisions each is behind.
     #[command(visible_alias = "list")]
     Members {
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Form,
     },
+    /// Print the pin of the fleet's CA, by which a cluster without a join token recognises the hubs.
+    Pin,
     /// Show the hubs' shared keys and the progress of rotations.
     Keys {
         #[arg(short, long, value_enum, default_value_t)]
@@ -54,11 +56,15 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Members { output } => {
             let client = client::connect(kubeconfig).await?;
-            let items = members(&client).await?;
+            let items = details(&client).await?["items"].as_array().cloned().unwrap_or_default();
             match output {
                 output::Form::Table => output::print(&table(&items)),
                 form => output::value(&Value::Array(items), form),
             }
+        }
+        Command::Pin => {
+            let list = client::get(&client::connect(kubeconfig).await?, HUBS, JSON).await?;
+            output::print(list["pin"].as_str().context("this hub is too old to tell its pin: upgrade it")?)
         }
         Command::Keys { output } => keys::list(&client::connect(kubeconfig).await?, output).await,
         Command::Rotate(arguments) => keys::rotate(&client::connect(kubeconfig).await?, &arguments).await,
@@ -74,7 +80,16 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     }
 }
 
-pub(super) async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
+/// The list of hubs, with what each says of itself.
+pub(super) async fn details(client: &Client) -> Result<Value, Failure> {
+    client::get(client, &format!("{HUBS}?details=true"), JSON).await
+}
+
+/// The hubs, as the one that answers knows them.
+///
+/// # Errors
+/// See [`Failure`].
+pub async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
     let mut list = client::get(client, HUBS, JSON).await?;
     match list.get_mut("items").map(Value::take) {
         Some(Value::Array(items)) => Ok(items),
@@ -83,13 +98,16 @@ pub(super) async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
 }
 
 fn table(items: &[Value]) -> String {
-    let fields = ["id", "name", "address", "role", "leader"];
+    let fields = ["id", "name", "address", "role", "leader", "state", "version", "lag"];
     let row = |item: &Value| fields.iter().map(|field| item.get(field).map(output::cell).unwrap_or_default()).collect();
     output::table(&fields.map(str::to_uppercase), items.iter().map(row).collect(), &[0])
 }
 
 /// Removes a hub from the fleet and waits until it is gone.
-async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
+///
+/// # Errors
+/// If the hub refuses, or on timeout.
+pub async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
     client::write(client, Method::DELETE, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs()), None).await?;
     // Two more seconds for a removal that began at the last moment.
     let deadline = Instant::now() + within + Duration::from_secs(2);

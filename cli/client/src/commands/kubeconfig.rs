@@ -8,7 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::{client, output};
+use crate::client::{self, KnownHubs};
+use crate::output;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -30,8 +31,10 @@ pub struct Kubectl {
 /// Replaces this process with kubectl, which sees the hub's kubeconfig and no other.
 pub(crate) async fn kubectl(kubeconfig: Option<PathBuf>, Kubectl { arguments }: Kubectl) -> Result<()> {
     let path = client::kubeconfig(kubeconfig)?;
-    client::connect(Some(path.clone())).await?;
-    let error = std::process::Command::new("kubectl").env("KUBECONFIG", path).args(arguments).exec();
+    let (_, hubs) = client::connect_with_hubs(Some(path.clone()), None).await?;
+    // kubectl knows only one server.
+    let other = Some(hubs.current()).filter(|url| *url != hubs.known().server).map(|url| format!("--server={url}"));
+    let error = std::process::Command::new("kubectl").env("KUBECONFIG", path).args(other).args(arguments).exec();
     Err(error).context("starting kubectl, which must be on the PATH")
 }
 
@@ -61,6 +64,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         client::write_private(&target, &with_server(&text, &server)?)?;
         return output::print(&format!("{} now points at {server}", target.display()));
     }
+    let known = fluvial_kube::read_kubeconfig(&path).map(|file| KnownHubs::of(&file)).unwrap_or_default();
+    let text = known.listed_in(&text)?;
     match arguments.output {
         Some(copy) => client::write_private(&copy, &text),
         None => output::print(&text),

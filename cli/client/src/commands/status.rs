@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::query;
 use crate::args::duration;
-use crate::client::{self, Failure, JSON};
+use crate::client::{self, Failure};
 use crate::wait::{WaitReason, scan_problem};
 use crate::{objects, output};
 
@@ -138,6 +138,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         }
         add(key, title, rows)?;
     }
+    add("approvals", "Clusters that wait for `fluvial cluster approve`", super::cluster::waiting(&client).await?)?;
     add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?)?;
     if arguments.output != output::Form::Table {
         return output::value(&report, arguments.output);
@@ -153,25 +154,31 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 
 /// The hubs, and whether each answers from here. Empty for a user who may not list them.
 async fn hubs(client: &Client, kubeconfig: &Option<PathBuf>) -> Result<Vec<Value>> {
-    let list = match client::get(client, "/apis/fluvial.io/v1alpha1/hubs", JSON).await {
+    let list = match super::hubs::details(client).await {
         Err(failure) if failure.code() == Some(403) => Value::Null,
         list => list?,
     };
+    // Behind a public address, only the hubs reach each other.
+    let is_hidden = !list["publicAddresses"][0].is_null();
     let check = async |hub: &Value| {
-        let server = format!("https://{}", output::cell(&hub["address"]));
-        let state = match tokio::time::timeout(HUB_TIMEOUT, client::connect_to(kubeconfig.clone(), Some(&server))).await
-        {
-            Ok(Ok(client)) => {
-                let call = client::Call { method: http::Method::GET, path: "/readyz", content: None, accept: "*/*" };
-                let ready = tokio::time::timeout(HUB_TIMEOUT, client::bytes(&client, call)).await;
-                if matches!(ready, Ok(Ok(_))) { "Ready" } else { "NotReady" }
-            }
-            _ => "Unreachable",
-        };
+        let state = if is_hidden { hub["state"].clone() } else { json!(probe(kubeconfig, &hub["address"]).await) };
         let role = if hub["leader"] == true { json!("leader") } else { hub["role"].clone() };
-        json!({ "name": hub["name"], "state": state, "role": role, "address": hub["address"] })
+        let (version, lag) = (&hub["version"], &hub["lag"]);
+        json!({ "name": hub["name"], "state": state, "role": role, "address": hub["address"], "version": version, "lag": lag })
     };
     Ok(futures::future::join_all(list["items"].as_array().into_iter().flatten().map(|hub| Box::pin(check(hub)))).await)
+}
+
+/// The state of a hub as seen from this machine.
+async fn probe(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
+    let server = format!("https://{}", output::cell(address));
+    let Ok(Ok(client)) = tokio::time::timeout(HUB_TIMEOUT, client::connect_to(kubeconfig.clone(), Some(&server))).await
+    else {
+        return "Unreachable";
+    };
+    let call = client::Call { method: http::Method::GET, path: "/readyz", content: None, accept: "*/*" };
+    let ready = tokio::time::timeout(HUB_TIMEOUT, client::bytes(&client, call)).await;
+    if matches!(ready, Ok(Ok(_))) { "Ready" } else { "NotReady" }
 }
 
 async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Duration) -> Result<()> {

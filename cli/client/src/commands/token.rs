@@ -1,16 +1,16 @@
-//! `fluvial token`: single-use join tokens for clusters and hubs.
+//! `fluvial token`: join tokens for clusters and hubs.
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use clap::Subcommand;
-use fluvial_api::kinds::JoinToken;
+use clap::{Args, Subcommand};
+use fluvial_api::kinds::{JoinPolicy, JoinToken};
 use fluvial_api::resource::Resource as _;
 use serde_json::{Value, json};
 
 use super::delete;
 use super::get::{self, Form, ObjectFilter};
-use crate::args::seconds;
+use crate::args::{pair, seconds};
 use crate::kinds::in_path;
 use crate::{client, objects, output};
 
@@ -21,14 +21,16 @@ pub enum Command {
     /// Create a join token and print the command that uses it; `-o name` prints the token alone.
     Create {
         /// The cluster that may join.
-        #[arg(long, required_unless_present = "hub", conflicts_with = "hub")]
+        #[arg(long, required_unless_present_any = ["hub", "reusable"], conflicts_with_all = ["hub", "reusable"])]
         cluster: Option<String>,
         /// Create a token for a hub.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "reusable")]
         hub: bool,
-        /// Its lifetime: seconds, or a number with s, m, h or d.
-        #[arg(long, default_value = "15m", value_parser = seconds)]
-        ttl: u64,
+        /// Its lifetime: seconds, or a number with s, m, h or d. Default: 15m, or 1d if it is reusable.
+        #[arg(long, value_parser = seconds)]
+        ttl: Option<u64>,
+        #[command(flatten)]
+        policy: Policy,
         #[command(flatten)]
         print: output::CreateOutput,
     },
@@ -41,11 +43,36 @@ pub enum Command {
     Revoke { name: String },
 }
 
+/// The limits of a reusable token.
+#[derive(Debug, Args)]
+pub struct Policy {
+    /// Create a token with which many clusters register themselves.
+    #[arg(long)]
+    reusable: bool,
+    /// The names that they may take, such as 'edge-*'. Default: any.
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',', requires = "reusable")]
+    names: Vec<String>,
+    /// A label that they get.
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = pair, requires = "reusable")]
+    labels: Vec<(String, String)>,
+    /// How many may register. Default: 100.
+    #[arg(long, value_name = "N", requires = "reusable")]
+    max_clusters: Option<u32>,
+    /// The names that need no `fluvial cluster approve`, such as '*'.
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',', requires = "reusable")]
+    approve: Vec<String>,
+}
+
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
-        Command::Create { cluster, hub, ttl, print } => {
-            let request = if hub {
+        Command::Create { cluster, hub, ttl, policy, print } => {
+            let Policy { reusable, names, labels, max_clusters, approve } = policy;
+            let request = if reusable {
+                let names = if names.is_empty() { vec!["*".to_owned()] } else { names };
+                let policy = JoinPolicy { names, labels: labels.into_iter().collect(), max_clusters, approve };
+                json!({ "policy": policy, "ttlSeconds": ttl })
+            } else if hub {
                 json!({ "hub": true, "ttlSeconds": ttl })
             } else {
                 json!({ "cluster": cluster, "ttlSeconds": ttl })

@@ -106,6 +106,8 @@ async fn issue_kubeconfig(
     let ((server, _), ca) = (hub(settings)?, text(&answer, "ca")?.as_bytes());
     let yaml =
         kubeconfig::render(&server, ca, name, &user, client.default_namespace()).context("writing the kubeconfig")?;
+    let own = fluvial_kube::read_kubeconfig(settings).with_context(|| format!("reading {}", settings.display()))?;
+    let yaml = client::KnownHubs::of(&own).listed_in(&yaml)?;
     match file {
         Some(file) => client::write_private(&file, &yaml),
         None => output::print(yaml.trim_end()),

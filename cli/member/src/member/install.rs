@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use fluvial_operator::crd::PART_OF;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams, TypeMeta};
+use kube::api::{Api, ApiResource, DynamicObject, ListParams, LogParams, Patch, PatchParams, TypeMeta};
 use kube::config::KubeConfigOptions;
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
@@ -64,12 +64,7 @@ fn confirm(config: &Config) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn join(
-    kubeconfig: Option<PathBuf>,
-    options: Options,
-    cluster: Option<String>,
-    timeout: Duration,
-) -> Result<()> {
+pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout: Duration) -> Result<()> {
     let client = client(kubeconfig).await?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);
     if let Some(known) = joined(&secrets).await? {
@@ -100,9 +95,6 @@ pub(super) async fn join(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    if let Some(asked) = cluster.filter(|asked| *asked != name) {
-        bail!("the token is for cluster \"{name}\", not \"{asked}\": the cluster has joined under the token's name");
-    }
     fluvial_client::output::print(&format!("cluster \"{name}\" has joined"))
 }
 
@@ -123,10 +115,16 @@ async fn joined(secrets: &Api<Secret>) -> Result<Option<String>> {
 
 /// Why the agent has not joined yet, from its pod's status.
 async fn state(client: &Client, namespace: &str) -> Result<String> {
-    let pods = Api::<Pod>::namespaced(client.clone(), namespace);
+    let pods_api = Api::<Pod>::namespaced(client.clone(), namespace);
     let ours = ListParams::default().labels(&format!("app.kubernetes.io/name={MEMBER}"));
-    let pods = pods.list(&ours).await.context("inspecting the agent's pod")?;
+    let pods = pods_api.list(&ours).await.context("inspecting the agent's pod")?;
     let Some(pod) = pods.items.into_iter().next() else { return Ok("the agent has no pod yet".to_owned()) };
+    // The agent's last line says why it waits, or why the hub has refused it.
+    let last = pods_api.logs(&pod.name_any(), &LogParams { tail_lines: Some(1), ..LogParams::default() }).await;
+    let last = last.unwrap_or_default();
+    if let Some((_, why)) = last.split_once("waiting to join: ").or_else(|| last.split_once("error: ")) {
+        return Ok(fluvial_client::output::plain(why.trim()));
+    }
     let status = pod.status.unwrap_or_default();
     let container = status.container_statuses.unwrap_or_default().into_iter().next();
     let ended = container.as_ref().and_then(|container| container.last_state.clone()?.terminated);

@@ -36,7 +36,15 @@ pub struct Options {
     pub(super) hub: String,
     /// A join token from `fluvial token create`.
     #[arg(long, env = "FLUVIAL_TOKEN", hide_env_values = true, value_parser = join_token)]
+    #[arg(required_unless_present = "hub_pin", default_value = "", hide_default_value = true)]
     pub(super) token: String,
+    /// Kubernetes only: register with the agent's service account instead of a token, at the hub with this pin (`fluvial
+    /// hub pin`).
+    #[arg(long, value_name = "PIN")]
+    hub_pin: Option<String>,
+    /// The cluster's name: the one to ask for, or to expect of a single-use token.
+    #[arg(long)]
+    pub(super) cluster: Option<String>,
     /// Kubernetes only: the agent image, with this program as its entrypoint.
     #[arg(long, default_value = IMAGE)]
     image: String,
@@ -155,6 +163,8 @@ impl Options {
             ".Release.Namespace" => self.namespace.clone(),
             ".Values.hub" => self.hub.clone(),
             ".Values.token" => self.token.clone(),
+            ".Values.hubPin" => self.hub_pin.clone().unwrap_or_default(),
+            ".Values.clusterName" => self.cluster.clone().unwrap_or_default(),
             ".Values.image" => self.image.clone(),
             ".Values.kubelet" => self.kubelet.clone(),
             ".Values.folder" => self.folder.clone(),
@@ -213,6 +223,8 @@ mod tests {
             pod_label: Vec::new(),
             hub: "https://hub:7461".to_owned(),
             token: "a \"token\"".to_owned(),
+            hub_pin: None,
+            cluster: None,
             image: IMAGE.to_owned(),
             namespace: "fluvial-system".to_owned(),
             adopt: false,

@@ -1,42 +1,37 @@
 //! `fluvial hub snapshot`: save, restore and inspect hub snapshots.
 //!
-//! Invariants: a file atomically replaces an older one once it is complete and synced; only a key derived from the
-//! password leaves this process, and the password appears in no error.
+//! Invariant: the password appears in no error.
 
-use std::io::Write as _;
+mod save;
+
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use clap::error::ErrorKind;
 use fluvial_hub::run;
-use fluvial_hub::snapshot::key::Derivation;
-use fluvial_hub::snapshot::{self, Contents, RestoreOptions, SnapshotError};
+use fluvial_hub::snapshot::{self, Contents, RestoreOptions, RestoreReport, SnapshotError};
 use http::Method;
-use http_body_util::BodyExt as _;
-use kube::Client;
-use secrecy::{ExposeSecret as _, SecretString};
+use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use fluvial_client::args::duration;
-use fluvial_client::client::{self, Call, Failure, JSON, write_private};
+use fluvial_client::client::{self, write_private};
 use fluvial_client::commands::hubs::HUBS;
 use fluvial_client::commands::options::{SecretValue, secret_value};
 use fluvial_client::output;
 
+/// The default of `--settle`.
+pub(super) const SETTLE: Duration = Duration::from_secs(15 * 60);
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Save the hubs' state to an encrypted file.
-    Save {
-        file: PathBuf,
-        /// The password to encrypt the file with.
-        #[arg(long, value_name = "env:NAME|file:PATH")]
-        password: String,
-    },
+    ///
+    /// If the hubs have no majority, it saves what the one that answers has, with a warning.
+    Save(save::Options),
     /// Create a hub from a snapshot after all hubs were lost.
     Restore {
         file: PathBuf,
@@ -70,25 +65,13 @@ pub(crate) enum Command {
 
 pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
-        Command::Save { file, password } => {
-            let password = read_password(&password)?;
-            let client = client::connect(kubeconfig).await?;
-            let contents = save(&client, &file, password.value).await?;
+        Command::Save(options) => {
+            let password = read_password(&options.password)?;
+            let (file, contents) = Box::pin(save::run(kubeconfig, options, password.value)).await?;
             output::print(&format!("{} has {}", file.display(), summary(&contents)))
         }
         Command::Restore { file, data_dir, listen, kubeconfig, advertise, password, settle } => {
-            let password = read_password(&password)?;
-            let place = data_dir.clone();
-            let restore_with = move |password| {
-                let (file, data_dir, advertise) = (file.clone(), place.clone(), advertise.clone());
-                snapshot::restore(RestoreOptions { file, password, data_dir, listen, advertise, settle })
-            };
-            let restore = move || match (restore_with(password.value), password.untrimmed) {
-                (Err(SnapshotError::Password), Some(untrimmed)) => restore_with(untrimmed),
-                (restored, _) => restored,
-            };
-            // Restoring does blocking I/O and is CPU-heavy.
-            let report = fluvial_seams::spawn_blocking(restore).await??;
+            let report = restore(file, &password, data_dir.clone(), (listen, advertise), settle).await?;
             let url = format!("https://{}", report.record.advertise);
             write_private(&kubeconfig, &run::admin_kubeconfig(&data_dir, &url)?)?;
             eprintln!(
@@ -134,37 +117,25 @@ fn read_password(text: &str) -> Result<SecretValue> {
     Ok(password)
 }
 
-/// Downloads a snapshot from the hub into `file`.
-async fn save(client: &Client, file: &Path, password: SecretString) -> Result<Contents> {
-    let shown = || format!("writing {}", file.display());
-    let folder = file.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // The temporary file is readable only by its owner, and is removed on failure.
-    let mut part = tempfile::Builder::new().prefix(".fluvial-snapshot-").tempfile_in(folder).with_context(shown)?;
-    let derivation = Derivation::fresh();
-    let key = {
-        let derivation = derivation.clone();
-        fluvial_seams::spawn_blocking(move || derivation.derive(&password)).await??
+/// Builds a data directory from a snapshot. `password` is `env:NAME` or `file:PATH`.
+pub(super) async fn restore(
+    file: PathBuf,
+    password: &str,
+    data_dir: PathBuf,
+    (listen, advertise): (SocketAddr, Option<String>),
+    settle: Duration,
+) -> Result<RestoreReport> {
+    let password = read_password(password)?;
+    let restore_with = move |password| {
+        let (file, data_dir, advertise) = (file.clone(), data_dir.clone(), advertise.clone());
+        snapshot::restore(RestoreOptions { file, password, data_dir, listen, advertise, settle })
     };
-    let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
-    let path = format!("{HUBS}/snapshot");
-    let content = Some((JSON, serde_json::to_vec(&request).context("writing the request")?));
-    let call = Call { method: Method::POST, path: &path, content, accept: "*/*" };
-    let mut body = client::open(client, call).await?.into_body();
-    loop {
-        let frame = tokio::time::timeout(client::RESPONSE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
-        let Some(frame) = frame else { break };
-        let frame = frame.map_err(|error| {
-            anyhow!(error).context("the hub's response ended before the whole snapshot was received")
-        })?;
-        if let Ok(data) = frame.into_data() {
-            part.write_all(&data).with_context(shown)?;
-        }
-    }
-    let contents = snapshot::inspect(part.path())?;
-    part.as_file().sync_all().with_context(shown)?;
-    part.persist(file).with_context(shown)?;
-    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(shown)?;
-    Ok(contents)
+    let restore = move || match (restore_with(password.value), password.untrimmed) {
+        (Err(SnapshotError::Password), Some(untrimmed)) => restore_with(untrimmed),
+        (restored, _) => restored,
+    };
+    // Restoring does blocking I/O and is CPU-heavy.
+    Ok(fluvial_seams::spawn_blocking(restore).await??)
 }
 
 fn summary(contents: &Contents) -> String {

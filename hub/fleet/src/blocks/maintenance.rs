@@ -42,7 +42,7 @@ enum SweepError {
 }
 
 /// The roots that a stored value names.
-fn roots_in(value: &[u8]) -> Vec<Root> {
+pub(crate) fn roots_in(value: &[u8]) -> Vec<Root> {
     let starts = value.windows(BEFORE.len()).enumerate().filter(|(_, window)| window.eq_ignore_ascii_case(BEFORE));
     let texts = starts.filter_map(|(at, _)| value.get(at + BEFORE.len()..at + BEFORE.len() + DIGITS));
     texts.filter_map(|text| std::str::from_utf8(text).ok()?.parse().ok()).collect()

@@ -1,4 +1,4 @@
-//! JoinService: redeems a single-use join token.
+//! JoinService: redeems a single-use join token, and passes other credentials to [`super::register`].
 //!
 //! One transaction consumes the token and creates the Cluster object or allocates the hub id. A client that loses the
 //! reply can retry with the same key for ten minutes and gets the same identity.
@@ -16,7 +16,8 @@ use fluvial_hub_core::audit::call::http_code;
 use fluvial_hub_core::audit::{AuditAction, AuditBuffer, Origin};
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
-use fluvial_model::kinds::cluster::{CLUSTER_FINALIZER, ClusterStatus};
+use fluvial_hub_core::oidc::claimed_issuer;
+use fluvial_model::kinds::cluster::{Approval, CLUSTER_FINALIZER, REQUESTED_BY};
 use fluvial_model::kinds::{self, Cluster, ClusterSpec, JoinTokenStatus};
 use fluvial_model::names::{NameRule, printable};
 use fluvial_model::resource::Resource as _;
@@ -30,8 +31,10 @@ use tonic::{Request, Response, Status};
 
 use super::issuer::Issuer;
 use super::rate::JoinRate;
+use super::register::{Credential, Registration};
+use super::status::unavailable;
 use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, admitted_hubs, hub_key};
-use crate::peers::{Membership, split_address};
+use crate::peers::{Peers, split_address};
 
 /// Attempts for a join that loses a race. A token has one legitimate holder, so one retry would do.
 const TRIES: usize = 5;
@@ -39,7 +42,7 @@ const TRIES: usize = 5;
 pub struct Joins {
     objects: Objects,
     issuer: Issuer,
-    membership: Arc<dyn Membership>,
+    peers: Arc<Peers>,
     cluster_id: String,
     rate: JoinRate,
     audit: AuditBuffer,
@@ -85,8 +88,42 @@ enum Step {
 
 impl Joins {
     #[must_use]
-    pub fn new(issuer: Issuer, membership: Arc<dyn Membership>, cluster_id: String, audit: AuditBuffer) -> Self {
-        Self { objects: issuer.objects.clone(), issuer, membership, cluster_id, rate: JoinRate::default(), audit }
+    pub fn new(issuer: Issuer, peers: Arc<Peers>, cluster_id: String, audit: AuditBuffer) -> Self {
+        Self { objects: issuer.objects.clone(), issuer, peers, cluster_id, rate: JoinRate::default(), audit }
+    }
+
+    /// Registers a cluster that brings a reusable token or a service account token; `None` for any other request.
+    async fn register(
+        &self,
+        request: &v1::JoinRequest,
+        origin: &Origin,
+        peer: &Peer,
+    ) -> Result<Option<v1::JoinResponse>, Status> {
+        let (objects, now) = (&self.objects, self.issuer.clock.now());
+        let key_hash = || self.issuer.read(&request.csr).map(|csr| csr.key_hash());
+        let credential = if let Ok(token) = request.token.parse::<JoinToken>() {
+            let stored = objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
+            match stored.map_err(unavailable)? {
+                Some(stored) if stored.object.spec.policy.is_some() => {
+                    Credential::of_token(&stored.object, &token, key_hash()?)
+                }
+                _ => None,
+            }
+        } else if let Some(issuer) = claimed_issuer(&request.token) {
+            Some(Credential::of_service_account(objects, (&request.token, issuer), key_hash()?, now).await?)
+        } else {
+            None
+        };
+        let Some(credential) = credential else { return Ok(None) };
+        let address = peer.address.ip().to_canonical().to_string();
+        let (name, approval) = Registration { objects, credential, origin, address, now }.run(request).await?;
+        self.rate.give_back(peer.address.ip());
+        Ok(Some(match approval {
+            Approval::Pending => v1::JoinResponse { cluster: name, awaits_approval: true, ..Default::default() },
+            Approval::Approved => {
+                self.welcome(&self.issuer.read(&request.csr)?, Admitted::Cluster { name }, origin).await?
+            }
+        }))
     }
 
     async fn admit(&self, request: &v1::JoinRequest, origin: &Origin) -> Result<(Csr, Admitted), Status> {
@@ -149,7 +186,7 @@ impl Joins {
         entry.add(&admitted.identity().path());
         writes.audit.push(entry);
         let mut used = token.object;
-        used.status = Some(JoinTokenStatus { used_by: csr.key_hash(), used_at: Some(now) });
+        used.status = Some(JoinTokenStatus { used_by: csr.key_hash(), used_at: Some(now), clusters: None });
         let key = used.key();
         let value = self.objects.encode(&used).map_err(unavailable)?;
         writes.compares.push(Compare::UnchangedSince { key: key.clone(), revision: token.revision });
@@ -189,9 +226,16 @@ impl Joins {
         if !cluster.metadata.finalizers.iter().any(|f| f == CLUSTER_FINALIZER) {
             cluster.metadata.finalizers.push(CLUSTER_FINALIZER.to_owned());
         }
-        cluster
-            .status
-            .get_or_insert_with(|| ClusterStatus { platform: "unknown".to_owned(), ..ClusterStatus::default() });
+        let status = cluster.status.get_or_insert_default();
+        if status.platform.is_empty() {
+            "unknown".clone_into(&mut status.platform);
+        }
+        // The token's holder replaces an agent that had asked for the name.
+        status.applicant = None;
+        cluster.metadata.annotations.remove(REQUESTED_BY);
+        if cluster.spec.approval.take_if(|approval| *approval == Approval::Pending).is_some() {
+            cluster.metadata.generation += 1;
+        }
         let value = self.objects.encode(&cluster).map_err(unavailable)?;
         Ok(Txn { compares: vec![compare], ops: vec![Op::Put { key, value }], ..Txn::default() })
     }
@@ -252,7 +296,7 @@ impl Joins {
 
     async fn welcome(&self, csr: &Csr, admitted: Admitted, origin: &Origin) -> Result<v1::JoinResponse, Status> {
         let identity = admitted.identity();
-        let hubs = self.membership.hubs().into_iter().map(|hub| hub.address).collect();
+        let hubs = self.peers.addresses_for_clients();
         let mut response = v1::JoinResponse {
             trust_domain: self.issuer.keys.trust_domain().to_string(),
             hubs,
@@ -299,13 +343,21 @@ impl JoinService for Joins {
             return Err(status);
         }
         let request = request.into_inner();
-        let (csr, admitted) = self.admit(&request, &origin).await.inspect_err(|status| {
+        let rejected = |status: &Status| {
             let token = request.token.parse::<JoinToken>().ok();
             self.audit_rejection(&origin, token.as_ref().map_or("", JoinToken::id), status);
             tracing::info!(address = %peer.address, code = ?status.code(), why = status.message(), "join refused");
-        })?;
-        let response = self.welcome(&csr, admitted, &origin).await?;
-        tracing::info!(address = %peer.address, cluster = response.cluster, hub = response.hub.as_ref().map(|h| h.node_id), "joined");
+        };
+        let response = match Box::pin(self.register(&request, &origin, &peer)).await.inspect_err(rejected)? {
+            Some(response) => response,
+            None => {
+                let (csr, admitted) = self.admit(&request, &origin).await.inspect_err(rejected)?;
+                self.welcome(&csr, admitted, &origin).await?
+            }
+        };
+        if !response.awaits_approval {
+            tracing::info!(address = %peer.address, cluster = response.cluster, hub = response.hub.as_ref().map(|h| h.node_id), "joined");
+        }
         Ok(Response::new(response))
     }
 }
@@ -371,10 +423,4 @@ fn refused(refusal: Refusal) -> Status {
         Refusal::OtherPurpose { .. } => Status::permission_denied(message),
         Refusal::Used { .. } | Refusal::Expired { .. } => Status::failed_precondition(message),
     }
-}
-
-fn unavailable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Status {
-    let error: Box<dyn std::error::Error + Send + Sync> = error.into();
-    tracing::warn!(error = &*error as &dyn std::error::Error, "failed to process a join request");
-    Status::unavailable("the store did not answer: try again")
 }

@@ -36,6 +36,13 @@ impl JoinRate {
         full_at.insert(address, at);
         Ok(())
     }
+
+    /// Returns the token of an attempt that had a valid credential: a hundred clusters may register behind one address.
+    pub(super) fn give_back(&self, address: IpAddr) {
+        if let Some(at) = self.full_at.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&address) {
+            *at = at.checked_sub(INTERVAL).unwrap_or(*at);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use fluvial_certs::token::{MINT_BYTES, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX};
+use fluvial_certs::token::{MINT_BYTES, REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX, TOKEN_LIFETIME, TOKEN_LIFETIME_MAX};
 use fluvial_certs::{JoinToken, SpkiPin};
 use fluvial_hub_core::clock::{SharedClock, fresh_uid};
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::kinds::{self, JoinTokenSpec};
+use fluvial_model::field::{FieldErrors, Path};
+use fluvial_model::kinds::{self, JoinPolicy, JoinTokenSpec};
 use fluvial_model::names::{NameRule, printable};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
@@ -15,15 +16,20 @@ use secrecy::SecretString;
 use serde::Deserialize;
 use thiserror::Error;
 
+/// What precedes the hash of a reusable token. An older hub then finds no match, instead of a token for no cluster.
+pub(super) const REUSABLE: &str = "reusable:";
+
 /// Why a token could not be created.
 #[derive(Debug, Error)]
 pub enum TokenError {
-    #[error("specify either the cluster the token is for or that it is for a hub, but not both")]
+    #[error("specify exactly one of: the cluster the token is for, that it is for a hub, or a policy")]
     Purpose,
     #[error("cluster \"{name}\": {problem}")]
     Cluster { name: String, problem: String },
-    #[error("ttlSeconds is {seconds}; it must be from 1 to {}", TOKEN_LIFETIME_MAX.as_secs())]
-    Lifetime { seconds: u64 },
+    #[error("ttlSeconds is {seconds}; it must be from 1 to {max}")]
+    Lifetime { seconds: u64, max: i64 },
+    #[error("{0}")]
+    Policy(String),
     #[error("storing the token")]
     Store(#[source] ObjectError),
     #[error("a token with this id already exists: try again")]
@@ -38,7 +44,9 @@ pub struct TokenRequest {
     pub cluster: String,
     /// Whether the token is for a hub.
     pub hub: bool,
-    /// Lifetime in seconds; 15 minutes by default.
+    /// Makes the token reusable, within these limits.
+    pub policy: Option<JoinPolicy>,
+    /// Lifetime in seconds; by default 15 minutes, or a day if it is reusable.
     pub ttl_seconds: Option<u64>,
 }
 
@@ -51,19 +59,31 @@ pub struct MintedToken {
 
 /// Validates the request and returns the token's lifetime.
 fn checked(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
-    match (request.cluster.as_str(), request.hub) {
-        ("", true) => {}
-        ("", false) | (_, true) => return Err(TokenError::Purpose),
-        (name, false) => {
+    let (default, max) = match (request.cluster.as_str(), request.hub, &request.policy) {
+        ("", true, None) => (TOKEN_LIFETIME, TOKEN_LIFETIME_MAX),
+        ("", false, Some(policy)) => {
+            let (at, mut errors) = (Path::root("policy"), FieldErrors::default());
+            policy.validate(&at, &mut errors);
+            if policy.names.is_empty() {
+                errors.required(&at.key("names"), "the names that clusters may take, or *");
+            }
+            if let Some(error) = errors.0.first() {
+                return Err(TokenError::Policy(format!("{}: {}", error.field, error.message)));
+            }
+            (REUSABLE_LIFETIME, REUSABLE_LIFETIME_MAX)
+        }
+        (name, false, None) if !name.is_empty() => {
             if let Some(problem) = NameRule::Dns1035Label.problem(name) {
                 return Err(TokenError::Cluster { name: printable(name), problem });
             }
+            (TOKEN_LIFETIME, TOKEN_LIFETIME_MAX)
         }
-    }
-    let Some(seconds) = request.ttl_seconds else { return Ok(TOKEN_LIFETIME) };
+        _ => return Err(TokenError::Purpose),
+    };
+    let Some(seconds) = request.ttl_seconds else { return Ok(default) };
     let life = SignedDuration::try_from(Duration::from_secs(seconds)).ok();
-    life.filter(|life| (SignedDuration::from_secs(1)..=TOKEN_LIFETIME_MAX).contains(life))
-        .ok_or(TokenError::Lifetime { seconds })
+    life.filter(|life| (SignedDuration::from_secs(1)..=max).contains(life))
+        .ok_or(TokenError::Lifetime { seconds, max: max.as_secs() })
 }
 
 /// Makes a token that pins `pin` and stores its record.
@@ -83,7 +103,8 @@ pub async fn mint(
     let spec = JoinTokenSpec {
         cluster: request.cluster.clone(),
         hub: request.hub,
-        secret_hash: token.secret_hash(),
+        policy: request.policy.clone(),
+        secret_hash: format!("{}{}", if request.policy.is_some() { REUSABLE } else { "" }, token.secret_hash()),
         expires_at: Some(expires_at),
     };
     let mut object = kinds::JoinToken::new("", token.id(), spec);
@@ -109,7 +130,7 @@ mod tests {
     use super::*;
 
     fn request(cluster: &str, hub: bool, ttl_seconds: Option<u64>) -> TokenRequest {
-        TokenRequest { cluster: cluster.to_owned(), hub, ttl_seconds }
+        TokenRequest { cluster: cluster.to_owned(), hub, ttl_seconds, policy: None }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, due};
+use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, SubjectAltName, due};
 use fluvial_hub_core::clock::SharedClock;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
@@ -27,13 +27,15 @@ pub fn issue(
     data_dir: &DataDirectory,
     authority: &Authority,
     certificates: &str,
-    record: &HubRecord,
+    (record, more_names): (&HubRecord, &[SubjectAltName]),
     now: Timestamp,
     lifetime: Duration,
 ) -> Result<Bundle, RunError> {
     let key = KeyPair::generate().map_err(RunError::Key)?;
     let identity = Identity::Hub { id: record.node_id };
-    let names = server_names(&record.advertise);
+    let mut names = [&server_names(&record.advertise)[..], more_names].concat();
+    names.sort();
+    names.dedup();
     let leaf = authority.issue_for_key(&key, &identity, &names, now, lifetime).map_err(RunError::Issue)?;
     // A crash between the writes leaves a mismatched pair, which the next start replaces.
     data_dir.write_key(&key)?;
@@ -47,6 +49,7 @@ pub struct OwnCertificate {
     data_dir: DataDirectory,
     keys: Arc<Keys>,
     record: HubRecord,
+    more_names: Vec<SubjectAltName>,
     clock: SharedClock,
     lifetime: Duration,
     credentials: Arc<Reloadable>,
@@ -61,7 +64,7 @@ impl fmt::Debug for OwnCertificate {
 }
 
 impl OwnCertificate {
-    /// Loads the saved certificate, or issues a new one if renewal is due.
+    /// Loads the saved certificate, or issues a new one if renewal is due or there are `more_names`, which may have changed.
     ///
     /// # Errors
     /// If issuing or saving fails.
@@ -69,12 +72,18 @@ impl OwnCertificate {
         data_dir: DataDirectory,
         keys: Arc<Keys>,
         record: HubRecord,
+        more_names: Vec<SubjectAltName>,
         clock: SharedClock,
         lifetime: Duration,
     ) -> Result<Self, RunError> {
-        let bundle = usable(&data_dir, &keys.trust(), &record, clock.now(), lifetime, AT_START)?;
+        let (trust, subject) = (keys.trust(), (&record, &more_names[..]));
+        let bundle = if more_names.is_empty() {
+            usable(&data_dir, &trust, subject, clock.now(), lifetime, AT_START)?
+        } else {
+            issue(&data_dir, &trust.issuing, &trust.certificates, subject, clock.now(), lifetime)?
+        };
         let credentials = Arc::new(Reloadable::for_hub(bundle, keys.trust_domain().clone()).map_err(RunError::Tls)?);
-        Ok(Self { data_dir, keys, record, clock, lifetime, credentials, disk_lock: Mutex::default() })
+        Ok(Self { data_dir, keys, record, more_names, clock, lifetime, credentials, disk_lock: Mutex::default() })
     }
 
     /// The TLS credentials for connections.
@@ -99,7 +108,8 @@ impl OwnCertificate {
 
     fn renewed_by(&self, jitter: f64) -> Result<(), RunError> {
         let _guard = self.disk_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let bundle = usable(&self.data_dir, &self.keys.trust(), &self.record, self.clock.now(), self.lifetime, jitter)?;
+        let subject = (&self.record, &self.more_names[..]);
+        let bundle = usable(&self.data_dir, &self.keys.trust(), subject, self.clock.now(), self.lifetime, jitter)?;
         let current = self.credentials.current();
         if bundle.chain() != current.bundle.chain() || bundle.roots() != current.bundle.roots() {
             let generation = self.credentials.replace(bundle).map_err(RunError::Tls)?;
@@ -144,7 +154,7 @@ impl OwnCertificate {
 fn usable(
     data_dir: &DataDirectory,
     Trust { issuing, certificates }: &Trust,
-    record: &HubRecord,
+    subject: (&HubRecord, &[SubjectAltName]),
     now: Timestamp,
     lifetime: Duration,
     jitter: f64,
@@ -154,10 +164,10 @@ fn usable(
     let fresh = kept.filter(|bundle| {
         bundle.issuer() == Some(issuing.spki_pin())
             && bundle.verified(issuing.trust_domain()).is_ok_and(|verified| {
-                let ours = verified.identity == Identity::Hub { id: record.node_id };
+                let ours = verified.identity == Identity::Hub { id: subject.0.node_id };
                 let brief = verified.not_after.duration_since(now) <= longest;
                 ours && brief && due(verified.issued_at, verified.not_after, now, jitter) != Due::Now
             })
     });
-    fresh.map_or_else(|| issue(data_dir, issuing, certificates, record, now, lifetime), Ok)
+    fresh.map_or_else(|| issue(data_dir, issuing, certificates, subject, now, lifetime), Ok)
 }

@@ -139,7 +139,7 @@ impl Session {
             Box::pin(Feed::open(&self.context.objects, &self.cluster, &report.features, same_history, cursor)).await;
         let feed = feed.map_err(|error| object_status(&error))?;
         tracing::info!(cluster = self.cluster, full = feed.full, cursor = cursor.0, "session begins");
-        let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
+        let hubs = self.context.peers.addresses_for_clients();
         self.send(ToAgent::Welcome(v1::Welcome { epoch, full: feed.full, hubs, recovering })).await?;
         let caught_up = caught_up(self.context.recovering.clone(), recovering);
         self.run_loop(inbound, feed, secrets, entry, caught_up).await

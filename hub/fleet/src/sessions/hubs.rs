@@ -12,7 +12,7 @@ use fluvial_model::rotation::SharedKey;
 use fluvial_model::store::Txn;
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_service_server::HubService;
-use fluvial_raft::Consistency;
+use fluvial_raft::{Consistency, Store};
 use futures::future::BoxFuture;
 use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};
@@ -102,6 +102,10 @@ impl HubService for HubCalls {
         Ok(Response::new(v1::RenewResponse { certificate, ca: issuer.roots() }))
     }
 
+    async fn describe(&self, _: Request<v1::DescribeRequest>) -> Result<Response<v1::HubState>, Status> {
+        Ok(Response::new(own_state(&*self.context.objects.store).await))
+    }
+
     async fn get_shared_key(
         &self,
         request: Request<v1::SharedKeyRequest>,
@@ -130,6 +134,12 @@ impl HubService for HubCalls {
         audited.map_err(|error| store_status(&error))?;
         Ok(Response::new(v1::SharedKeyResponse { secret: secret.expose_secret().to_owned() }))
     }
+}
+
+/// This hub's version and the state of its store.
+pub async fn own_state(store: &dyn Store) -> v1::HubState {
+    let is_ready = store.failure().is_none() && store.confirmed_leadership().await.leader.is_some();
+    v1::HubState { version: env!("CARGO_PKG_VERSION").to_owned(), revision: store.revision().0, is_ready }
 }
 
 /// Forwards cluster heartbeats to the leader, forever.

@@ -11,7 +11,15 @@ pub const EPOCH_KEY: &str = "/system/epoch";
 /// # Errors
 /// If the store is unavailable or not bootstrapped.
 pub async fn epoch(objects: &Objects) -> Result<u64, StoreError> {
-    let found = objects.store.get(EPOCH_KEY, Consistency::Linearizable).await?;
+    epoch_at(objects, Consistency::Linearizable).await
+}
+
+/// Like [`epoch`], with any consistency.
+///
+/// # Errors
+/// If the store is unavailable or not bootstrapped.
+pub async fn epoch_at(objects: &Objects, consistency: Consistency) -> Result<u64, StoreError> {
+    let found = objects.store.get(EPOCH_KEY, consistency).await?;
     let text = found.ok_or_else(|| StoreError::unavailable("the store is not set up yet"))?;
     let number = std::str::from_utf8(&text.value).ok().and_then(|text| text.parse().ok());
     number.ok_or_else(|| StoreError::Corrupt { what: format!("{EPOCH_KEY} holds an invalid number") })

@@ -253,7 +253,7 @@ impl Restoring {
         self.seeding.put(RECOVERY_KEY, &to_json(&recovery)?)?;
         self.seeding.put(EPOCH_KEY, epoch.to_string().as_bytes())?;
         self.seeding.finish()?;
-        own_certificate::issue(&self.data_dir, authority, certificates, &record, self.now, LEAF_LIFETIME)?;
+        own_certificate::issue(&self.data_dir, authority, certificates, (&record, &[]), self.now, LEAF_LIFETIME)?;
         self.data_dir.write_record(&record).map_err(RunError::DataDirectory)?;
         Ok((record, revision, epoch))
     }

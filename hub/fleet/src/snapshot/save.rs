@@ -4,7 +4,7 @@
 //! encryption key; only it knows the password.
 //!
 //! Invariants: a complete snapshot holds every key as of the header's revision, including every write acknowledged
-//! before the call.
+//! before the call, unless it is a stale one: that holds what this hub has applied, and needs no other hub.
 
 use std::collections::HashSet;
 use std::io::{self, Write};
@@ -16,7 +16,7 @@ use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::vault::{Vault, VaultError};
 use fluvial_model::kinds::{Dataset, Secret};
-use fluvial_model::manifest::{BlockHash, Root};
+use fluvial_model::manifest::BlockHash;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::KeyValue;
 use fluvial_proto::v1;
@@ -30,10 +30,11 @@ use zeroize::Zeroizing;
 
 use super::format::{Footer, Source, Writer, header};
 use super::key::{Derivation, KEY_BYTES};
+use crate::blocks::maintenance::roots_in;
 use crate::blocks::{Blocks, below};
 use crate::data_dir::DataDirError;
 use crate::keys::Keys;
-use crate::sessions::epoch;
+use crate::sessions::epoch_at;
 
 /// Keys listed at a time: with the largest values (2 MiB) half a gigabyte, with usual ones half a megabyte.
 const PAGE: usize = 256;
@@ -88,10 +89,12 @@ impl Saver {
         self: &Arc<Self>,
         derivation: Derivation,
         key: Zeroizing<[u8; KEY_BYTES]>,
+        consistency: Consistency,
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>, SaveError> {
         let permit = self.permit.clone().try_acquire_owned().map_err(|_| SaveError::Busy)?;
-        let epoch = epoch(&self.objects).await?;
-        let first = self.objects.store.list(ListRequest { limit: Some(PAGE), ..ListRequest::default() }).await?;
+        let epoch = epoch_at(&self.objects, consistency).await?;
+        let first = ListRequest { limit: Some(PAGE), consistency, ..ListRequest::default() };
+        let first = self.objects.store.list(first).await?;
         let (chunks, taken) = mpsc::channel(CHUNKS);
         let (saver, runtime) = (self.clone(), Handle::current());
         fluvial_seams::spawn_blocking(move || {
@@ -141,7 +144,7 @@ impl Saver {
             let after = page.items.last().map(|kv| kv.key.clone());
             for kv in page.items {
                 if kv.key.starts_with(&datasets) {
-                    self.collect_roots(&kv, &mut roots);
+                    roots.extend(roots_in(&kv.value).iter().map(|root| root.block()));
                 }
                 footer.objects += 1;
                 let value = if kv.key.starts_with(&secrets) { self.sealed(&kv, &vault)? } else { kv.value };
@@ -165,19 +168,6 @@ impl Saver {
     fn sealed(&self, kv: &KeyValue, vault: &Vault) -> Result<Vec<u8>, SaveError> {
         let plain = self.objects.vault.open(&kv.key, &kv.value)?;
         Ok(vault.seal(&kv.key, &plain)?)
-    }
-
-    /// Collects the manifest roots that a dataset references.
-    fn collect_roots(&self, kv: &KeyValue, roots: &mut Vec<BlockHash>) {
-        let dataset = match self.objects.decode::<Dataset>(kv) {
-            Ok(stored) => stored.object,
-            Err(error) => {
-                return tracing::error!(key = kv.key, %error, "a dataset is being saved without its manifests");
-            }
-        };
-        let status = dataset.status.unwrap_or_default();
-        let texts = status.root.iter().chain(status.homes.iter().map(|home| &home.root));
-        roots.extend(texts.filter_map(|text| text.parse::<Root>().ok()).map(|root| root.block()));
     }
 
     /// Every block below `roots`, from whichever hub has it.

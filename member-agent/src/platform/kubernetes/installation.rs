@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 use crate::csi::DRIVER;
 use crate::identity::{self, DataDir};
-use crate::join::{self, JoinConfig};
+use crate::join::{self, JoinConfig, Registration};
 
 /// Name of the cluster agent's service account, Deployment, Service, Secret, ConfigMap and roles.
 pub const MEMBER: &str = "fluvial-member";
@@ -33,6 +33,11 @@ pub const MEMBER: &str = "fluvial-member";
 pub const NODE: &str = "fluvial-node";
 /// The port of the Service for nodes.
 pub const NODES_PORT: u16 = 7462;
+
+/// The label of the namespace `kube-system` that says which name the cluster asks for.
+const NAME_LABEL: &str = "fluvial.io/cluster-name";
+/// The service account token for the hub.
+const TOKEN_FILE: &str = "/var/run/secrets/fluvial-hub/token";
 
 const KEY: &str = "key.pem";
 /// The identity files. `agent.json` comes last, because its presence implies the others.
@@ -51,6 +56,8 @@ pub enum Error {
     },
     #[error("Secret {MEMBER} has no \"{key}\": apply what `fluvial member manifest` prints")]
     Incomplete { key: &'static str },
+    #[error("the value hubPin must be what `fluvial hub pin` prints")]
+    Pin(#[source] fluvial_certs::pin::Error),
     #[error("use the identity stored in the Secret")]
     File(#[source] files::Error),
     #[error("use the identity stored in the Secret")]
@@ -103,10 +110,22 @@ impl Installation {
             return Ok(());
         }
         let given = |key| kept.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
-        let (hub, token) = (given("hub")?, SecretString::from(given("token")?));
+        let (hub, token) = (given("hub")?, given("token"));
+        let (token, service_account) = match (token, given("hub-pin")) {
+            (Err(_), Ok(pin)) => (String::new(), Some((TOKEN_FILE.into(), pin.trim().parse().map_err(Error::Pin)?))),
+            (token, _) => (token?, None),
+        };
+        // The namespace `kube-system` lasts as long as its cluster, and is the usual place to identify one.
+        let system = Api::<Namespace>::all(self.client.clone()).get("kube-system").await;
+        let system = system.map_err(api("look up the namespace kube-system"))?;
+        let cluster = given("cluster").ok().or_else(|| system.labels().get(NAME_LABEL).cloned());
         let key = dir.key().map_err(Error::Identity)?.to_pem();
         self.patch_secret(&json!({ KEY: key.expose_secret() })).await?;
-        join::join(JoinConfig { hub, token, data_dir: data_dir.to_owned(), cluster: None, node: None }).await?;
+        let token = SecretString::from(token);
+        let config = JoinConfig { hub, token, data_dir: data_dir.to_owned(), cluster, node: None };
+        let registration =
+            Registration { cluster_uid: system.uid().unwrap_or_default(), service_account, timeout: None };
+        join::register(config, registration, |reason| tracing::warn!("waiting to join: {reason}")).await?;
         self.store(&dir).await
     }
 

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from ._hubs import KnownHubs
 from ._util import Json, StrPath, compact
 from .errors import ConfigError
 
@@ -92,8 +93,11 @@ class Config:
             valid = False
         if not valid:
             raise ConfigError(f"the server {self.server!r} is not of the form https://HOST:PORT")
-        self.proxy: str | None = self._cluster.get("proxy-url") or proxy_for(url.hostname or "")
+        self.hubs = KnownHubs(self.server, {} if options.server else self._cluster)
         self._plugin_token = ("", -math.inf)
+
+    def proxy(self, server: str) -> str | None:
+        return self._cluster.get("proxy-url") or proxy_for(urlsplit(server).hostname or "")
 
     def _pem(self, section: Json, key: str) -> bytes | None:
         if data := section.get(f"{key}-data"):

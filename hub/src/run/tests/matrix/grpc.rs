@@ -43,6 +43,7 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("HubService/Beats", HUBS, Code::Ok),
     ("HubService/Renew", HUBS, Code::InvalidArgument),
     ("HubService/GetSharedKey", HUBS, Code::InvalidArgument),
+    ("HubService/Describe", HUBS, Code::Ok),
     ("PeerService/AppendStream", HUBS, Code::Ok),
     ("PeerService/Append", HUBS, Code::InvalidArgument),
     ("PeerService/Vote", HUBS, Code::InvalidArgument),

@@ -1,7 +1,7 @@
 """Requests to the hub.
 
-Every request has a timeout. A write is sent again only if it is known to have changed nothing. A forked child never
-uses its parent's connections.
+Every request has a timeout. A write is sent again, to the fleet's next hub, only if it is known to have changed
+nothing. A forked child never uses its parent's connections.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Any
 import httpx2
 
 from .._config import Config, Options
+from .._hubs import HEADER
 from .._kinds import Kind, api_path
 from .._util import Json, async_call, async_sleep, backoff, compact
 from .._version import __version__
@@ -26,34 +27,37 @@ from ..errors import ApiError, ConfigError, FluvialWarning, NotFound, Unavailabl
 # Long enough for a few elections.
 RETRY_SECONDS = 15.0
 PAGE_SIZE = 500
+# How long to wait for a connection: to the only hub, and while there is another to try.
+CONNECT_SECONDS, CONNECT_SECONDS_OF_MANY = 10, 3
 
 
 class AsyncTransport:
     def __init__(self, options: Options, timeout: float = 60) -> None:
         self.config = Config(options)
         self.timeout = timeout
-        self._pools: dict[int, httpx2.AsyncClient] = {}
+        self._pools: dict[tuple[int, str], httpx2.AsyncClient] = {}
         self._verified = False
         self._kinds: dict[str, Kind] = {}
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.config.options, self.timeout)
 
-    def _pool(self) -> httpx2.AsyncClient:
-        if (pid := os.getpid()) not in self._pools:
+    def _pool(self, server: str) -> httpx2.AsyncClient:
+        if (key := (os.getpid(), server)) not in self._pools:
             pool = httpx2.AsyncClient(
-                base_url=self.config.server,
+                base_url=server,
                 verify=self.config.tls,
-                proxy=self.config.proxy,
+                proxy=self.config.proxy(server),
                 trust_env=False,
-                headers={"User-Agent": f"fluvial-python/{__version__}", "Accept": "application/json, */*"},
+                headers={"User-Agent": f"fluvial-python/{__version__}", "Accept": "application/json, */*", HEADER: "?"},
             )
-            self._pools.setdefault(pid, pool)
-        return self._pools[pid]
+            self._pools.setdefault(key, pool)
+        return self._pools[key]
 
     async def close(self) -> None:
-        if pool := self._pools.pop(os.getpid(), None):
-            await pool.aclose()
+        for key in list(self._pools):
+            if key[0] == os.getpid() and (pool := self._pools.pop(key, None)):
+                await pool.aclose()
 
     async def _verify(self) -> None:
         """A Kubernetes API server would accept most of our calls, deletions included."""
@@ -87,32 +91,46 @@ class AsyncTransport:
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         if isinstance(body, bytes):
             media_type = "application/octet-stream"
-        pool = self._pool()
-        request = pool.build_request(
-            method,
-            path,
-            content=body if body is None or isinstance(body, bytes) else json.dumps(body, allow_nan=False),
-            params=compact(**query or {}),
-            headers={"Content-Type": media_type, **(headers or {}), **await async_call(self.config.headers)},
-            timeout=httpx2.Timeout(timeout, connect=min(timeout, 10)),
-            extensions=compact(sni_hostname=self.config.server_name),
-        )
+        content = body if body is None or isinstance(body, bytes) else json.dumps(body, allow_nan=False)
+        headers = {"Content-Type": media_type, **(headers or {}), **await async_call(self.config.headers)}
+        hubs, unreachable = self.config.hubs, set[str]()
         deadline, pauses = time.monotonic() + min(RETRY_SECONDS, timeout), backoff()
         while True:
+            server, untried = hubs.current, set(hubs.all()) - unreachable - {hubs.current}
+            pool = self._pool(server)
+            request = pool.build_request(
+                method,
+                path,
+                content=content,
+                params=compact(**query or {}),
+                headers=headers,
+                timeout=httpx2.Timeout(
+                    timeout, connect=min(timeout, CONNECT_SECONDS_OF_MANY if untried else CONNECT_SECONDS)
+                ),
+                extensions=compact(sni_hostname=self.config.server_name),
+            )
             error: ApiError
             try:
                 response = await pool.send(request, stream=stream)
+                if addresses := response.headers.get(HEADER):
+                    hubs.learn(addresses)
                 if response.is_success:
                     if texts := [one.partition('"')[2][:-1] for one in response.headers.get_list("Warning")]:
                         warnings.warn("; ".join(texts).replace('\\"', '"'), FluvialWarning, stacklevel=4)
                     return response
                 error = from_response(response.status_code, await response.aread())
                 safe = error.code in (429, 503) or (method == "GET" and isinstance(error, Unavailable))
+                if error.code in (503, 504):
+                    hubs.leave(server)
             except httpx2.TransportError as cause:
-                if _is_untrusted(cause):
-                    raise ConfigError(f"{self.config.server} is not trusted ({cause}): check the CA") from None
-                error = self._unreachable(cause)
+                if _is_untrusted(cause) and server == self.config.server:
+                    raise ConfigError(f"{server} is not trusted ({cause}): check the CA") from None
+                hubs.leave(server)
+                unreachable.add(server)
+                error = self._unreachable(cause, " or ".join(sorted(unreachable)))
                 unsent = isinstance(cause, httpx2.ConnectError | httpx2.ConnectTimeout)
+                if untried and (unsent or method == "GET"):
+                    continue
                 # A hub that never answered is more likely a wrong address than a restart.
                 safe = self._verified and (unsent or method == "GET")
             pause = next(pauses)
@@ -120,9 +138,9 @@ class AsyncTransport:
                 raise error
             await async_sleep(pause)
 
-    def _unreachable(self, cause: Exception) -> Unavailable:
+    def _unreachable(self, cause: Exception, server: str) -> Unavailable:
         why = str(cause) or type(cause).__name__
-        return Unavailable(f"no answer from the hub at {self.config.server}: {why}; is it running?", "Unreachable")
+        return Unavailable(f"no answer from the hub at {server}: {why}; is it running?", "Unreachable")
 
     async def request(self, method: str, url: str, body: Mapping[str, Any] | None = None, /, **query: Any) -> Json:
         if method in ("POST", "PUT", "PATCH"):
@@ -143,7 +161,7 @@ class AsyncTransport:
                         pending.clear()
                     pending.append(rest)
         except httpx2.TransportError as cause:
-            raise self._unreachable(cause) from None
+            raise self._unreachable(cause, self.config.hubs.current) from None
         if any(pending):
             yield "".join(pending)
 

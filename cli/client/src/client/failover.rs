@@ -1,0 +1,142 @@
+//! Sends each request to a hub that answers.
+//!
+//! Invariant: a request goes to a second hub only if it changes nothing, or did not reach the first.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use kube::client::{Body, ClientBuilder};
+use kube::{Client, Config};
+use thiserror::Error;
+use tower::BoxError;
+
+use super::known_hubs::KnownHubs;
+
+/// Asks the hub for the fleet's addresses, and carries them in the response.
+const HUBS_HEADER: &str = "fluvial-hubs";
+/// How long to wait for a connection while there is another hub to try.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// No hub answered.
+#[derive(Debug, Error)]
+enum Unreachable {
+    #[error("the hub at {} cannot be reached", urls.join(" or "))]
+    All { urls: Vec<String>, source: BoxError },
+    #[error("the connection to the hub at {url} broke, so it is not known whether the change was made")]
+    Broken { url: String, source: BoxError },
+}
+
+/// The hubs of one fleet; clones share them.
+#[derive(Clone)]
+pub(crate) struct Failover {
+    config: Arc<Config>,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    hubs: KnownHubs,
+    /// Where the next request goes first.
+    current: String,
+    /// The hubs that the user was told of as not answering.
+    reported: HashSet<String>,
+    /// By URL, and whether they wait long for a connection.
+    clients: HashMap<(String, bool), Client>,
+}
+
+impl Failover {
+    /// # Errors
+    /// If `config` has certificates or credentials that cannot be used.
+    pub(crate) fn new(config: Config, hubs: KnownHubs) -> Result<Self, BoxError> {
+        let (current, is_alone) = (hubs.server.clone(), hubs.all().len() == 1);
+        let state = State { hubs, current: current.clone(), reported: HashSet::new(), clients: HashMap::new() };
+        let failover = Self { config: Arc::new(config), state: Arc::new(Mutex::new(state)) };
+        failover.client_for(&current, is_alone)?;
+        Ok(failover)
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        let hubs = self.clone();
+        let service = tower::service_fn(move |request: Request<Body>| hubs.clone().send(request));
+        Client::new(service, self.config.default_namespace.clone())
+    }
+
+    /// The hub that answered last.
+    pub(crate) fn current(&self) -> String {
+        self.state().current.clone()
+    }
+
+    pub(crate) fn known(&self) -> KnownHubs {
+        self.state().hubs.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn client_for(&self, url: &str, is_patient: bool) -> Result<Client, BoxError> {
+        let key = (url.to_owned(), is_patient);
+        if let Some(client) = self.state().clients.get(&key) {
+            return Ok(client.clone());
+        }
+        let mut config = (*self.config).clone();
+        config.cluster_url = url.parse()?;
+        // The built-in retry would repeat calls with unknown outcomes.
+        config.default_retry = false;
+        if !is_patient {
+            config.connect_timeout = Some(CONNECT_TIMEOUT);
+        }
+        fluvial_kube::choose_proxy(&mut config);
+        let client = ClientBuilder::try_from(config)?.build();
+        self.state().clients.insert(key, client.clone());
+        Ok(client)
+    }
+
+    async fn send(self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        let (mut head, body) = request.into_parts();
+        head.headers.insert(HUBS_HEADER, HeaderValue::from_static("?"));
+        let body = body.collect_bytes().await?;
+        let is_read = head.method == Method::GET || head.uri.path() == "/apis/fluvial.io/v1alpha1/query";
+        let (mut urls, first) = (self.known().all(), self.current());
+        let start = urls.iter().position(|url| *url == first).unwrap_or(0);
+        urls.rotate_left(start);
+        let mut at = 0;
+        loop {
+            // The first address is tried twice: it may be a load balancer, or only slow.
+            let (url, is_last) = (&urls[at % urls.len()], at == urls.len());
+            let client = self.client_for(url, is_last || urls.len() == 1)?;
+            let source: BoxError = match client.send(Request::from_parts(head.clone(), body.clone().into())).await {
+                Ok(response) => {
+                    if *url != urls[0] && self.state().reported.insert(urls[0].clone()) {
+                        eprintln!("warning: the hub at {} does not answer; using {url}", urls[0]);
+                    }
+                    self.answered(url, &urls[(at + 1) % urls.len()], &response);
+                    return Ok(response);
+                }
+                Err(kube::Error::Service(error)) => error,
+                Err(error) => error.into(),
+            };
+            let failed = source.downcast_ref::<hyper_util::client::legacy::Error>();
+            if !is_read && failed.is_some_and(|error| !error.is_connect()) {
+                return Err(Unreachable::Broken { url: url.clone(), source }.into());
+            }
+            // Other errors, such as a credential plugin's, would be the same at every hub.
+            if is_last || failed.is_none() {
+                urls.truncate(at + 1);
+                return Err(Unreachable::All { urls, source }.into());
+            }
+            at += 1;
+        }
+    }
+
+    /// Stays with a hub, unless it may be cut off from the others: then the caller's retry goes to the next.
+    fn answered(&self, url: &str, next: &str, response: &Response<Body>) {
+        let mut state = self.state();
+        let is_unwell = matches!(response.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT);
+        state.current = String::from(if is_unwell { next } else { url });
+        if let Some(addresses) = response.headers().get(HUBS_HEADER).and_then(|value| value.to_str().ok()) {
+            state.hubs.learn(addresses);
+        }
+    }
+}

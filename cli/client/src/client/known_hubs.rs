@@ -1,0 +1,99 @@
+//! The other hubs of a kubeconfig's fleet: those that it lists, and those that a hub has named since.
+//!
+//! What hubs name is kept in the user's cache directory, which the Python SDK shares, so the kubeconfig is never
+//! rewritten. Each address is verified against the kubeconfig's CA before credentials go to it.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use kube::config::Kubeconfig;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+/// The extension of a kubeconfig's cluster that lists further hubs: `{servers: [URL]}`.
+const EXTENSION: &str = "fluvial.io/hubs";
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KnownHubs {
+    /// The kubeconfig's own server, as `https://HOST:PORT`.
+    pub(crate) server: String,
+    listed: Vec<String>,
+    learned: Vec<String>,
+    cache: Option<PathBuf>,
+}
+
+impl KnownHubs {
+    /// Only this hub.
+    pub(crate) fn only(server: &str) -> Self {
+        Self { server: server.trim_end_matches('/').to_owned(), ..Self::default() }
+    }
+
+    pub(crate) fn of(file: &Kubeconfig) -> Self {
+        let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
+        let name = context.and_then(|context| Some(&context.context.as_ref()?.cluster));
+        let cluster = file.clusters.iter().find(|cluster| Some(&cluster.name) == name);
+        let Some(cluster) = cluster.and_then(|cluster| cluster.cluster.as_ref()) else { return Self::default() };
+        let mut hubs = Self::only(cluster.server.as_deref().unwrap_or_default());
+        if let Some(ours) = cluster.extensions.iter().flatten().find(|extension| extension.name == EXTENSION) {
+            hubs.listed = serde_json::from_value(ours.extension["servers"].clone()).unwrap_or_default();
+        }
+        // Without the fleet's own CA, nothing would show that another address is of the same fleet.
+        let authority = cluster.certificate_authority_data.as_ref().or(cluster.certificate_authority.as_ref());
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let folder = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+        hubs.cache = folder.zip(authority).map(|(folder, authority)| {
+            folder.join("fluvial/hubs").join(hex::encode(Sha256::digest(format!("{}\n{authority}", hubs.server))))
+        });
+        let cached = hubs.cache.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
+        hubs.learned = cached.unwrap_or_default().lines().map(str::to_owned).collect();
+        hubs
+    }
+
+    /// Every hub once, the kubeconfig's own first.
+    pub(crate) fn all(&self) -> Vec<String> {
+        let mut all = vec![self.server.clone()];
+        for url in self.learned.iter().chain(&self.listed).map(|url| url.trim_end_matches('/')) {
+            if url.starts_with("https://") && !all.iter().any(|known| known == url) {
+                all.push(url.to_owned());
+            }
+        }
+        all
+    }
+
+    /// Remembers the addresses that a hub has named, separated by commas.
+    pub(crate) fn learn(&mut self, addresses: &str) {
+        let urls =
+            addresses.split(',').filter(|address| !address.is_empty()).map(|address| format!("https://{address}"));
+        let urls: Vec<String> = urls.filter(|url| *url != self.server).collect();
+        let Some(file) = self.cache.as_ref().filter(|_| urls != self.learned) else { return };
+        let save = || {
+            let folder = file.parent()?;
+            std::fs::create_dir_all(folder).ok()?;
+            let mut part = tempfile::NamedTempFile::new_in(folder).ok()?;
+            part.write_all(urls.join("\n").as_bytes()).ok()?;
+            part.persist(file).ok()
+        };
+        // Without a writable home directory, they are known only to this process.
+        let _ = save();
+        self.learned = urls;
+    }
+
+    /// A kubeconfig of this fleet that lists its hubs, for use on another machine.
+    pub(crate) fn listed_in(&self, kubeconfig: &str) -> Result<String> {
+        let servers = self.all();
+        if servers.len() == 1 {
+            return Ok(kubeconfig.to_owned());
+        }
+        let mut config: Value = serde_yaml_ng::from_str(kubeconfig).context("reading the kubeconfig")?;
+        for entry in config["clusters"].as_array_mut().into_iter().flatten() {
+            if entry["cluster"]["server"].as_str().is_some_and(|url| url.trim_end_matches('/') == self.server) {
+                let mut extensions = entry["cluster"]["extensions"].as_array().cloned().unwrap_or_default();
+                extensions.retain(|extension| extension["name"] != EXTENSION);
+                extensions.push(json!({ "name": EXTENSION, "extension": { "servers": servers } }));
+                entry["cluster"]["extensions"] = extensions.into();
+            }
+        }
+        serde_yaml_ng::to_string(&config).context("writing the kubeconfig")
+    }
+}

@@ -1,0 +1,207 @@
+//! `fluvial hub pod`: a hub of the chart's StatefulSet, which forms a fleet with the others.
+//!
+//! The first pod creates the fleet, and running hubs keep an administrator's kubeconfig in a Secret. A pod with an empty
+//! volume joins with that kubeconfig, in place of any earlier hub at its address.
+//!
+//! Invariant: a fleet is created only while the Secret is empty and no hub answers, so a lost volume never splits it.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use fluvial_certs::TrustDomain;
+use fluvial_client::args::listen_address;
+use fluvial_client::client::{self, MERGE_PATCH, write_private};
+use fluvial_client::commands::hubs;
+use fluvial_client::signals::shutdown_signal;
+use fluvial_hub::data_dir::DataDirectory;
+use fluvial_hub::run::{self, InitOptions, JoinOptions};
+use http::Method;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::Api;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{serve, snapshot};
+
+/// The Secret's kubeconfigs: for people, and for the pods of this cluster.
+const PUBLIC: &str = "kubeconfig";
+const IN_CLUSTER: &str = "in-cluster.kubeconfig";
+/// The pause before another attempt to join, or to store the kubeconfigs.
+const RETRY: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The kubeconfigs last a year, and are replaced at this age.
+const RENEW_AFTER: Duration = Duration::from_secs(30 * 86_400);
+
+#[derive(Debug, Args)]
+#[group(id = "pod")]
+pub(crate) struct Options {
+    #[arg(long, value_parser = listen_address)]
+    listen: SocketAddr,
+    /// This pod's HOST:PORT, for the other hubs. Its first label is the pod's name.
+    #[arg(long)]
+    advertise: String,
+    /// The HOST:PORT of the Service of all ready hubs.
+    #[arg(long)]
+    service: String,
+    /// The HOST:PORT of the headless Service of all hubs.
+    #[arg(long)]
+    peers: String,
+    /// The Secret in the pod's namespace that holds the administrator's kubeconfig.
+    #[arg(long)]
+    secret: String,
+    #[arg(long, default_value = "fluvial.local")]
+    trust_domain: String,
+    /// Create the fleet from this snapshot.
+    #[arg(long, value_name = "FILE", requires = "password")]
+    restore: Option<PathBuf>,
+    /// The password that it was saved with.
+    #[arg(long, value_name = "env:NAME|file:PATH")]
+    password: Option<String>,
+    #[command(flatten)]
+    hub: serve::Options,
+}
+
+/// A pod, and its API server.
+struct Pod {
+    cluster: kube::Client,
+    data_dir: PathBuf,
+    listen: SocketAddr,
+    advertise: String,
+    service: String,
+    peers: String,
+    secret: String,
+}
+
+pub(super) async fn run(options: Options) -> Result<()> {
+    let Options { listen, advertise, service, peers, secret, trust_domain, restore, password, mut hub } = options;
+    let trust_domain = TrustDomain::new(&trust_domain).context("reading --trust-domain")?;
+    let config = kube::Config::incluster().context("`hub pod` runs only in Kubernetes: use `hub run` elsewhere")?;
+    let cluster = kube::Client::try_from(config).context("using the pod's service account")?;
+    hub.names.extend(service.rsplit_once(':').map(|(host, _)| host.to_owned()));
+    if hub.public_addresses.is_empty() {
+        hub.public_addresses.push(service.clone());
+    }
+    let public = hub.public_addresses[0].clone();
+    let pod = Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret };
+    let (mut stop, mut reason) = (std::pin::pin!(shutdown_signal()?), String::new());
+    while !run::is_hub(&pod.data_dir) {
+        let restore = restore.clone().zip(password.clone());
+        let attempt = async {
+            let outcome = pod.create_or_join(&trust_domain, restore).await;
+            if let Err(now) = outcome.map_err(|error| format!("{error:#}")) {
+                if now != reason {
+                    tracing::warn!("this hub is not in a fleet yet: {now}");
+                    reason = now;
+                }
+                sleep(RETRY).await;
+            }
+        };
+        tokio::select! {
+            () = &mut stop => return Ok(()),
+            () = Box::pin(attempt) => {}
+        }
+    }
+    tokio::select! {
+        ended = Box::pin(serve::run(hub)) => ended,
+        never = Box::pin(pod.keep_kubeconfigs(&public)) => match never {},
+    }
+}
+
+impl Pod {
+    async fn create_or_join(&self, trust_domain: &TrustDomain, restore: Option<(PathBuf, String)>) -> Result<()> {
+        let secrets = Api::<Secret>::default_namespaced(self.cluster.clone());
+        let secret = timeout(REQUEST_TIMEOUT, secrets.get(&self.secret)).await;
+        let secret = secret.context("the API server does not answer")?;
+        let secret = secret.with_context(|| format!("reading the Secret {}", self.secret))?;
+        let kubeconfig = secret.data.unwrap_or_default().remove(IN_CLUSTER).map(|bytes| bytes.0);
+        // A pod listens only once it has a fleet.
+        let is_listening = async |address: &str| {
+            timeout(REQUEST_TIMEOUT, tokio::net::TcpStream::connect(address)).await.is_ok_and(|tcp| tcp.is_ok())
+        };
+        let is_running = is_listening(&self.peers).await;
+        let is_first = self.advertise.split('.').next().is_some_and(|pod| pod.ends_with("-0"));
+        let (data_dir, listen, advertise) = (self.data_dir.clone(), self.listen, Some(self.advertise.clone()));
+        match (kubeconfig, restore) {
+            (_, Some((file, password))) if is_first && !is_running => {
+                snapshot::restore(file, &password, data_dir, (listen, advertise), snapshot::SETTLE).await?;
+            }
+            (Some(kubeconfig), _) => self.join(&String::from_utf8_lossy(&kubeconfig)).await?,
+            (None, _) if is_first && !is_running => {
+                run::init(InitOptions { data_dir, listen, advertise, trust_domain: trust_domain.clone(), etcd: None })?;
+                tracing::info!("created a new fleet");
+            }
+            (None, _) => bail!("waiting for a running hub to fill the Secret {}", self.secret),
+        }
+        Ok(())
+    }
+
+    async fn join(&self, kubeconfig: &str) -> Result<()> {
+        let file = tempfile::NamedTempFile::new().context("making a temporary file")?;
+        write_private(file.path(), kubeconfig)?;
+        let client = client::connect(Some(file.path().to_owned())).await?;
+        for hub in hubs::members(&client).await? {
+            if let Some(id) = hub["id"].as_u64().filter(|_| hub["address"] == self.advertise.as_str()) {
+                tracing::warn!(id, "this pod has lost its volume: removing the hub that it was");
+                hubs::remove(&client, id, REMOVAL_TIMEOUT).await?;
+            }
+        }
+        let answer = client::post(&client, "/apis/fluvial.io/v1alpha1/tokens", &json!({ "hub": true })).await?;
+        let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
+        let options = JoinOptions {
+            hub_url: self.service.clone(),
+            token: answer["token"].as_str().context("the hub's response has no token")?.into(),
+            data_dir: self.data_dir.clone(),
+            listen: self.listen,
+            advertise: Some(self.advertise.clone()),
+            etcd: None,
+        };
+        tracing::info!(id = run::join(options).await?.node_id, "joined the fleet");
+        Ok(())
+    }
+
+    /// Stores the kubeconfigs at the start, after a rotation of the CA, and before they expire.
+    async fn keep_kubeconfigs(&self, public: &str) -> Infallible {
+        let (mut stored, mut failing_since) = (None, None);
+        loop {
+            let directory = DataDirectory::new(&self.data_dir);
+            let trust = (directory.certificates().ok(), directory.authority().ok().map(|active| active.spki_pin()));
+            if stored.as_ref().is_none_or(|(old, at): &(_, Instant)| *old != trust || at.elapsed() > RENEW_AFTER) {
+                match self.store_kubeconfigs(public).await {
+                    Ok(()) => (stored, failing_since) = (Some((trust, Instant::now())), None),
+                    // A hub that is starting fails for some seconds.
+                    Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() > REMOVAL_TIMEOUT => {
+                        tracing::warn!("the administrator's kubeconfig is not stored: {error:#}");
+                        failing_since = None;
+                    }
+                    Err(_) => {}
+                }
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn store_kubeconfigs(&self, public: &str) -> Result<()> {
+        let kubeconfig = |address: &str| run::admin_kubeconfig(&self.data_dir, &format!("https://{address}"));
+        let (public, in_cluster) = (kubeconfig(public)?, kubeconfig(&self.service)?);
+        // Only a hub that has a majority may overwrite them.
+        let file = tempfile::NamedTempFile::new().context("making a temporary file")?;
+        write_private(file.path(), &in_cluster)?;
+        self.check_serves(file.path()).await?;
+        let path = format!("/api/v1/namespaces/{}/secrets/{}", self.cluster.default_namespace(), self.secret);
+        let patch = json!({ "stringData": { PUBLIC: public, IN_CLUSTER: in_cluster } });
+        let stored = client::write(&self.cluster, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await;
+        stored.map(drop).with_context(|| format!("writing the Secret {}", self.secret))
+    }
+
+    async fn check_serves(&self, kubeconfig: &Path) -> Result<()> {
+        let own = format!("https://127.0.0.1:{}", self.listen.port());
+        let client = client::connect_to(Some(kubeconfig.to_owned()), Some(&own)).await?;
+        ensure!(hubs::members(&client).await?.iter().any(|hub| hub["leader"] == true), "no leader is known");
+        Ok(())
+    }
+}

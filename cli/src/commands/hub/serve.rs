@@ -1,0 +1,91 @@
+//! `fluvial hub run`: the options of a running hub.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use fluvial_client::args::duration;
+use fluvial_client::signals::shutdown_signal;
+use fluvial_hub::address::{HubNames, advertised};
+use fluvial_hub::run::{self, HubConfig, LogLimits, RunningHub};
+
+use crate::catalog_options::CatalogOptions;
+use crate::commands::hub_store::{StoreArgs, password};
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    #[arg(long)]
+    pub(super) data_dir: PathBuf,
+    /// A further host name or IP address for the hub's certificate, such as one that all hubs share.
+    #[arg(long = "name", value_name = "HOST", value_delimiter = ',')]
+    pub(super) names: Vec<String>,
+    /// Where agents and clients should connect in place of the hubs' own addresses, such as a load balancer. Give every
+    /// hub the same ones.
+    #[arg(long = "public-address", value_name = "HOST:PORT", value_delimiter = ',', value_parser = public_address)]
+    pub(super) public_addresses: Vec<String>,
+    /// Lifetime of the certificates that this hub issues; they are renewed halfway through.
+    #[arg(long, default_value = "24h", value_parser = certificate_lifetime)]
+    certificate_lifetime: Duration,
+    /// How long after its expiry the certificate of an agent or a node is still renewed; 0 for never.
+    #[arg(long, default_value = "30d", value_parser = grace_period)]
+    certificate_grace_period: Duration,
+    #[command(flatten)]
+    catalog: CatalogOptions,
+    /// Overrides the saved address or user for the same etcd.
+    #[command(flatten)]
+    store: StoreArgs,
+    #[command(flatten)]
+    log: Log,
+}
+
+/// Raft log limits, for hubs with little disk and for tests. All hubs of a federation should use the same values.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Advanced")]
+struct Log {
+    /// Compact the Raft log after this many entries.
+    #[arg(long, default_value_t = LogLimits::default().snapshot_after, value_parser = clap::value_parser!(u64).range(1..))]
+    snapshot_after: u64,
+    /// Entries to keep after compaction; a hub that is further behind receives a snapshot.
+    #[arg(long, default_value_t = LogLimits::default().keep)]
+    keep_log: u64,
+}
+
+fn public_address(text: &str) -> Result<String, String> {
+    let address = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
+    advertised(Some(address.to_owned()), ([0, 0, 0, 0], 0).into()).map_err(|error| error.to_string())
+}
+
+/// Parses a lifetime. It must be long enough for renewal over a slow link, and at most a year.
+fn certificate_lifetime(text: &str) -> Result<Duration, String> {
+    const ALLOWED: std::ops::RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(365 * 86_400);
+    let lifetime = duration(text)?;
+    if ALLOWED.contains(&lifetime) { Ok(lifetime) } else { Err(format!("\"{text}\" must be from 10s to 365d")) }
+}
+
+fn grace_period(text: &str) -> Result<Duration, String> {
+    if matches!(text, "0" | "0s" | "0m" | "0h" | "0d") { Ok(Duration::ZERO) } else { duration(text) }
+}
+
+/// Runs the hub until SIGINT or SIGTERM.
+pub(super) async fn run(options: Options) -> Result<()> {
+    let Options { data_dir, names, public_addresses, certificate_lifetime, certificate_grace_period, .. } = options;
+    let names = HubNames { hosts: names, public_addresses };
+    let log =
+        LogLimits { snapshot_after: options.log.snapshot_after, keep: options.log.keep_log, ..LogLimits::default() };
+    let etcd = options.store.etcd()?;
+    let lineage_server = options.catalog.lineage_server()?;
+    let config = || HubConfig {
+        names: names.clone(),
+        certificate_lifetime,
+        certificate_grace_period,
+        postgres_listen: options.catalog.postgres_listen,
+        lineage_server: lineage_server.clone(),
+        log,
+        etcd: etcd.clone(),
+        etcd_password: password(),
+        ..HubConfig::new(&data_dir)
+    };
+    let started = |hub: &RunningHub| eprintln!("hub {} listens on {}", hub.record().node_id, hub.address());
+    Ok(run::restart::run(config, shutdown_signal()?, started).await?)
+}

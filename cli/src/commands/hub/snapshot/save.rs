@@ -1,0 +1,149 @@
+//! `fluvial hub snapshot save`: from the fleet, from a hub without a majority, or from a stopped hub's directory.
+//!
+//! Invariants: a file appears, and older ones go, only once it is complete, checked and synced; a survivor's snapshot
+//! never replaces a newer one; only a key derived from the password leaves this process.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use fluvial_client::client::{self, Call, Failure, JSON};
+use fluvial_client::commands::hubs::HUBS;
+use fluvial_hub::run::{Consistency, Hub, HubConfig};
+use fluvial_hub::snapshot::key::Derivation;
+use fluvial_hub::snapshot::{self, Contents};
+use http::Method;
+use http_body_util::BodyExt as _;
+use jiff::Timestamp;
+use secrecy::SecretString;
+use serde_json::{Value, json};
+
+/// The names of the files that `--keep` writes and deletes.
+const NAME: &str = "hubs-%Y%m%dT%H%M%SZ.snapshot";
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The file; with --keep, a directory.
+    file: PathBuf,
+    /// The password to encrypt the file with.
+    #[arg(long, value_name = "env:NAME|file:PATH")]
+    pub(super) password: String,
+    /// Name the file by the time, and then delete all but the newest N such files.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    keep: Option<u16>,
+    /// Read the data directory of a stopped hub, which needs no kubeconfig.
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+/// Saves a snapshot, and returns its file.
+pub(super) async fn run(
+    kubeconfig: Option<PathBuf>,
+    options: Options,
+    password: SecretString,
+) -> Result<(PathBuf, Contents)> {
+    let Options { mut file, keep, data_dir, .. } = options;
+    if keep.is_some() {
+        std::fs::create_dir_all(&file).with_context(|| format!("making {}", file.display()))?;
+        file.push(Timestamp::now().strftime(NAME).to_string());
+    }
+    let shown = || format!("writing {}", file.display());
+    let folder = file.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    // The temporary file is readable only by its owner, and is removed on failure.
+    let mut part = tempfile::Builder::new().prefix(".fluvial-snapshot-").tempfile_in(folder).with_context(shown)?;
+    let mut write = |data: &[u8]| part.write_all(data).with_context(shown);
+    let derivation = Derivation::fresh();
+    let key = {
+        let derivation = derivation.clone();
+        fluvial_seams::spawn_blocking(move || derivation.derive(&password)).await??
+    };
+    let is_stale = if let Some(data_dir) = data_dir {
+        // On a port of its own, it is seen by no agent or client.
+        let listener = Some(tokio::net::TcpListener::bind("127.0.0.1:0").await.context("finding a port")?.into());
+        let hub =
+            Hub::start(HubConfig { listener, plans: false, indexes_files: false, ..HubConfig::new(data_dir) }).await?;
+        hub.store().read_unconfirmed();
+        let saved = async {
+            let mut chunks = hub.saver().begin(derivation, key, Consistency::Stale).await?;
+            while let Some(chunk) = chunks.recv().await {
+                write(&chunk.context("reading the hub's state")?)?;
+            }
+            anyhow::Ok(())
+        };
+        let saved = saved.await;
+        hub.shutdown().await;
+        saved.map(|()| true)?
+    } else {
+        let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
+        download(kubeconfig, request, &mut write).await?
+    };
+    let contents = snapshot::inspect(part.path())?;
+    if is_stale {
+        let revision = contents.header.revision;
+        if let Ok(Contents { header: old, .. }) = snapshot::inspect(&file) {
+            ensure!(
+                old.cluster != contents.header.cluster || old.revision <= revision,
+                "{} is newer (revision {}) than what this hub has ({revision}), and was kept",
+                file.display(),
+                old.revision
+            );
+        }
+        eprintln!("warning: no majority of the hubs has confirmed this snapshot: it may lack the last writes");
+    }
+    part.as_file().sync_all().with_context(shown)?;
+    part.persist(&file).with_context(shown)?;
+    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(shown)?;
+    if let Some(keep) = keep {
+        prune(folder, &file, keep.into()).with_context(|| format!("deleting old snapshots in {}", folder.display()))?;
+    }
+    Ok((file, contents))
+}
+
+/// Passes the hub's snapshot to `write`. Returns whether it is stale.
+async fn download(
+    kubeconfig: Option<PathBuf>,
+    mut request: Value,
+    write: &mut impl FnMut(&[u8]) -> Result<()>,
+) -> Result<bool> {
+    let (client, path) = (client::connect(kubeconfig).await?, format!("{HUBS}/snapshot"));
+    let ask = async |request: &Value| {
+        let content = Some((JSON, request.to_string().into_bytes()));
+        client::open(&client, Call { method: Method::POST, path: &path, content, accept: "*/*" }).await
+    };
+    let (answer, is_stale) = match ask(&request).await {
+        Err(failure) if matches!(failure.code(), Some(503 | 504)) => {
+            request["stale"] = true.into();
+            let advice = "a hub that has restarted without a majority serves nothing: stop it, and pass its --data-dir";
+            (ask(&request).await.context(advice)?, true)
+        }
+        answer => (answer?, false),
+    };
+    let mut body = answer.into_body();
+    loop {
+        let frame = tokio::time::timeout(client::RESPONSE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
+        let Some(frame) = frame else { return Ok(is_stale) };
+        let frame = frame.map_err(|error| {
+            anyhow!(error).context("the hub's response ended before the whole snapshot was received")
+        })?;
+        if let Ok(data) = frame.into_data() {
+            write(&data)?;
+        }
+    }
+}
+
+/// Deletes all but `keep` files that are named by [`NAME`]. `newest` stays even if the clock has gone back.
+fn prune(folder: &Path, newest: &Path, keep: usize) -> std::io::Result<()> {
+    let mut older = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        if jiff::civil::DateTime::strptime(NAME, entry.file_name().as_encoded_bytes()).is_ok() && entry.path() != newest
+        {
+            older.push(entry.path());
+        }
+    }
+    older.sort();
+    older.iter().rev().skip(keep - 1).try_for_each(std::fs::remove_file)
+}

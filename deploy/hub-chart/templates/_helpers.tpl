@@ -1,0 +1,40 @@
+{{- define "hub.selector" -}}
+app.kubernetes.io/name: fluvial-hub
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The metadata of an object whose name is the release's, followed by a suffix: (list $ SUFFIX). */}}
+{{- define "hub.metadata" -}}
+{{- $chart := first . -}}
+name: {{ print $chart.Release.Name (last .) | quote }}
+namespace: {{ $chart.Release.Namespace | quote }}
+labels:
+  {{- include "hub.selector" $chart | nindent 2 }}
+{{- end }}
+
+{{/* What the pods of the hubs and of the snapshots have in common. */}}
+{{- define "hub.pod" -}}
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+securityContext: {{ toJson .Values.podSecurityContext }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- with .Values.priorityClass }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{- define "hub.container" -}}
+image: {{ .Values.image | quote }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{- define "hub.snapshotVolumes" -}}
+{{- $claim := required "snapshots.claim must name a PersistentVolumeClaim" .Values.snapshots.claim -}}
+{{- $secret := required "snapshots.passwordSecret must name a Secret with the key password" .Values.snapshots.passwordSecret -}}
+- { name: snapshots, persistentVolumeClaim: { claimName: {{ quote $claim }} } }
+- { name: password, secret: { secretName: {{ quote $secret }} } }
+{{- end }}

@@ -1,0 +1,42 @@
+{{- if and (or .Values.snapshots.claim .Values.snapshots.passwordSecret) (not .Values.snapshots.restore) }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  {{- include "hub.metadata" (list $ "-snapshot") | nindent 2 }}
+spec:
+  schedule: {{ .Values.snapshots.schedule | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: 3600
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/name: fluvial-hub-snapshot
+            app.kubernetes.io/instance: {{ .Release.Name | quote }}
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          {{- include "hub.pod" . | nindent 10 }}
+          containers:
+            - name: snapshot
+              {{- include "hub.container" . | nindent 14 }}
+              args:
+                - --kubeconfig=/admin/in-cluster.kubeconfig
+                - hub
+                - snapshot
+                - save
+                - /snapshots
+                - --keep={{ int .Values.snapshots.keep }}
+                - --password=file:/password/password
+              # Deriving the key takes most of the memory.
+              resources: { requests: { cpu: 100m, memory: 256Mi } }
+              volumeMounts:
+                - { name: admin, mountPath: /admin, readOnly: true }
+                - { name: snapshots, mountPath: /snapshots }
+                - { name: password, mountPath: /password, readOnly: true }
+          volumes:
+            - { name: admin, secret: { secretName: {{ print .Release.Name "-admin" | quote }} } }
+            {{- include "hub.snapshotVolumes" . | nindent 12 }}
+{{- end }}

@@ -1,0 +1,55 @@
+# The image with the program `fluvial` as its entrypoint.
+image: fluvial:0.1.0
+# Such as [{name: registry}].
+imagePullSecrets: []
+# 1, 3 or 5. Before you lower it, run `fluvial hub remove` for the hubs of the last pods.
+replicas: 3
+# Where agents and users outside this cluster reach the Service, such as [hub.example.com:7461]. Default: its name in
+# the cluster.
+publicAddresses: []
+# Further host names and IP addresses for the hubs' certificates.
+names: []
+trustDomain: fluvial.local
+# Further arguments of `fluvial hub run`, such as [--certificate-lifetime=48h], and environment variables.
+extraArgs: []
+env: []
+
+service:
+  # A load balancer in front of it must pass TLS through.
+  type: ClusterIP
+  port: 7461
+  nodePort: null
+  annotations: {}
+
+# Each hub's volume. Use SSDs.
+storage:
+  size: 10Gi
+  # Default: the cluster's default class.
+  className: null
+
+snapshots:
+  # An existing PersistentVolumeClaim. Snapshots are saved once this and `passwordSecret` are set.
+  claim: ""
+  # An existing Secret with the key `password`. Keep a copy outside the cluster.
+  passwordSecret: ""
+  schedule: "17 */6 * * *"
+  keep: 28
+  # A file on the claim from which a first pod with an empty volume creates the fleet. Needs `replicas: 1`.
+  restore: ""
+
+resources:
+  requests: { cpu: 250m, memory: 256Mi }
+priorityClass: ""
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+# Default: pods prefer different nodes and zones.
+affinity: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  # Otherwise each start would make the hub's keys readable by the group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }

@@ -1,0 +1,206 @@
+//! Clusters that register themselves: verifies the credential, and stores what [`fluvial_model::enrolment`] decides.
+//!
+//! Invariant: one transaction writes the Cluster and the list of names that the credential has registered, so that
+//! neither a name nor the last free place goes to two agents.
+
+use fluvial_certs::{Identity, JoinToken};
+use fluvial_hub_core::audit::{AuditAction, Origin};
+use fluvial_hub_core::clock::begin;
+use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
+use fluvial_hub_core::oidc::{self, Problem};
+use fluvial_hub_core::revocations::revocation_key;
+use fluvial_model::enrolment::{self, Refusal, Registered};
+use fluvial_model::kinds::cluster::{Applicant, Approval, CLUSTER_FINALIZER, REQUESTED_BY};
+use fluvial_model::kinds::{self, Cluster, ClusterIssuer, ClusterSpec, JoinPolicy, JoinTokenStatus};
+use fluvial_model::names::printable;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
+use fluvial_proto::v1;
+use fluvial_raft::{Consistency, StoreError};
+use jiff::Timestamp;
+use tonic::Status;
+
+use super::status::unavailable;
+use super::tokens::REUSABLE;
+
+/// Key prefix of the names registered with a credential: its uid → JSON list of [`Registered`].
+const REGISTERED: &str = "/system/registered-clusters/";
+/// Attempts after a conflict. Clusters that share a token conflict with each other, and the agent repeats its request.
+const TRIES: usize = 10;
+
+/// A verified credential.
+pub(super) struct Credential {
+    applicant: Applicant,
+    policy: JoinPolicy,
+    /// The uid of the JoinToken or ClusterIssuer.
+    uid: String,
+    token: Option<kinds::JoinToken>,
+}
+
+impl Credential {
+    /// The credential of a reusable token; `None` for any other token, and for a wrong secret.
+    pub(super) fn of_token(stored: &kinds::JoinToken, presented: &JoinToken, key_hash: String) -> Option<Self> {
+        let (policy, hash) = (stored.spec.policy.clone()?, stored.spec.secret_hash.strip_prefix(REUSABLE)?);
+        let credential = format!("jointoken/{}", stored.metadata.name);
+        let applicant = Applicant { credential, issuer: String::new(), key_hash };
+        let uid = stored.metadata.uid.clone();
+        presented.has_secret(hash).then(|| Self { applicant, policy, uid, token: Some(stored.clone()) })
+    }
+
+    /// The credential of a service account token that claims to be from `issuer`.
+    pub(super) async fn of_service_account(
+        objects: &Objects,
+        (token, issuer): (&str, String),
+        key_hash: String,
+        now: Timestamp,
+    ) -> Result<Self, Status> {
+        let all = objects.list::<ClusterIssuer>(Consistency::Linearizable).await.map_err(unavailable)?;
+        let mut failure = Problem::Unknown;
+        // Private clusters share one issuer URL, and differ only in their keys.
+        for Stored { object: trusted, .. } in all {
+            let Some(segments) = trusted.spec.wildcard_segments(&issuer) else { continue };
+            match Box::pin(oidc::verify_agent(&trusted, token, now)).await {
+                Ok(()) => {
+                    let policy = enrolment::issuer_policy(&trusted, &segments);
+                    let credential = format!("clusterissuer/{}", trusted.metadata.name);
+                    let applicant = Applicant { credential, issuer, key_hash };
+                    return Ok(Self { applicant, policy, uid: trusted.metadata.uid, token: None });
+                }
+                Err(Problem::Key) => {}
+                Err(problem) => failure = problem,
+            }
+        }
+        Err(match failure {
+            Problem::Unknown => Status::unauthenticated(format!(
+                "no ClusterIssuer trusts this cluster: create one for the issuer {} and, unless the hub can fetch them \
+                 there, with the cluster's keys",
+                printable(&issuer)
+            )),
+            Problem::Unreachable { .. } => Status::unavailable(failure.to_string()),
+            problem => Status::unauthenticated(problem.to_string()),
+        })
+    }
+}
+
+/// A request to register.
+pub(super) struct Registration<'a> {
+    pub(super) objects: &'a Objects,
+    pub(super) credential: Credential,
+    pub(super) origin: &'a Origin,
+    /// The caller's network address, for the administrator who approves it.
+    pub(super) address: String,
+    pub(super) now: Timestamp,
+}
+
+impl Registration<'_> {
+    /// Returns the cluster's name and whether it is approved.
+    pub(super) async fn run(&self, request: &v1::JoinRequest) -> Result<(String, Approval), Status> {
+        if !request.node.is_empty() || !request.hub_address.is_empty() {
+            return Err(Status::permission_denied(
+                "this token admits only the agent of a cluster: for a node or a hub, create one with `fluvial token create`",
+            ));
+        }
+        let Credential { applicant, policy, .. } = &self.credential;
+        let id = if request.cluster_uid.is_empty() { &applicant.key_hash } else { &request.cluster_uid };
+        let name = enrolment::name(policy, &request.cluster, id).map_err(refused)?;
+        for _ in 0..TRIES {
+            if let Some(approval) = Box::pin(self.attempt(&name)).await? {
+                return Ok((name, approval));
+            }
+        }
+        Err(Status::aborted("many clusters are registering at once: try again"))
+    }
+
+    /// `None` after a conflict or an unknown outcome.
+    async fn attempt(&self, name: &str) -> Result<Option<Approval>, Status> {
+        let (objects, Credential { applicant, policy, uid, token }) = (self.objects, &self.credential);
+        let read = async |key: &str| objects.store.get(key, Consistency::Linearizable).await.map_err(unavailable);
+        let list_key = format!("{REGISTERED}{uid}");
+        let list = read(&list_key).await?;
+        let registered = list.as_ref().map(|list| serde_json::from_slice(&list.value)).transpose();
+        let mut registered: Vec<Registered> = registered.map_err(unavailable)?.unwrap_or_default();
+        let stored = objects.get::<Cluster>("", name, Consistency::Linearizable).await.map_err(unavailable)?;
+        let was_removed = read(&revocation_key(&Identity::Cluster { name: name.to_owned() })).await?.is_some();
+        let is_expired = token.as_ref().is_some_and(|token| token.spec.expires_at.is_none_or(|at| at <= self.now));
+        let cluster = stored.as_ref().map(|stored| &stored.object);
+        let request =
+            enrolment::Request { name, applicant, policy, is_expired, registered: &registered, cluster, was_removed };
+        let decision = enrolment::decide(request).map_err(refused)?;
+        if !decision.is_new {
+            return Ok(Some(decision.approval));
+        }
+
+        registered.retain(|entry| entry.name != name);
+        registered.push(Registered { name: name.to_owned(), key_hash: applicant.key_hash.clone() });
+        let mut txn = Txn::default();
+        let value = serde_json::to_vec(&registered).map_err(unavailable)?;
+        put(&mut txn, list_key, list.map(|list| list.mod_revision), value);
+        let revision = stored.as_ref().map(|stored| stored.revision);
+        let cluster = self.requested(name, stored.map(|stored| stored.object), decision.approval);
+        put(&mut txn, cluster.key(), revision, objects.encode(&cluster).map_err(unavailable)?);
+        if let Some(token) = token {
+            let token = objects.get::<kinds::JoinToken>("", &token.metadata.name, Consistency::Linearizable).await;
+            let revoked = || Status::unauthenticated("the join token was revoked");
+            let Stored { object: mut token, revision } = token.map_err(unavailable)?.ok_or_else(revoked)?;
+            token.status = Some(JoinTokenStatus { clusters: Some(registered.len()), ..JoinTokenStatus::default() });
+            put(&mut txn, token.key(), Some(revision), objects.encode(&token).map_err(unavailable)?);
+        }
+        let mut entry = self.origin.entry(&AuditAction::of_fleet("register", "clusters", name), 200, self.now);
+        entry.add(&format!("with {}: {:?}", applicant.credential, decision.approval));
+        txn.audit.push(entry);
+        match objects.txn(txn).await {
+            Ok(TxnOutcome::Committed { .. }) => {
+                let (credential, approval) = (&applicant.credential, decision.approval);
+                tracing::info!(
+                    cluster = name,
+                    credential,
+                    address = self.address,
+                    ?approval,
+                    "a cluster has registered"
+                );
+                Ok(Some(approval))
+            }
+            Ok(TxnOutcome::Conflict { .. })
+            | Err(ObjectError::Store { source: StoreError::UnknownOutcome { .. }, .. }) => Ok(None),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    /// The Cluster with this request in it. Labels that an administrator has set stay.
+    fn requested(&self, name: &str, known: Option<Cluster>, approval: Approval) -> Cluster {
+        let Credential { applicant, policy, .. } = &self.credential;
+        let mut cluster = known.unwrap_or_else(|| {
+            let mut fresh = Cluster::new("", name, ClusterSpec { approval: Some(approval), ..ClusterSpec::default() });
+            begin(&mut fresh.metadata, self.now);
+            fresh
+        });
+        let meta = &mut cluster.metadata;
+        if cluster.spec.approval.replace(approval) != Some(approval) {
+            meta.generation += 1;
+        }
+        for (key, value) in &policy.labels {
+            meta.labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+        if !meta.finalizers.iter().any(|finalizer| finalizer == CLUSTER_FINALIZER) {
+            meta.finalizers.push(CLUSTER_FINALIZER.to_owned());
+        }
+        let Applicant { credential, key_hash, .. } = applicant;
+        meta.annotations
+            .insert(REQUESTED_BY.to_owned(), format!("{credential}, from {}, key {key_hash:.16}", self.address));
+        cluster.status.get_or_insert_default().applicant = Some(Box::new(applicant.clone()));
+        cluster
+    }
+}
+
+/// Adds a write that requires the key to be as it was read.
+fn put(txn: &mut Txn, key: String, read_at: Option<Revision>, value: Vec<u8>) {
+    txn.compares.push(match read_at {
+        Some(revision) => Compare::UnchangedSince { key: key.clone(), revision },
+        None => Compare::Absent { key: key.clone() },
+    });
+    txn.ops.push(Op::Put { key, value });
+}
+
+fn refused(refusal: Refusal) -> Status {
+    Status::permission_denied(refusal.to_string())
+}

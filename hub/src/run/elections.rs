@@ -1,0 +1,73 @@
+//! Reports changes of the leader: every hub logs them, and the new leader writes an Event.
+
+use fluvial_model::kinds::core::{EventSource, ObjectReference};
+use fluvial_model::kinds::{Event, FLUVIAL_GROUP, VERSION};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Op, Txn};
+use fluvial_raft::Store as _;
+use jiff::Timestamp;
+
+use super::store::HubStore;
+use crate::clock::{SharedClock, begin};
+use crate::defaults::DEFAULT_NAMESPACE;
+use crate::objects::Objects;
+
+/// Elections share this many Event names, so that a flapping network cannot fill the store.
+const EVENTS: u64 = 32;
+
+pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock) {
+    let (mut leadership, mut known) = (store.leadership(), None);
+    loop {
+        let (leader, term, is_self) = {
+            let now = leadership.borrow_and_update();
+            (now.leader, now.term, now.is_self)
+        };
+        let elected = leader.map(|leader| (leader, term));
+        // A single hub elects itself at every start.
+        if elected != known && store.members().len() > 1 {
+            match leader {
+                Some(leader) => tracing::info!(leader, term, "a leader was elected"),
+                None => tracing::info!(term, "no leader is known: writes wait for an election"),
+            }
+            if let Some(leader) = leader.filter(|_| is_self) {
+                let event = event(leader, term, clock.now());
+                let write = async {
+                    let ops = vec![Op::Put { key: event.key(), value: objects.encode(&event)? }];
+                    objects.txn(Txn { ops, ..Txn::default() }).await
+                };
+                if let Err(error) = write.await {
+                    tracing::debug!(error = &error as &dyn std::error::Error, "the election's event was not stored");
+                }
+            }
+        }
+        known = elected;
+        if leadership.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn event(leader: u64, term: u64, now: Timestamp) -> Event {
+    let mut event = Event {
+        api_version: Event::INFO.api_version(),
+        kind: Event::INFO.kind.to_owned(),
+        involved_object: ObjectReference {
+            api_version: format!("{FLUVIAL_GROUP}/{VERSION}"),
+            kind: "Hub".to_owned(),
+            name: format!("hub-{leader}"),
+            ..ObjectReference::default()
+        },
+        reason: "LeaderElected".to_owned(),
+        message: format!("hub-{leader} became the leader in term {term}"),
+        event_type: "Normal".to_owned(),
+        count: 1,
+        first_timestamp: Some(now),
+        last_timestamp: Some(now),
+        source: EventSource { component: "fluvial-hub".to_owned(), host: String::new() },
+        ..Event::default()
+    };
+    event.metadata.name = format!("election.{}", term % EVENTS);
+    DEFAULT_NAMESPACE.clone_into(&mut event.metadata.namespace);
+    begin(&mut event.metadata, now);
+    event
+}

@@ -1,0 +1,49 @@
+import json
+import socket
+
+import pytest
+import yaml
+from support import cli, running
+
+import fluvial
+from fluvial._fleet import find_program
+
+
+def free_address():
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def test_calls_go_on_to_the_next_hub(tmp_path, monkeypatch):
+    kubeconfig, addresses = tmp_path / "kubeconfig", [free_address() for _ in range(3)]
+    monkeypatch.setenv("FLUVIAL_KUBECONFIG", str(kubeconfig))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "command-line"))
+
+    def hub(number):
+        place = ["--data-dir", tmp_path / f"hub-{number}"]
+        if number == 0:
+            cli("hub", "init", *place, "--listen", addresses[0], "--kubeconfig", kubeconfig)
+        else:
+            cli("status", "--wait")
+            token = cli("token", "create", "--hub")
+            cli("hub", "join", *place, "--listen", addresses[number], "--hub", addresses[0], "--token", token)
+        return running([find_program(), "hub", "run", *place], tmp_path / f"hub-{number}.log")
+
+    with hub(0) as first, hub(1), hub(2):
+        cli("status", "--wait", "--hubs", "3")
+        cli("kubeconfig", "-o", tmp_path / "listed")
+        monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "learned"))
+        client = fluvial.Client()
+        assert client.list_datasets() == []
+        first.terminate()
+        first.wait()
+        assert client.list_datasets() == []
+        fluvial.Client().create_dataset("later", "s3://bucket/later", wait=False)
+
+        monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "empty"))
+        with pytest.raises(fluvial.Unavailable, match="is it running"):
+            fluvial.Client().list_datasets()
+        listed = yaml.safe_load((tmp_path / "listed").read_text())["clusters"][0]["cluster"]["extensions"]
+        assert all(address in json.dumps(listed) for address in addresses)
+        assert [dataset.name for dataset in fluvial.Client(tmp_path / "listed").list_datasets()] == ["later"]

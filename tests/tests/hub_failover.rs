@@ -1,0 +1,108 @@
+//! What people see while hubs are down: commands go on to the next hub, and a lone survivor saves a snapshot.
+
+use std::fs;
+
+use fluvial_tests::bed::{bed_bin, free_port};
+use fluvial_tests::federation::{Api, DEADLINE, Federation};
+use fluvial_tests::promise::promised;
+use fluvial_tests::wait::wait_for;
+use serde_json::{Value, json};
+
+fn hubs(api: &Api) -> Vec<Value> {
+    serde_json::from_str(&api.fluvial(&["hub", "members", "-o", "json"]).unwrap()).unwrap()
+}
+
+#[test]
+fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
+    promised("cli/failover");
+    promised("hub-snapshots/survivor");
+    let mut fleet = Federation::start(3, &["a"]);
+    let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
+    let path = |name: &str| folder.join(name).display().to_string();
+    for hub in hubs(&api) {
+        assert_eq!((&hub["state"], &hub["version"]), (&json!("Ready"), &json!(env!("CARGO_PKG_VERSION"))), "{hub}");
+        assert!(hub["lag"].is_u64(), "{hub}");
+    }
+    // On another machine, which has learned nothing.
+    let ann = Api { kubeconfig: folder.join("elsewhere/kubeconfig") };
+    api.fluvial(&["user", "create", "ann", "--token", "--group=system:masters", "-f", &path("elsewhere/kubeconfig")])
+        .unwrap();
+    fs::create_dir(path("source")).unwrap();
+    fs::write(path("source/old"), "1").unwrap();
+    api.path_dataset("set", &folder.join("source"));
+    api.fluvial(&["dataset", "tag", "set", "v1"]).unwrap();
+    fs::rename(path("source/old"), path("source/new")).unwrap();
+    api.fluvial(&["dataset", "rescan", "set", "--wait"]).unwrap();
+
+    // A hub that hangs is left as one that is dead.
+    fleet.signal_hub(1, "-STOP");
+    wait_for(DEADLINE, "another leader", || {
+        fleet.leader_seen_by(2).and_then(|hub| (hub != 1).then_some(()).ok_or(String::new()))
+    });
+    api.fluvial(&["namespace", "create", "while-paused"]).unwrap();
+    fleet.kill_hub(1);
+    ann.fluvial(&["namespace", "create", "while-dead"]).unwrap();
+    let mut kubectl = api.command();
+    kubectl.env("PATH", bed_bin("kubectl").parent().unwrap());
+    let kubectl = kubectl.args(["kubectl", "get", "namespace", "while-dead"]).output().unwrap();
+    assert!(kubectl.status.success() && String::from_utf8_lossy(&kubectl.stderr).contains("does not answer; using"));
+    assert_eq!((&hubs(&api)[0]["state"], &hubs(&api)[0]["lag"]), (&json!("Unreachable"), &Value::Null));
+    wait_for(DEADLINE, "an event and a log line for the election", || {
+        let (events, log) = (api.fluvial(&["get", "events"])?, fleet.log("hub-3"));
+        (events.contains("became the leader") && log.contains("a leader was elected"))
+            .then_some(())
+            .ok_or(events + &log)
+    });
+
+    fs::write(path("password"), "a long password").unwrap();
+    let password = format!("--password=file:{}", path("password"));
+    let save = |more: &[&str]| api.command().args(["hub", "snapshot", "save", &password]).args(more).output().unwrap();
+    fs::create_dir(path("kept")).unwrap();
+    for name in ["hubs-20200101T000000Z.snapshot", "hubs-20210101T000000Z.snapshot", "hubs-mine.snapshot"] {
+        fs::write(folder.join("kept").join(name), "").unwrap();
+    }
+    assert!(save(&[&path("kept"), "--keep=2"]).status.success());
+    let mut kept: Vec<_> = fs::read_dir(path("kept")).unwrap().map(|file| file.unwrap().file_name()).collect();
+    kept.sort();
+    assert!(
+        kept.len() == 3 && kept[0] == "hubs-20210101T000000Z.snapshot" && kept[2] == "hubs-mine.snapshot",
+        "{kept:?}"
+    );
+
+    api.fluvial(&["namespace", "create", "last"]).unwrap();
+    fleet.serves(3).unwrap();
+    fleet.kill_hub(2);
+    let saved = save(&[&path("survivor")]);
+    let said = String::from_utf8_lossy(&saved.stderr);
+    assert!(saved.status.success() && said.contains("no majority of the hubs has confirmed"), "{said}");
+    let older = save(&[&path("survivor"), "--data-dir", fleet.hub_dir(1).to_str().unwrap()]);
+    let said = String::from_utf8_lossy(&older.stderr);
+    assert!(!older.status.success() && said.contains("is newer"), "{said}");
+    // As after a power cut.
+    fleet.kill_hub(3);
+    let stopped = save(&[&path("stopped"), "--data-dir", fleet.hub_dir(3).to_str().unwrap()]);
+    assert!(stopped.status.success(), "{stopped:?}");
+    fleet.kill_member("a");
+    let unreachable = api.fluvial(&["status"]).unwrap_err();
+    assert!(fleet.urls.iter().all(|url| unreachable.contains(url)), "{unreachable}");
+
+    let (listen, data_dir) = (fleet.urls[2].replace("https://", ""), fleet.hub_dir(4).display().to_string());
+    let place = ["--listen", &listen, "--data-dir", &data_dir, "--kubeconfig", &path("restored")];
+    api.fluvial(&[&["hub", "snapshot", "restore", &path("stopped"), &password], &place[..]].concat()).unwrap();
+    fleet.run_hub(4);
+    wait_for(DEADLINE, "the restored hub", || api.fluvial(&["get", "namespace", "while-dead"]));
+    assert!(api.fluvial(&["dataset", "ls", "set@v1"]).unwrap().contains("old"));
+}
+
+#[test]
+fn hubs_answer_to_further_names_and_send_agents_to_their_public_address() {
+    let public = format!("127.0.0.2:{}", free_port());
+    let mut fleet = Federation::start_with(1, &[], &["--name=hub.example,10.1.2.3", "--public-address", &public]);
+    for (name, is_named) in [("hub.example", true), ("10.1.2.3", true), ("127.0.0.2", true), ("other.example", false)] {
+        assert_eq!(fleet.api.kubectl(&["--tls-server-name", name, "get", "namespaces"]).is_ok(), is_named, "{name}");
+    }
+    assert!(fleet.api.fluvial(&["token", "create", "--cluster=a"]).unwrap().contains(&public));
+    fleet.add_member("a");
+    let agent: Value = serde_json::from_slice(&fs::read(fleet.member_dir("a").join("agent.json")).unwrap()).unwrap();
+    assert_eq!(agent["hubs"], json!([public]));
+}

@@ -1,0 +1,172 @@
+//! The hubs' chart on a real cluster: it forms a fleet, clusters register, and no command fails while pods are replaced.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use fluvial_tests::bed::{bed_bin, fluvial_bin};
+use fluvial_tests::federation::{Api, Process, stdout_of};
+use fluvial_tests::kubernetes::{Cluster, IMAGE, Node, deployed, load_fluvial};
+use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
+use serde_json::{Value, json};
+
+const LONG: Duration = Duration::from_secs(240);
+const NODE_PORT: u16 = 30461;
+
+struct Bed {
+    node: Node,
+    cluster: Cluster,
+}
+
+impl Bed {
+    fn helm(&self, release: &str, chart: &str, more: &[&str]) {
+        let mut helm = Command::new(bed_bin("helm"));
+        helm.args(["upgrade", "--install", release, &deployed(chart), "--reuse-values", "--timeout=4m"]);
+        helm.args(["--set", &format!("image={IMAGE}")]).args(more).arg("--kubeconfig").arg(&self.cluster.kubeconfig);
+        stdout_of(helm.output().unwrap()).unwrap();
+    }
+
+    /// A volume for this claim, in a directory of the node.
+    fn volume(&self, claim: &str) {
+        let path = format!("/var/lib/kubelet/disks/{claim}");
+        fs::create_dir_all(self.node.path(&path)).unwrap();
+        fs::set_permissions(self.node.path(&path), fs::Permissions::from_mode(0o777)).unwrap();
+        let spec = json!({
+            "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "10Gi" }, "hostPath": { "path": path },
+            "claimRef": { "namespace": "default", "name": claim },
+        });
+        let volume =
+            json!({ "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": claim }, "spec": spec });
+        self.cluster.apply(&volume.to_string()).unwrap();
+    }
+
+    fn admin_kubeconfig(&self) -> String {
+        let template = "--output=go-template={{.data.kubeconfig | base64decode}}";
+        wait_for(LONG, "the kubeconfig", || self.cluster.kubectl(&["get", "secret", "hub-admin", template]))
+    }
+
+    /// Deletes a hub's pod and its data.
+    fn lose(&self, pod: &str) {
+        let volume = self.node.path(format!("/var/lib/kubelet/disks/data-{pod}"));
+        // The running hub keeps its open files, and the next pod finds none.
+        fs::rename(volume.join("hub"), tempfile::tempdir_in(&volume).unwrap().keep().join("lost")).unwrap();
+        self.cluster.kubectl(&["delete", "pod", pod, "--grace-period=1"]).unwrap();
+    }
+}
+
+impl Drop for Bed {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for arguments in [
+                "get pods,pvc --all-namespaces",
+                "logs --selector=app.kubernetes.io/instance=hub --prefix --tail=40",
+                "logs --namespace=fluvial-system deployment/fluvial-member --tail=20",
+            ] {
+                eprintln!("{}", self.cluster.kubectl(&arguments.split(' ').collect::<Vec<_>>()).unwrap_or_else(|e| e));
+            }
+        }
+    }
+}
+
+/// Waits until the fleet has exactly `count` ready voters, and returns them.
+fn voters(api: &Api, count: usize) -> Vec<Value> {
+    wait_for(LONG, "the hubs to be ready", || {
+        let hubs: Vec<Value> = serde_json::from_str(&api.fluvial(&["hub", "members", "-o", "json"])?).unwrap();
+        let is_ready = hubs.len() == count && hubs.iter().all(|hub| hub["role"] == "voter" && hub["state"] == "Ready");
+        if is_ready { Ok(hubs) } else { Err(json!(hubs).to_string()) }
+    })
+}
+
+#[test]
+fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
+    let mut cluster = Cluster::start();
+    let bed = Bed { node: cluster.node("one"), cluster };
+    load_fluvial(&bed.node, folder);
+    for claim in ["data-hub-0", "data-hub-1", "data-hub-2", "snapshots"] {
+        bed.volume(claim);
+    }
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: snapshots}, \
+                 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
+    bed.cluster.apply(claim).unwrap();
+    bed.cluster.kubectl(&["create", "secret", "generic", "password", "--from-literal=password=a long one"]).unwrap();
+    let public = format!("{}:{NODE_PORT}", bed.node.address);
+    let values = format!(
+        "--set=service.type=NodePort,service.nodePort={NODE_PORT},publicAddresses={{{public}}},\
+         snapshots.claim=snapshots,snapshots.passwordSecret=password,resources.requests.cpu=10m"
+    );
+    bed.helm("hub", "hub-chart", &[&values, "--wait"]);
+    let api = Api { kubeconfig: folder.join("kubeconfig") };
+    fs::write(&api.kubeconfig, bed.admin_kubeconfig()).unwrap();
+    api.fluvial(&["status", "--wait", "--hubs=3"]).unwrap();
+
+    // The cluster registers with its service account, and a machine with a reusable token.
+    let keys = bed.cluster.read("/openid/v1/jwks").unwrap();
+    let spec = json!({ "issuer": "https://kubernetes.default.svc", "keys": keys });
+    let issuer = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "ClusterIssuer", "metadata": { "name": "lab" }, "spec": spec });
+    api.apply(&issuer.to_string()).unwrap();
+    let values = format!("--set=hub=https://{public},hubPin={}", api.fluvial(&["hub", "pin"]).unwrap().trim());
+    bed.helm("fluvial", "chart", &[&values, "--namespace=fluvial-system", "--create-namespace"]);
+    api.wait_long(LONG, "cluster", "lab", "/spec/approval", |approval| approval == "Pending");
+    api.fluvial(&["cluster", "approve", "lab"]).unwrap();
+    let token = api.fluvial(&["token", "create", "--reusable", "--approve=*"]).unwrap();
+    let data_dir = folder.join("host").display().to_string();
+    api.fluvial(&["member", "join", "--hub", &public, "--token", &token, "--cluster=host", "--data-dir", &data_dir])
+        .unwrap();
+    let mut agent = Command::new(fluvial_bin());
+    let _agent = Process::start(agent.args(["member", "run", "--data-dir", &data_dir]), &folder.join("host.log"));
+    for name in ["lab", "host"] {
+        api.wait_long(LONG, "cluster", name, "/status/state", |state| state == "Ready");
+    }
+
+    // Syncs follow each other while the leader's pod is deleted, and through a rolling upgrade.
+    let (source, copy) = (folder.join("source"), folder.join("archive"));
+    tree::make(&source, 1, 20, 10_000);
+    api.path_storage("disk", "host", &source);
+    api.fluvial(&["dataset", "create", "set", "--mount", source.to_str().unwrap(), "--wait"]).unwrap();
+    api.path_storage("archive", "host", &copy);
+    std::thread::scope(|scope| {
+        let replace = scope.spawn(|| {
+            let hubs = voters(&api, 3);
+            let leader = hubs.iter().find(|hub| hub["leader"] == true).unwrap()["address"].as_str().unwrap();
+            bed.cluster.kubectl(&["delete", "pod", leader.split('.').next().unwrap()]).unwrap();
+            voters(&api, 3);
+            bed.helm("hub", "hub-chart", &["--set=names={hub.example}", "--wait"]);
+        });
+        for round in (0..).take_while(|_| !replace.is_finished()) {
+            fs::write(source.join(format!("round-{round}")), tree::bytes(round, 1 << 20)).unwrap();
+            api.fluvial(&["sync", "set", "--to=archive", "--wait"]).unwrap();
+        }
+    });
+    assert_eq!(tree::difference(&source, &copy.join("set")), "");
+    api.kubectl(&["--tls-server-name=hub.example", "get", "dataset", "set"]).unwrap();
+
+    // The first pod, which created the fleet, joins it after losing its volume.
+    bed.lose("hub-0");
+    wait_for(LONG, "a new hub in the first pod", || {
+        let hubs = voters(&api, 3);
+        if hubs.iter().any(|hub| hub["id"] == 1) { Err(hubs) } else { Ok(()) }
+    });
+
+    // After the loss of every volume, the scheduled snapshot brings the fleet back.
+    bed.cluster.kubectl(&["create", "job", "now", "--from=cronjob/hub-snapshot"]).unwrap();
+    bed.cluster.wait_long(LONG, "job", "now", "/status/succeeded", |count| count == 1);
+    let saved = fs::read_dir(bed.node.path("/var/lib/kubelet/disks/snapshots")).unwrap().next().unwrap().unwrap();
+    bed.cluster.kubectl(&["delete", "statefulset", "hub"]).unwrap();
+    wait_for(LONG, "the hubs to stop", || {
+        let left =
+            bed.cluster.kubectl(&["get", "pods", "--selector=app.kubernetes.io/name=fluvial-hub", "--output=name"])?;
+        if left.is_empty() { Ok(()) } else { Err(left) }
+    });
+    fs::remove_dir_all(bed.node.path("/var/lib/kubelet/disks/data-hub-0/hub")).unwrap();
+    bed.helm(
+        "hub",
+        "hub-chart",
+        &[&format!("--set=replicas=1,snapshots.restore={}", saved.file_name().display()), "--wait"],
+    );
+    voters(&api, 1);
+    assert!(api.fluvial(&["dataset", "ls", "set"]).unwrap().contains("round-0"));
+}

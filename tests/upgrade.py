@@ -1,0 +1,228 @@
+#!/usr/bin/env python3
+"""Upgrades a fleet of an earlier commit to this checkout, one process at a time and under load.
+
+    just upgrade [--from COMMIT] [--old PROGRAM] [--new PROGRAM]
+
+The old program creates three hubs, two clusters, a copy, a cache, a backup and a mount. While one thread writes to the
+hubs and another reads through the mount, the hubs and then the agents restart with the new program. No write and no
+read may fail. Needs root, for the mount.
+"""
+
+import argparse
+import hashlib
+import json
+import os
+import random
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+DEADLINE = 120
+HUBS = ("hub-1", "hub-2", "hub-3")
+MEMBERS = ("a", "b")
+
+
+def build(source: Path) -> Path:
+    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
+    target = target if source == ROOT else target / "upgrade"
+    subprocess.run(["cargo", "build", "--locked", "--bin", "fluvial", "--target-dir", target], cwd=source, check=True)
+    return target / "debug/fluvial"
+
+
+def build_commit(commit: str) -> Path:
+    source = Path(tempfile.gettempdir(), f"fluvial-{commit}")
+    source.mkdir(exist_ok=True)
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
+    subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+    return build(source)
+
+
+def free_address() -> str:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def until(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + DEADLINE
+    while not condition():
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"after {DEADLINE} s, still waiting for {what}")
+        time.sleep(0.2)
+
+
+def digests(folder: Path) -> dict[Path, bytes]:
+    files = (file for file in folder.rglob("*") if file.is_file())
+    return {file.relative_to(folder): hashlib.sha256(file.read_bytes()).digest() for file in files}
+
+
+class Fleet:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.environment = os.environ | {"FLUVIAL_KUBECONFIG": f"{folder}/kubeconfig", "XDG_CACHE_HOME": str(folder)}
+
+    def run(self, program: Path, line: str, *more: str) -> str:
+        command = [str(program), *line.split(), *more]
+        done = subprocess.run(
+            command, cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=300, check=False
+        )
+        if done.returncode:
+            raise RuntimeError(f"{program} {line}: {done.stderr.strip()}")
+        return done.stdout
+
+    def start(self, program: Path, name: str) -> None:
+        self.stop(name)
+        command = [str(program), "hub" if name in HUBS else "member", "run", "--data-dir", str(self.folder / name)]
+        with (self.folder / f"{name}.log").open("ab") as log:
+            self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+
+    def stop(self, name: str) -> None:
+        if process := self.processes.pop(name, None):
+            process.terminate()
+            if code := process.wait(DEADLINE):
+                raise RuntimeError(f"{name} exited with {code}")
+
+    def cluster(self, program: Path, name: str) -> dict[str, object]:
+        status: dict[str, object] = json.loads(self.run(program, f"get cluster {name} -o json")).get("status", {})
+        return status
+
+
+def create(fleet: Fleet, old: Path) -> list[str]:
+    """Starts a fleet with data. Returns the hubs' addresses."""
+    addresses = [free_address() for _ in HUBS]
+    fleet.run(old, f"hub init --data-dir hub-1 --listen {addresses[0]} --kubeconfig kubeconfig")
+    fleet.start(old, "hub-1")
+    fleet.run(old, "status --wait")
+    for name, address in zip(HUBS[1:], addresses[1:], strict=True):
+        token = fleet.run(old, "token create --hub")
+        fleet.run(old, f"hub join --hub https://{addresses[0]} --data-dir {name} --listen {address} --token", token)
+        fleet.start(old, name)
+    fleet.run(old, "status --wait --hubs 3")
+    for name in MEMBERS:
+        token = fleet.run(old, f"token create --cluster {name}")
+        fleet.run(old, f"member join --hub https://{addresses[0]} --data-dir {name} --token", token)
+        fleet.start(old, name)
+    until("the agents", lambda: all(fleet.cluster(old, name).get("state") == "Ready" for name in MEMBERS))
+    for number in range(200):
+        file = fleet.folder / f"source/{number % 10}/file {number}"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(random.randbytes(random.choice([0, 100, 50_000, 2_000_000])))
+    (fleet.folder / "password").write_text("a long password")
+    for line in (
+        "dataset create set --mount ./source --wait",
+        f"storage create archive --cluster b --uri {fleet.folder}/archive",
+        "migrate set --to archive --wait",
+        "placement create near --dataset set --cluster b --wait",
+        f"repository create safe --cluster b --uri {fleet.folder}/backups --password file:password",
+        "backup set --repository safe --wait",
+        "mount set ./mounted --cluster b --detach",
+    ):
+        fleet.run(old, line)
+    return addresses
+
+
+@contextmanager
+def under_load(*steps: Callable[[], None]) -> Iterator[None]:
+    """Repeats each step in a thread of its own. The first error of each is raised at the end."""
+    stop = threading.Event()
+
+    def repeat(step: Callable[[], None]) -> None:
+        while not stop.wait(0.02):
+            step()
+
+    with ThreadPoolExecutor() as threads:
+        running = [threads.submit(repeat, step) for step in steps]
+        try:
+            yield
+        finally:
+            stop.set()
+        for thread in running:
+            thread.result()
+
+
+def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
+    addresses, folder = create(fleet, old), fleet.folder
+    expected, written, reads = digests(folder / "source"), list[str](), list[Path]()
+    # Old hubs do not name each other to clients, so the kubeconfig does.
+    hubs = json.dumps([{"name": "fluvial.io/hubs", "extension": {"servers": [f"https://{a}" for a in addresses]}}])
+    kubeconfig = (folder / "kubeconfig").read_text()
+    (folder / "kubeconfig").write_text(kubeconfig.replace("    server:", f"    extensions: {hubs}\n    server:"))
+
+    def write() -> None:
+        fleet.run(new, f"namespace create load-{len(written)}")
+        written.append(f"load-{len(written)}")
+
+    def read() -> None:
+        reads.append(path := random.choice(list(expected)))
+        if hashlib.sha256((folder / "mounted" / path).read_bytes()).digest() != expected[path]:
+            raise RuntimeError(f"{path} differs in the mount")
+
+    with under_load(write, read):
+        for name in HUBS:
+            fleet.start(new, name)
+            fleet.run(old, "status --wait --hubs 3")
+            print(f"{name} is upgraded; {len(written)} writes and {len(reads)} reads so far", flush=True)
+        for name in MEMBERS:
+            fleet.stop(name)
+            log = folder / f"{name}.log"
+            log.rename(folder / f"{name}-old.log")
+            fleet.start(new, name)
+            until(f"agent {name}", lambda log=log: "is connected" in log.read_text())  # type: ignore[misc]
+            fleet.run(new, "dataset rescan set --wait")
+            print(f"agent {name} is upgraded; {len(written)} writes and {len(reads)} reads so far", flush=True)
+
+    stored = {item["metadata"]["name"] for item in json.loads(fleet.run(new, "get namespaces -o json"))["items"]}
+    if lost := set(written) - stored:
+        raise RuntimeError(f"acknowledged writes were lost: {sorted(lost)}")
+    fleet.run(new, "verify set")
+    fleet.run(new, "dataset tag set before")
+    fleet.run(new, f"restore set --repository safe --cluster b --directory {folder}/restored --wait")
+    fleet.run(old, "dataset cp set:/ ./copied")
+    for name in ("mounted", "restored", "copied"):
+        if digests(folder / name) != expected:
+            raise RuntimeError(f"{name} differs from the source")
+    (folder / "source/added").write_text("after the upgrade")
+    fleet.run(new, "dataset rescan set --wait")
+    fleet.run(new, "migrate set --to archive --wait")
+    until("the old mount to show the new version", (folder / "mounted/added").exists)
+    if (folder / "mounted/added").read_text() != "after the upgrade":
+        raise RuntimeError("the new file differs in the old mount")
+    fleet.run(new, "unmount ./mounted")
+    print(f"upgraded: {len(written)} writes and {len(reads)} reads, none failed; copy, backup and mount are intact")
+
+
+def main() -> None:
+    arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    arguments.add_argument("--from", dest="commit", default="6b5c7dcb", help="the commit to build as the old program")
+    arguments.add_argument("--old", type=Path, help="use this old program instead")
+    arguments.add_argument("--new", type=Path, help="use this new program instead of building the checkout")
+    given = arguments.parse_args()
+    if os.geteuid() != 0:
+        sys.exit("the upgrade test mounts a dataset, which needs root")
+    old, new = (given.old or build_commit(given.commit)).resolve(), (given.new or build(ROOT)).resolve()
+    with tempfile.TemporaryDirectory(prefix="fluvial-upgrade-") as name:
+        fleet = Fleet(Path(name))
+        try:
+            upgrade(fleet, old, new)
+        except (RuntimeError, OSError, subprocess.TimeoutExpired) as error:
+            for log in sorted(fleet.folder.glob("*.log")):
+                print(f"== {log.name}", *log.read_text().splitlines()[-15:], sep="\n", file=sys.stderr)
+            sys.exit(f"the upgrade failed: {error}")
+        finally:
+            for process in fleet.processes.values():
+                process.kill()
+                process.wait()
+            subprocess.run(["umount", "--lazy", fleet.folder / "mounted"], stderr=subprocess.DEVNULL, check=False)
+
+
+if __name__ == "__main__":
+    main()
