@@ -11,6 +11,7 @@ pub mod backends;
 pub mod cache;
 pub mod causes;
 pub mod file_report;
+pub mod health;
 pub mod manifest;
 pub mod problem;
 pub mod source_filter;

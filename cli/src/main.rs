@@ -16,6 +16,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_client::{nouns, signals};
+use fluvial_diagnostics::traces;
 use fluvial_member_commands::{children, member, node};
 use tracing_subscriber::EnvFilter;
 
@@ -130,7 +131,12 @@ fn main() -> ExitCode {
             if command.is_server() {
                 signals::survive_hangup()?;
             }
-            match command {
+            let (started, name) = (jiff::Timestamp::now(), matches.subcommand_name().unwrap_or_default());
+            let service = if is_service { format!("fluvial-{name}") } else { "fluvial".to_owned() };
+            if let Err(why) = traces::start(&service) {
+                eprintln!("warning: no traces are sent: {why}");
+            }
+            let outcome = match command {
                 Command::Up(arguments) => up::run(kubeconfig, arguments).await,
                 Command::Down(arguments) => up::down(kubeconfig, arguments).await,
                 Command::Demo(arguments) => demo::run(arguments).await,
@@ -141,7 +147,10 @@ fn main() -> ExitCode {
                 Command::ServeMount(arguments) => children::serve_mount(arguments).await,
                 Command::RunProcess(arguments) => children::supervise(&arguments),
                 Command::Client(command) => command.run(kubeconfig, self::command).await,
-            }
+            };
+            let error = outcome.as_ref().err().map(|error| format!("{error:#}"));
+            traces::finish(&format!("fluvial {name}"), started, error.as_deref()).await;
+            outcome
         })
     });
     match outcome {

@@ -26,4 +26,4 @@ pub use fluvial_hub_fleet::{
 pub use fluvial_hub_planner as planner;
 
 use fluvial_hub_core::defaults;
-use fluvial_hub_fleet::reads;
+use fluvial_hub_fleet::{own_state, reads};

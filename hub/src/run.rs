@@ -66,6 +66,7 @@ use crate::keys::own_certificate::OwnCertificate;
 use crate::liveness::Liveness;
 use crate::metrics::RequestMetrics;
 use crate::objects::Objects;
+use crate::own_state::OwnState;
 use crate::peers::{Dialler, MAX_MESSAGE, Membership, Peers};
 use crate::planner::{self, PlannerContext};
 use crate::reads::ReadCalls;
@@ -234,6 +235,12 @@ impl Hub {
             let audit = AuditBuffer::new(shared.clone());
             let rights = AuthorizationCache::default();
             let joins = Joins::new(issuer.clone(), peers.clone(), record.cluster_id.clone(), audit.clone());
+            let own = OwnState {
+                store: shared.clone(),
+                data_dir: config.data_dir.clone(),
+                credentials: credentials.clone(),
+                trust_domain: trust_domain.clone(),
+            };
             let services = GrpcServices::default()
                 .join_service(Box::new(joins))
                 .read_service(Box::new(ReadCalls::new(&context, rights.clone())))
@@ -241,7 +248,7 @@ impl Hub {
                 .with_limits(MAX_MESSAGE, fluvial_proto::MAX_AGENT_MESSAGE)
                 .agent_service(Box::new(sessions.clone()))
                 .with_limits(MAX_MESSAGE, MAX_MESSAGE)
-                .hub_service(Box::new(HubCalls::new(context.clone())));
+                .hub_service(Box::new(HubCalls::new(context.clone(), own.clone())));
             let services = match &store {
                 HubStore::Raft(store) => add_peer_service(services, store),
                 #[cfg(feature = "etcd")]
@@ -254,7 +261,7 @@ impl Hub {
             let requests = RequestMetrics::default();
             let metrics = MetricSources {
                 started: clock.now(),
-                credentials: credentials.clone(),
+                own,
                 requests: requests.clone(),
                 catalog: QueryEngine::open(Arc::new(store.clone()), Limits { connections: 1, ..Limits::default() }),
             };

@@ -24,6 +24,7 @@
 //! | `POST …/namespaces/NS/datasets/NAME/copies?to=` | its copies pass to another dataset ([`copies`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`machine`]) |
 //! | `…/namespaces/NS/datasets/NAME/source/{file,tree,rename,upload,scan}` | writing without a mount ([`source`]) |
+//! | `GET /apis/fluvial.io/v1alpha1/clusters/NAME/health` | the machines of its agent and nodes ([`health`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | the catalog is written there as Parquet ([`export`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
@@ -41,6 +42,7 @@ mod direct;
 mod export;
 mod file;
 mod handler;
+mod health;
 mod hubs;
 mod keys;
 mod lineage;
@@ -119,6 +121,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             delete(boxed(source::abort)),
         ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/scan", post(boxed(source::scan))),
+        ("/apis/fluvial.io/v1alpha1/clusters/{name}/health", get(boxed(health::show))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(boxed(storage::check))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/export", post(boxed(export::create))),
         (

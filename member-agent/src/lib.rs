@@ -49,6 +49,7 @@ pub mod denied;
 pub mod dial;
 pub mod engines;
 mod garbage;
+pub mod health;
 pub mod identity;
 pub mod join;
 pub mod ledger;

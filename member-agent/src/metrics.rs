@@ -22,6 +22,7 @@ use crate::uplink::UplinkState;
 /// What a scrape reads.
 pub(crate) struct Sources {
     pub started: Timestamp,
+    pub data_dir: std::path::PathBuf,
     pub credentials: Arc<Reloadable>,
     pub trust_domain: String,
     pub state: watch::Receiver<UplinkState>,
@@ -35,6 +36,7 @@ impl Sources {
         let leaf = identity::verified(&self.credentials.current().bundle, &self.trust_domain);
         let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
         let mut scrape = Scrape::of_process(self.started, leaf.ok().map(|leaf| leaf.not_after), &status);
+        scrape.disk(fluvial_diagnostics::machine::disk(&self.data_dir).await.as_ref());
         self.connection(&mut scrape);
         self.assignments(&mut scrape);
         self.cache(&mut scrape).await;

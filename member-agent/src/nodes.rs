@@ -8,6 +8,7 @@
 //! reports are dropped with its session and resent in the next. Deliberately absent: persisting node reports, and
 //! deciding what a node should cache.
 
+mod health;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -18,13 +19,14 @@ use std::time::Duration;
 use fluvial_model::desired::Work;
 use fluvial_model::engines::NodeReport;
 use fluvial_model::features;
+use fluvial_model::health::Machine;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::report::{
     AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, VolumeWriters, merge, merge_loads,
 };
 use fluvial_model::share::Node;
 use fluvial_transfer::BlockStore;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -68,6 +70,8 @@ struct Shared {
     table: Mutex<Table>,
     /// Bumped on every node report, connect and disconnect.
     changed: watch::Sender<u64>,
+    /// Each session asks its node about its machine, and sends the answer to the channel that it gets.
+    machine_questions: broadcast::Sender<mpsc::Sender<Machine>>,
     /// The nodes that share their caches, this one among them.
     sharing: watch::Sender<Vec<Node>>,
     ledger: Ledger,
@@ -123,6 +127,7 @@ impl Nodes {
             own: Mutex::default(),
             table: Mutex::default(),
             changed: watch::Sender::new(0),
+            machine_questions: broadcast::Sender::new(8),
             sharing,
             ledger,
             blocks,

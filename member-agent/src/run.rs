@@ -215,6 +215,8 @@ impl Agent {
             let (caches, control_groups, pod) =
                 (!config.without_cache, config.control_groups.clone(), config.pod.clone());
             let metrics = config.metrics.clone();
+            let tiers = config.tiers.iter().map(|tier| tier.dir.clone());
+            let directories: Vec<_> = std::iter::once(data_dir.clone()).chain(tiers).collect();
             let port = match config.listen {
                 Some(listen) => Some(Port::open(listen, config.advertise.clone()).await.map_err(StartError::Listen)?),
                 None => None,
@@ -244,7 +246,7 @@ impl Agent {
                 workers,
                 share,
             } = fluvial_seams::spawn_blocking(move || open(config, shared)).await.map_err(|_| StartError::Ending)??;
-            let engine: Arc<dyn Engine> = cache.clone();
+            let (engine, node_name): (Arc<dyn Engine>, _) = (cache.clone(), node.node.clone());
             let program = program.map_or_else(std::env::current_exe, Ok).map_err(StartError::Program)?;
             let processes = Processes::new(&data_dir, program.clone(), process_user);
             let launcher = MountLauncher { program, control_groups };
@@ -341,6 +343,13 @@ impl Agent {
                 processes: processes.clone(),
                 kubernetes: kubernetes.clone(),
             };
+            let inspector = crate::health::Inspector {
+                node: node_name,
+                directories,
+                caches,
+                credentials: credentials.clone(),
+                nodes: nodes.clone(),
+            };
             let profile = Profile {
                 kubernetes: kubernetes.clone(),
                 agent: agent.clone(),
@@ -372,6 +381,7 @@ impl Agent {
             if let Some(config) = metrics {
                 let sources = metrics::Sources {
                     started: jiff::Timestamp::now(),
+                    data_dir: dir.path().to_owned(),
                     credentials: credentials.clone(),
                     trust_domain: agent.trust_domain.clone(),
                     state: state.clone(),
@@ -396,6 +406,7 @@ impl Agent {
                 state: uplink_state,
                 profile: reported.subscribe(),
                 files: Some(files),
+                inspector: Some(Arc::new(inspector)),
                 logs: Logs { processes: processes.clone(), kubernetes: kubernetes.clone() },
                 cancel: cancel.clone(),
             };

@@ -52,4 +52,6 @@ pub use fluvial_api::{
     access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
     schema, selector, uri, usage,
 };
-pub use fluvial_base::{audit, backends, causes, file_report, manifest, source_filter, storage_check, store, transfer};
+pub use fluvial_base::{
+    audit, backends, causes, file_report, health, manifest, source_filter, storage_check, store, transfer,
+};

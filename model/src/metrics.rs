@@ -59,6 +59,14 @@ impl Scrape {
         scrape
     }
 
+    /// Adds the space on the disk of the data directory, if it is known.
+    pub fn disk(&mut self, disk: Option<&crate::health::Disk>) {
+        if let Some(disk) = disk {
+            self.sample(&families::DISK_AVAILABLE, &[], disk.available_bytes);
+            self.sample(&families::DISK_SIZE, &[], disk.size_bytes);
+        }
+    }
+
     /// Adds a sample of a counter or a gauge; `labels` are the values of the family's labels.
     pub fn sample(&mut self, family: &Family, labels: &[&str], value: impl Display) {
         self.line(family, "", labels, &value);

@@ -41,6 +41,11 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies { from: "fluvial-kube", to: &[], why: "client settings are shared by the CLI and the agent" },
     AllowedDependencies {
+        from: "fluvial-diagnostics",
+        to: &["fluvial-base"],
+        why: "commands, hubs and agents all measure their machine and send traces",
+    },
+    AllowedDependencies {
         from: "fluvial-proto",
         to: &["fluvial-base"],
         why: "the wire protocol carries only base types, and objects as JSON",
@@ -88,6 +93,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-member-agent",
         to: &[
+            "fluvial-diagnostics",
             "fluvial-model",
             "fluvial-proto",
             "fluvial-certs",
@@ -118,12 +124,20 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-hub-planner",
-        to: &["fluvial-hub-core", "fluvial-model", "fluvial-raft", "fluvial-certs"],
+        to: &["fluvial-diagnostics", "fluvial-hub-core", "fluvial-model", "fluvial-raft", "fluvial-certs"],
         why: "the planner meets the API and the agents only in the store",
     },
     AllowedDependencies {
         from: "fluvial-hub-fleet",
-        to: &["fluvial-hub-core", "fluvial-model", "fluvial-proto", "fluvial-raft", "fluvial-certs", "fluvial-seams"],
+        to: &[
+            "fluvial-diagnostics",
+            "fluvial-hub-core",
+            "fluvial-model",
+            "fluvial-proto",
+            "fluvial-raft",
+            "fluvial-certs",
+            "fluvial-seams",
+        ],
         why: "sessions meet the API and the planner only in the store",
     },
     AllowedDependencies {
@@ -145,7 +159,15 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-client",
-        to: &["fluvial-api", "fluvial-base", "fluvial-certs", "fluvial-kube", "fluvial-mount", "fluvial-seams"],
+        to: &[
+            "fluvial-diagnostics",
+            "fluvial-api",
+            "fluvial-base",
+            "fluvial-certs",
+            "fluvial-kube",
+            "fluvial-mount",
+            "fluvial-seams",
+        ],
         why: "clients use the hub's API, and a change to a decision, the hub or the agent must not recompile them",
     },
     AllowedDependencies {
@@ -163,6 +185,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial",
         to: &[
+            "fluvial-diagnostics",
             "fluvial-client",
             "fluvial-member-commands",
             "fluvial-model",

@@ -7,9 +7,9 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 use futures::future::LocalBoxFuture;
 
 use crate::commands::{
-    apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, edit, flow, get, grant, hook,
-    kubeconfig, load, migrate, mount, namespace, op, placement, process, query, repository, search, status, storage,
-    sync, token, user, watch,
+    apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, doctor, edit, flow, get, grant,
+    hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, query, repository, search, status,
+    storage, sync, token, user, watch,
 };
 use crate::nouns;
 
@@ -19,6 +19,8 @@ pub enum Command {
     // Listed after the binary's `up` and `down`.
     #[command(display_order = 2)]
     Status(status::Arguments),
+    /// Check hubs, agents and nodes, and say what to do about each problem.
+    Doctor(doctor::Arguments),
     /// Manage join tokens.
     #[command(subcommand)]
     Token(token::Command),
@@ -135,6 +137,7 @@ impl Command {
         Box::pin(async move {
             match self {
                 Self::Status(arguments) => status::run(kubeconfig, arguments).await,
+                Self::Doctor(arguments) => Box::pin(doctor::run(kubeconfig, arguments)).await,
                 Self::Namespace(command) => namespace::run(kubeconfig, command).await,
                 Self::Edit(arguments) => edit::run(kubeconfig, arguments).await,
                 Self::Label(arguments) => edit::label(kubeconfig, arguments).await,

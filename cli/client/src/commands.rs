@@ -9,6 +9,7 @@ pub(crate) mod completion;
 pub(crate) mod dataset;
 pub(crate) mod delete;
 pub(crate) mod describe;
+pub(crate) mod doctor;
 pub(crate) mod edit;
 pub(crate) mod flow;
 pub(crate) mod get;

@@ -13,6 +13,7 @@ pub mod enrol;
 pub mod error;
 pub mod hub_registry;
 pub mod keys;
+pub mod own_state;
 pub mod peers;
 pub mod reads;
 pub mod recovery;

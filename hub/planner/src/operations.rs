@@ -20,6 +20,7 @@ mod restore;
 mod schedule;
 #[cfg(test)]
 mod tests;
+mod trace;
 
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_model::kinds;

@@ -6,10 +6,12 @@ use axum::Extension;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use fluvial_model::health::Machine;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_proto::v1;
 use fluvial_raft::Consistency;
 use futures::future::join_all;
+use jiff::Timestamp;
 use serde_json::json;
 use tonic::Code;
 
@@ -18,14 +20,13 @@ use crate::api::options::Options;
 use crate::audit::{AuditAction, Origin};
 use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
 use crate::peers::Hub;
-use crate::sessions::hubs::own_state;
 use crate::status::ApiError;
 
 /// How long a removal may take to begin, unless the request says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `GET hubs?details=true`. `changing` means that a change of voters is in progress. With details, each hub is asked for
-/// its state and version; `lag` is how many revisions it is behind the most advanced one.
+/// its state, version and machine; `lag` is how many revisions it is behind the most advanced one.
 pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQuery) -> Response {
     let leader = state.objects.store.confirmed_leadership().await.leader;
     let describe = |hub: &Hub| {
@@ -41,10 +42,11 @@ pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQu
     let mut items: Vec<_> = hubs.iter().map(describe).collect();
     if query.is_some_and(|query| query.split('&').any(|pair| pair == "details=true")) {
         let states = join_all(hubs.iter().map(|hub| ask(&state, hub))).await;
-        let newest = states.iter().flatten().map(|hub| hub.revision).max().unwrap_or_default();
+        let newest = states.iter().flatten().map(|(hub, _)| hub.revision).max().unwrap_or_default();
         for (item, answer) in items.iter_mut().zip(states) {
             let (state, version, lag) = match answer {
-                Ok(hub) => {
+                Ok((hub, machine)) => {
+                    item["machine"] = json!(machine);
                     (if hub.is_ready { "Ready" } else { "NotReady" }, Some(hub.version), Some(newest - hub.revision))
                 }
                 // A hub refuses a call that it has no access rule for.
@@ -58,6 +60,7 @@ pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQu
         "apiVersion": "fluvial.io/v1alpha1",
         "kind": "HubList",
         "changing": state.peers.is_changing(),
+        "self": state.peers.own(),
         "publicAddresses": state.peers.public_addresses(),
         "pin": state.issuer.keys.trust().issuing.spki_pin().to_string(),
         "items": items,
@@ -65,12 +68,11 @@ pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQu
     .into_response()
 }
 
-async fn ask(state: &ViewsState, hub: &Hub) -> Result<v1::HubState, tonic::Status> {
-    if hub.id == state.peers.own() {
-        Ok(own_state(&*state.objects.store).await)
-    } else {
-        state.peers.describe(hub).await
-    }
+async fn ask(state: &ViewsState, hub: &Hub) -> Result<(v1::HubState, Option<Machine>), tonic::Status> {
+    let is_own = hub.id == state.peers.own();
+    let answer = if is_own { state.metrics.own.describe().await } else { state.peers.describe(hub).await? };
+    let machine = serde_json::from_slice::<Machine>(&answer.machine).ok();
+    Ok((answer, machine.map(|machine| machine.received_at(Timestamp::now()))))
 }
 
 /// `DELETE hubs/ID?timeoutSeconds=`: the leader removes the hub from the fleet and revokes its certificates. It begins

@@ -27,9 +27,10 @@ const FLEET: &[(Family, &str)] = &[
 
 pub(super) async fn scrape(State(state): State<ViewsState>) -> Response {
     let sources = &state.metrics;
-    let leaf = sources.credentials.current().bundle.verified(state.issuer.keys.trust_domain());
+    let leaf = sources.own.credentials.current().bundle.verified(state.issuer.keys.trust_domain());
     let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
     let mut scrape = Scrape::of_process(sources.started, leaf.ok().map(|leaf| leaf.not_after), &status);
+    scrape.disk(sources.own.disk().await.as_ref());
     own(&state, &mut scrape).await;
     sources.requests.write(&mut scrape);
     let read = fleet(&sources.catalog, &mut scrape).await;

@@ -146,6 +146,9 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
             Verb::Get,
             ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
         )),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
+            Some((Verb::Get, of_fleet("clusters", name)))
+        }
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "check"]) => {
             Some((Verb::Update, of_fleet("storages", name)))
         }

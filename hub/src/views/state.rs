@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::Reloadable;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
 
@@ -13,6 +12,7 @@ use crate::catalog::QueryEngine;
 use crate::enrol::Issuer;
 use crate::metrics::RequestMetrics;
 use crate::objects::Objects;
+use crate::own_state::OwnState;
 use crate::peers::Peers;
 use crate::sessions::{Registry, SessionContext};
 use crate::snapshot::save::Saver;
@@ -73,7 +73,7 @@ impl ViewsState {
 /// What a scrape reads besides the state that all views share.
 pub struct MetricSources {
     pub started: Timestamp,
-    pub credentials: Arc<Reloadable>,
+    pub own: OwnState,
     pub requests: RequestMetrics,
     /// Not the API's engine: scrapes and users' queries do not wait for each other.
     pub catalog: QueryEngine,

@@ -11,6 +11,7 @@ use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::desired::{CacheWork, PinnedVersion, Work};
 use fluvial_model::features;
+use fluvial_model::health::Machine;
 use fluvial_model::liveness::UNREACHABLE_AFTER;
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::report::{AgentReport, Report, StoredReport};
@@ -101,8 +102,8 @@ impl AgentService for Nodes {
             Caller::Exporter(namespace) => format!("a pod with claims of {namespace}"),
         };
         let (out, messages) = mpsc::channel(OUTBOUND);
-        let (sent, number, scanned, seen, features) = Default::default();
-        let session = Session { nodes: self.clone(), caller, node, out, sent, number, scanned, seen, features };
+        let (sent, number, scanned, seen, features, askers) = Default::default();
+        let session = Session { nodes: self.clone(), caller, node, out, sent, number, scanned, seen, features, askers };
         self.shared.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
@@ -193,6 +194,8 @@ struct Session {
     seen: u64,
     /// The features of the caller.
     features: Vec<String>,
+    /// Who waits to hear of the node's machine.
+    askers: Vec<mpsc::Sender<Machine>>,
 }
 
 impl Session {
@@ -219,6 +222,7 @@ impl Session {
         let mut sharing = shared.sharing.subscribe();
         let mut denied = shared.denied.changed();
         denied.mark_changed();
+        let mut machine_questions = shared.machine_questions.subscribe();
         let position = shared.ledger.position();
         // Nodes compare generations only within an epoch, so pass on the hub's.
         self.publish(Outbound::Welcome(v1::Welcome {
@@ -259,6 +263,12 @@ impl Session {
                     self.send_node_list(&mut sharing).await?;
                     reported = Instant::now();
                     self.assign(false).await?;
+                }
+                Ok(asker) = machine_questions.recv(), if self.is_node() => {
+                    self.askers.retain(|earlier| !earlier.is_closed());
+                    self.askers.push(asker);
+                    let question = Some(v1::ask::Question::DescribeMachine(v1::DescribeMachine {}));
+                    self.publish(Outbound::Ask(v1::Ask { id: 0, question })).await?;
                 }
                 Ok(()) = denied.changed() => {
                     self.publish(Outbound::Denied(shared.denied.to_wire())).await?;
@@ -446,7 +456,7 @@ impl Session {
         Ok(())
     }
 
-    async fn receive(&self, message: Inbound) -> Result<(), Status> {
+    async fn receive(&mut self, message: Inbound) -> Result<(), Status> {
         match message {
             Inbound::Heartbeat(heartbeat) => self.publish(Outbound::Heartbeat(heartbeat)).await?,
             Inbound::AgentReport(_) if !self.is_node() => {}
@@ -474,7 +484,16 @@ impl Session {
             Inbound::Ack(ack) if !ack.refused.is_empty() => {
                 tracing::warn!(node = self.node, id = ack.id, why = ack.refused, "a node refused an assignment");
             }
-            Inbound::Ack(_) | Inbound::Reply(_) => {}
+            Inbound::Reply(reply) => {
+                // An older node answers with a problem.
+                if let Ok(machine) = serde_json::from_slice::<Machine>(&reply.data) {
+                    let machine = Machine { name: self.node.clone(), ..machine.received_at(jiff::Timestamp::now()) };
+                    for asker in self.askers.drain(..) {
+                        let _ = asker.try_send(machine.clone());
+                    }
+                }
+            }
+            Inbound::Ack(_) => {}
             Inbound::Hello(_) => return Err(Status::invalid_argument("a second hello")),
         }
         Ok(())

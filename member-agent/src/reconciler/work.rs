@@ -19,6 +19,7 @@ mod mount;
 mod process;
 mod reads;
 mod relay;
+mod trace;
 
 use std::path::Path;
 use std::time::Duration;
@@ -65,7 +66,10 @@ impl WorkContext {
             let started = tokio::time::Instant::now();
             let is_copy =
                 self.ledger.assignment(id).is_some_and(|it| matches!(it.work, Work::Migrate(copy) if !copy.cancel));
-            let mut attempt = Box::pin(self.attempt(id, generation, &cancel));
+            let mut attempt = Box::pin(trace::attempt(id, Box::pin(self.attempt(id, generation, &cancel)), |ended| {
+                let Err((_, WorkError::Problem(problem))) = ended else { return None };
+                Some(problem.message.clone())
+            }));
             let ended = tokio::select! {
                 biased;
                 () = cancel.cancelled() => {
@@ -170,6 +174,7 @@ impl WorkContext {
     }
 
     pub(super) async fn publish(&self, id: &str, generation: u64, report: Report) -> Result<(), crate::ledger::Error> {
+        trace::reported(&report);
         let id = id.to_owned();
         let nodes = self.env.nodes.clone();
         self.ledger.call(move |ledger| nodes.publish(ledger, &id, generation, report)).await

@@ -62,5 +62,6 @@ pub struct Uplink {
     pub logs: Logs,
     /// Files, for hub queries. Simulated agents have none.
     pub files: Option<Arc<Files>>,
+    pub inspector: Option<Arc<crate::health::Inspector>>,
     pub cancel: CancellationToken,
 }

@@ -9,6 +9,8 @@ use fluvial_model::writes::BUSY;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, AskReply, ReadFile, ReadLog, WhichProcess};
 
+use crate::health::Inspector;
+use crate::identity::AgentFile;
 use crate::platform::kubernetes::Kubernetes;
 use crate::processes::{self, Processes};
 use crate::reads::Files;
@@ -37,7 +39,13 @@ pub(super) fn busy(ask: &Ask) -> AskReply {
 }
 
 /// Answers a query. `process` identifies this agent process.
-pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs, files: Option<Arc<Files>>) -> AskReply {
+pub(super) async fn answer(
+    ask: Ask,
+    process: Bytes,
+    logs: Logs,
+    files: Option<Arc<Files>>,
+    machine: Option<(Arc<Inspector>, AgentFile)>,
+) -> AskReply {
     let answer = match (ask.question, files) {
         (Some(Question::ReadFile(question)), Some(files)) => {
             let question = ReadFile { length: question.length.min(MAX_READ), ..question };
@@ -49,9 +57,14 @@ pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs, files: Option<A
         (Some(Question::CheckStorage(question)), Some(files)) => files.check_storage(question).await,
         (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
+        (Some(Question::DescribeMachine(_)), _) if let Some((inspector, agent)) = &machine => {
+            Ok(serde_json::json!(Box::pin(inspector.describe(agent)).await).to_string().into())
+        }
         (Some(Question::WhichProcess(WhichProcess {})), _) => Ok(process),
         (Some(Question::ReadLog(question)), _) => read_log(question, logs).await,
-        (None, _) | (_, None) => Err(problem("Unsupported", "this agent does not support the request".to_owned())),
+        (None | Some(Question::DescribeMachine(_)), _) | (_, None) => {
+            Err(problem("Unsupported", "this agent does not support the request".to_owned()))
+        }
     };
     reply(ask.id, answer)
 }

@@ -283,6 +283,7 @@ impl Session<'_> {
                 process.into(),
                 self.uplink.logs.clone(),
                 self.uplink.files.clone(),
+                self.uplink.inspector.clone().map(|inspector| (inspector, self.uplink.agent.clone())),
             ));
         }
     }

@@ -23,6 +23,10 @@ families! {
         "When the hub or agent started, in Unix time."
     RESIDENT_MEMORY: Gauge "process_resident_memory_bytes" []
         "Resident memory of the process."
+    DISK_AVAILABLE: Gauge "fluvial_disk_available_bytes" []
+        "Free space on the disk of the data directory."
+    DISK_SIZE: Gauge "fluvial_disk_size_bytes" []
+        "The size of that disk."
 }
 
 families! {

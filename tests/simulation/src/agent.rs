@@ -114,6 +114,7 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
         state: follow,
         profile: reported,
         files: None,
+        inspector: None,
         logs: Logs { processes: Processes::new(dir, "none".into(), None), kubernetes: None },
         cancel: CancellationToken::new(),
     };

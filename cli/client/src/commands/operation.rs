@@ -7,6 +7,7 @@ use clap::Args;
 use fluvial_api::kinds::datamigrate::FOLLOWING;
 use fluvial_api::kinds::{DataProcess, OPERATIONS, OperationPhase, Trigger};
 use fluvial_api::resource::{KindInfo, Resource};
+use fluvial_diagnostics::traces;
 use http::Method;
 use kube::Client;
 use serde_json::Value;
@@ -83,11 +84,17 @@ pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 /// # Errors
 /// If the API call fails.
 pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<(String, Value)> {
-    let object = request.to_value().context("writing the operation as JSON")?;
+    let mut object = request.to_value().context("writing the operation as JSON")?;
+    if traces::is_enabled() {
+        object["metadata"]["annotations"][traces::TRACED_SINCE] = jiff::Timestamp::now().to_string().into();
+    }
     let path =
         client::with_query(&objects::path(&R::INFO, &request.meta().namespace, None), [client::REQUIRE_REFERENCES]);
     let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
     let name = R::from_value(&created).context("reading the hub's response")?.meta().name.clone();
+    if let Some(trace) = created["metadata"]["uid"].as_str().and_then(traces::Trace::of) {
+        trace.created();
+    }
     Ok((name, created))
 }
 

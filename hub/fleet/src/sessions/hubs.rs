@@ -12,7 +12,7 @@ use fluvial_model::rotation::SharedKey;
 use fluvial_model::store::Txn;
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_service_server::HubService;
-use fluvial_raft::{Consistency, Store};
+use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};
@@ -24,6 +24,7 @@ use super::{AskError, block_status, origin};
 use crate::blocks::block_hash;
 use crate::hub_registry::admitted_hubs;
 use crate::keys::audit_action;
+use crate::own_state::OwnState;
 use crate::peers::Peers;
 
 /// Interval for forwarding heartbeats to the leader: a fifth of the time until a cluster is Suspect.
@@ -35,12 +36,13 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone)]
 pub struct HubCalls {
     context: SessionContext,
+    own: OwnState,
 }
 
 impl HubCalls {
     #[must_use]
-    pub fn new(context: SessionContext) -> Self {
-        Self { context }
+    pub fn new(context: SessionContext, own: OwnState) -> Self {
+        Self { context, own }
     }
 
     /// Whether this hub has, or had a moment ago, a session of `cluster`.
@@ -103,7 +105,7 @@ impl HubService for HubCalls {
     }
 
     async fn describe(&self, _: Request<v1::DescribeRequest>) -> Result<Response<v1::HubState>, Status> {
-        Ok(Response::new(own_state(&*self.context.objects.store).await))
+        Ok(Response::new(self.own.describe().await))
     }
 
     async fn get_shared_key(
@@ -134,12 +136,6 @@ impl HubService for HubCalls {
         audited.map_err(|error| store_status(&error))?;
         Ok(Response::new(v1::SharedKeyResponse { secret: secret.expose_secret().to_owned() }))
     }
-}
-
-/// This hub's version and the state of its store.
-pub async fn own_state(store: &dyn Store) -> v1::HubState {
-    let is_ready = store.failure().is_none() && store.confirmed_leadership().await.leader.is_some();
-    v1::HubState { version: env!("CARGO_PKG_VERSION").to_owned(), revision: store.revision().0, is_ready }
 }
 
 /// Forwards cluster heartbeats to the leader, forever.

@@ -9,7 +9,7 @@ use fluvial_model::{budget, dependency};
 use fluvial_raft::StoreError;
 
 use super::handler::{Handler, Plan};
-use super::{cost, old_agents, pause, queue, schedule};
+use super::{cost, old_agents, pause, queue, schedule, trace};
 use crate::context::PlannerContext;
 use crate::event::{self, Notice};
 use crate::informer::{InformerCache, NamespacedName, Revisioned};
@@ -116,6 +116,8 @@ async fn commit<O: Handler>(
         let notice = Notice { reason: status.phase.as_str(), message: &status.message, is_warning };
         event::record(context, &mut change, &operation.meta().namespace, operation.as_owner(), notice)?;
     }
-    change.commit(context).await?;
+    if change.commit(context).await? && operation.phase().is_final() && !current.value.phase().is_final() {
+        trace::ended(&operation, context.clock.now());
+    }
     Ok(())
 }

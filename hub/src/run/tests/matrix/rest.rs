@@ -114,6 +114,7 @@ const LINES: &[Line] = &[
     ),
     ("GET", "{dataset}/diff?from=x", "{dataset}/diff", Open::Authorized, 404),
     ("GET", "{dataset}/clusters?machine=x", "{dataset}/clusters", Open::Authorized, 200),
+    ("GET", "/apis/fluvial.io/v1alpha1/clusters/none/health", "{fleet}/clusters/{name}/health", Open::Authorized, 404),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/check", "{fleet}/storages/{name}/check", Open::Authorized, 404),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/export", "{fleet}/storages/{name}/export", Open::Authorized, 404),
     ("GET", "{dataset}/source/file?path=x&tag=t&offset=0&length=1", "{dataset}/source/file", Open::Authorized, 404),

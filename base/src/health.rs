@@ -1,0 +1,219 @@
+//! The state of the machine of a hub, an agent or a node, and what `fluvial doctor` finds wrong with it.
+
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// From this kernel on, reads of cached files bypass the mount process.
+const PASSTHROUGH_KERNEL: (u32, u32) = (6, 9);
+/// A smaller difference between clocks may be the time that the answer took.
+const CLOCK_WARNING: SignedDuration = SignedDuration::from_secs(5);
+const CLOCK_ERROR: SignedDuration = SignedDuration::from_mins(5);
+const FULL_BYTES: u64 = 32 << 20;
+/// With this much left, a disk is not nearly full, however large it is.
+const AMPLE_BYTES: u64 = 10 << 30;
+
+/// What a process has measured.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Machine {
+    pub name: String,
+    pub version: String,
+    pub kernel: String,
+    /// Absent if it serves no mounts.
+    pub mounts: Option<Mounts>,
+    pub disks: Vec<Disk>,
+    /// Its clock, when it answered.
+    pub time: Timestamp,
+    /// How far its clock is ahead of that of the last process that passed this on.
+    pub clock_offset_ms: i64,
+    /// When its certificate was issued, and when it expires.
+    pub certificate: Option<(Timestamp, Timestamp)>,
+    /// The addresses of hubs and nodes to which it cannot connect.
+    pub unreachable: Vec<String>,
+    /// Of a cluster's agent: its nodes, and those of them that did not answer.
+    pub nodes: Vec<Machine>,
+    pub silent_nodes: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Mounts {
+    pub has_fuse: bool,
+    pub is_root: bool,
+}
+
+/// The file system of a directory. A size of 0 means that it did not answer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Disk {
+    pub path: String,
+    pub available_bytes: u64,
+    pub size_bytes: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Something does not work.
+    Error,
+    /// Something will stop working, or works only in part.
+    Warning,
+    Note,
+}
+
+/// One thing that is wrong, and what to do about it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    pub severity: Severity,
+    pub subject: String,
+    pub check: &'static str,
+    pub problem: String,
+    pub advice: String,
+}
+
+impl Machine {
+    /// Makes the clock offsets relative to the receiver's clock, which shows `now`.
+    #[must_use]
+    pub fn received_at(mut self, now: Timestamp) -> Self {
+        self.clock_offset_ms = self.time.as_millisecond().saturating_sub(now.as_millisecond());
+        for node in &mut self.nodes {
+            node.clock_offset_ms = node.clock_offset_ms.saturating_add(self.clock_offset_ms);
+        }
+        self
+    }
+
+    /// What is wrong with this machine, not counting its nodes. `version` is that of the hub that was asked.
+    #[must_use]
+    pub fn findings(&self, subject: &str, version: &str) -> Vec<Finding> {
+        use Severity::{Error, Note, Warning};
+        let mut all = Vec::new();
+        let mut add = |severity, check, problem: String, advice: &str| {
+            all.push(Finding { severity, subject: subject.to_owned(), check, problem, advice: advice.to_owned() });
+        };
+        if self.version != version {
+            let problem = format!("it runs version {}, and the hub {version}", self.version);
+            add(Warning, "version", problem, "finish the upgrade: hubs first, then agents, then nodes");
+        }
+        let offset = SignedDuration::from_millis(self.clock_offset_ms);
+        if offset.abs() > CLOCK_WARNING {
+            let side = if offset.is_negative() { "behind" } else { "ahead of" };
+            let problem =
+                format!("its clock is {:#} {side} the hub's", SignedDuration::from_secs(offset.abs().as_secs()));
+            let severity = if offset.abs() > CLOCK_ERROR { Error } else { Warning };
+            add(severity, "clock", problem, "turn on NTP there: certificates and signed requests depend on the time");
+        }
+        if let Some((issued, expires)) = self.certificate {
+            // Renewal is due at about half of the lifetime.
+            let left = expires.duration_since(self.time);
+            if left < expires.duration_since(issued) / 4 {
+                let (severity, verb) = if left.is_negative() { (Error, "expired") } else { (Warning, "expires") };
+                let problem = format!("its certificate was not renewed, and {verb} at {expires:.0}");
+                add(
+                    severity,
+                    "certificate",
+                    problem,
+                    "see its log; renewal needs a hub with a leader and a writable disk",
+                );
+            }
+        }
+        for Disk { path, available_bytes: left, size_bytes: size } in &self.disks {
+            if *size == 0 {
+                add(
+                    Error,
+                    "disk",
+                    format!("the disk of {path} does not answer"),
+                    "check that it is mounted, and `dmesg`",
+                );
+            } else if *left < (size / 10).clamp(FULL_BYTES, AMPLE_BYTES) {
+                let problem = format!("the disk of {path} has {} MiB left of {} MiB", left >> 20, size >> 20);
+                add(
+                    if *left < FULL_BYTES { Error } else { Warning },
+                    "disk",
+                    problem,
+                    "free some space, or enlarge it",
+                );
+            }
+        }
+        for address in &self.unreachable {
+            let advice = "check that it is running, and the DNS names and firewalls between them";
+            add(Warning, "reachability", format!("it cannot connect to {address}"), advice);
+        }
+        for node in &self.silent_nodes {
+            add(Warning, "nodes", format!("node {node} did not answer"), "upgrade it if it is older; else see its log");
+        }
+        match self.mounts {
+            Some(Mounts { has_fuse: false, .. }) => {
+                let advice = "run `modprobe fuse`; in a container, pass the device";
+                add(Warning, "fuse", "it has no /dev/fuse, so it cannot mount datasets".to_owned(), advice);
+            }
+            Some(Mounts { is_root: false, .. }) => {
+                add(
+                    Note,
+                    "fuse",
+                    "it does not run as root".to_owned(),
+                    "run it as root if it should mount datasets or run jobs",
+                );
+            }
+            Some(_) if self.kernel_version().is_some_and(|kernel| kernel < PASSTHROUGH_KERNEL) => {
+                let advice = "with Linux 6.9 or newer, cached files are read at the speed of the disk";
+                add(Note, "kernel", format!("Linux {} has no FUSE passthrough", self.kernel), advice);
+            }
+            _ => {}
+        }
+        all
+    }
+
+    fn kernel_version(&self) -> Option<(u32, u32)> {
+        let mut numbers = self.kernel.split(|c: char| !c.is_ascii_digit()).map(str::parse);
+        Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Severity::{Error, Note, Warning};
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn each_fault_is_found_and_a_sound_machine_has_none() {
+        let disks =
+            |mib: u64, of: u64| vec![Disk { path: "/d".into(), available_bytes: mib << 20, size_bytes: of << 20 }];
+        let sound = || Machine {
+            version: "1".into(),
+            kernel: "6.12.0-rc1".into(),
+            mounts: Some(Mounts { has_fuse: true, is_root: true }),
+            disks: disks(20_000, 10_000_000),
+            time: at(60),
+            certificate: Some((at(0), at(100))),
+            ..Machine::default()
+        };
+        assert_eq!(sound().findings("s", "1"), []);
+        for (machine, expected) in [
+            (Machine { version: "0".into(), ..sound() }, (Warning, "version")),
+            (Machine { clock_offset_ms: -6_000, ..sound() }, (Warning, "clock")),
+            (Machine { clock_offset_ms: 3_600_000, ..sound() }, (Error, "clock")),
+            (Machine { time: at(80), ..sound() }, (Warning, "certificate")),
+            (Machine { time: at(101), ..sound() }, (Error, "certificate")),
+            (Machine { disks: disks(900, 10_000), ..sound() }, (Warning, "disk")),
+            (Machine { disks: disks(20, 100), ..sound() }, (Error, "disk")),
+            (Machine { disks: disks(0, 0), ..sound() }, (Error, "disk")),
+            (Machine { unreachable: vec!["hub:1".into()], ..sound() }, (Warning, "reachability")),
+            (Machine { mounts: Some(Mounts::default()), ..sound() }, (Warning, "fuse")),
+            (Machine { kernel: "5.15.0-91-generic".into(), ..sound() }, (Note, "kernel")),
+        ] {
+            let found: Vec<_> = machine.findings("s", "1").iter().map(|found| (found.severity, found.check)).collect();
+            assert_eq!(found, [expected]);
+        }
+    }
+
+    #[test]
+    fn a_right_clock_behind_a_wrong_agent_has_no_offset() {
+        let node = Machine { time: at(100), ..Machine::default() }.received_at(at(160));
+        let agent = Machine { time: at(160), nodes: vec![node], ..Machine::default() }.received_at(at(100));
+        assert_eq!((agent.clock_offset_ms, agent.nodes[0].clock_offset_ms), (60_000, 0));
+    }
+}

@@ -1,0 +1,205 @@
+//! OpenTelemetry traces of operations, sent as OTLP over HTTP with JSON and configured by the standard variables.
+//!
+//! An operation's uid is its trace id, and also gives the ids of the command's span and the operation's. So commands, hubs
+//! and agents pass no context, and a trace outlives restarts and elections.
+//!
+//! Invariants: no work waits for the collector; spans beyond the queue's bound are dropped.
+
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use fluvial_base::causes::chain;
+use jiff::Timestamp;
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
+
+/// Set by a command that traces the operation: when it created it. The operation's span is then below the command's.
+pub const TRACED_SINCE: &str = "fluvial.io/traced-since";
+
+const QUEUE: usize = 2048;
+const BATCH: usize = 256;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// How long an exiting process waits for the collector.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+enum Message {
+    Span(Value),
+    Flush(oneshot::Sender<()>),
+}
+
+static SPANS: OnceLock<mpsc::Sender<Message>> = OnceLock::new();
+/// The operations that this command has created.
+static CREATED: Mutex<Vec<Trace>> = Mutex::new(Vec::new());
+
+/// The trace of one operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Trace(u128);
+
+impl Trace {
+    /// `None` if tracing is off, or `uid` is not a UUID.
+    #[must_use]
+    pub fn of(uid: &str) -> Option<Self> {
+        SPANS.get()?;
+        let digits = uid.replace('-', "");
+        u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32).map(Self)
+    }
+
+    #[must_use]
+    pub const fn command_span(self) -> u64 {
+        self.0 as u64
+    }
+
+    #[must_use]
+    pub const fn operation_span(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+
+    /// A span that starts now, below the operation's.
+    #[must_use]
+    pub fn span(self, name: &str) -> Span {
+        let (id, parent) = (rand::random(), Some(self.operation_span()));
+        Span { trace: self, id, parent, name: name.to_owned(), start: Timestamp::now(), attributes: Vec::new() }
+    }
+
+    /// Notes that this command has created the operation.
+    pub fn created(self) {
+        eprintln!("trace {:032x}", self.0);
+        CREATED.lock().unwrap_or_else(PoisonError::into_inner).push(self);
+    }
+}
+
+/// A span that has not ended.
+#[derive(Debug, Clone)]
+pub struct Span {
+    pub trace: Trace,
+    pub id: u64,
+    pub parent: Option<u64>,
+    pub name: String,
+    pub start: Timestamp,
+    pub attributes: Vec<(&'static str, Value)>,
+}
+
+impl Span {
+    pub fn end(self, end: Timestamp, error: Option<&str>) {
+        let span = json!({
+            "traceId": format!("{:032x}", self.trace.0),
+            "spanId": format!("{:016x}", self.id),
+            "parentSpanId": self.parent.map(|id| format!("{id:016x}")).unwrap_or_default(),
+            "name": self.name,
+            "kind": 1,
+            "startTimeUnixNano": self.start.as_nanosecond().to_string(),
+            "endTimeUnixNano": end.max(self.start).as_nanosecond().to_string(),
+            "attributes": self.attributes.iter().map(|(key, value)| attribute(key, value)).collect::<Vec<_>>(),
+            "status": error.map_or_else(|| json!({}), |message| json!({ "code": 2, "message": message })),
+        });
+        if let Some(spans) = SPANS.get() {
+            let _ = spans.try_send(Message::Span(span));
+        }
+    }
+}
+
+fn attribute(key: &str, value: &Value) -> Value {
+    let value = match value {
+        Value::Number(number) => json!({ "intValue": number.to_string() }),
+        text => json!({ "stringValue": text }),
+    };
+    json!({ "key": key, "value": value })
+}
+
+#[must_use]
+pub fn is_enabled() -> bool {
+    SPANS.get().is_some()
+}
+
+/// Starts to send spans as `service`, if the environment names a collector.
+///
+/// # Errors
+/// If a variable cannot be used. The message has none of their values, which may be secret.
+pub fn start(service: &str) -> Result<(), String> {
+    let variable = |name: &str| std::env::var(format!("OTEL_{name}")).ok().filter(|value| !value.is_empty());
+    let setting =
+        |name| variable(&format!("EXPORTER_OTLP_TRACES_{name}")).or_else(|| variable(&format!("EXPORTER_OTLP_{name}")));
+    let below = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
+    let url = variable("EXPORTER_OTLP_TRACES_ENDPOINT").or_else(|| variable("EXPORTER_OTLP_ENDPOINT").map(below));
+    let is_off = variable("SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        || variable("TRACES_EXPORTER").is_some_and(|value| value == "none");
+    let Some(url) = url.filter(|_| !is_off) else { return Ok(()) };
+    if setting("PROTOCOL").is_some_and(|protocol| protocol == "grpc") {
+        return Err("OTEL_EXPORTER_OTLP_PROTOCOL is grpc: use the collector's HTTP port, usually 4318".to_owned());
+    }
+    let url = reqwest::Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url.ok_or("OTEL_EXPORTER_OTLP_ENDPOINT must begin with http:// or https://")?;
+    let header = |pair: &str| {
+        let (name, value) = pair.split_once('=')?;
+        let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8().ok()?;
+        Some((name.trim().parse::<HeaderName>().ok()?, value.parse().ok()?))
+    };
+    let headers: Option<HeaderMap> = setting("HEADERS").iter().flat_map(|all| all.split(',')).map(header).collect();
+    let headers = headers.ok_or("OTEL_EXPORTER_OTLP_HEADERS must be NAME=VALUE, separated by commas")?;
+    let client = reqwest::Client::builder().default_headers(headers).timeout(REQUEST_TIMEOUT);
+    let client =
+        client.no_proxy().redirect(reqwest::redirect::Policy::none()).build().map_err(|error| chain(&error))?;
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let service = variable("SERVICE_NAME").unwrap_or_else(|| service.to_owned());
+    let resource =
+        [("service.name", &*service), ("service.version", env!("CARGO_PKG_VERSION")), ("host.name", host.trim())];
+    let resource = json!({ "attributes": resource.map(|(key, value)| attribute(key, &json!(value))) });
+    let (spans, queue) = mpsc::channel(QUEUE);
+    if SPANS.set(spans).is_ok() {
+        tokio::spawn(export(client.post(url).header(CONTENT_TYPE, "application/json"), resource, queue));
+    }
+    Ok(())
+}
+
+/// Ends the command's span in the trace of each operation that it has created, and sends what is queued.
+pub async fn finish(command: &str, start: Timestamp, error: Option<&str>) {
+    let created = std::mem::take(&mut *CREATED.lock().unwrap_or_else(PoisonError::into_inner));
+    for trace in created {
+        Span { id: trace.command_span(), parent: None, start, ..trace.span(command) }.end(Timestamp::now(), error);
+    }
+    let (Some(spans), (done, flushed)) = (SPANS.get(), oneshot::channel()) else { return };
+    if spans.try_send(Message::Flush(done)).is_ok() && tokio::time::timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
+        tracing::warn!("the trace collector did not take the last spans within {FLUSH_TIMEOUT:?}");
+    }
+}
+
+async fn export(request: reqwest::RequestBuilder, resource: Value, mut queue: mpsc::Receiver<Message>) {
+    let (mut messages, mut is_failing) = (Vec::new(), false);
+    while queue.recv_many(&mut messages, BATCH).await > 0 {
+        let (mut spans, mut waiting) = (Vec::new(), Vec::new());
+        for message in messages.drain(..) {
+            match message {
+                Message::Span(span) => spans.push(span),
+                Message::Flush(done) => waiting.push(done),
+            }
+        }
+        if !spans.is_empty() {
+            let scopes = json!([{ "scope": { "name": "fluvial" }, "spans": spans }]);
+            let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
+            let outcome = send(&request, &body.to_string()).await;
+            if let Some(why) = outcome.as_ref().err().filter(|_| !is_failing) {
+                tracing::warn!(why, "spans are dropped until the trace collector takes them again");
+            }
+            is_failing = outcome.is_err();
+        }
+        for done in waiting {
+            let _ = done.send(());
+        }
+    }
+}
+
+/// Retries what the OTLP specification calls retryable.
+async fn send(request: &reqwest::RequestBuilder, body: &str) -> Result<(), String> {
+    let mut delays = RETRY_DELAYS.iter();
+    loop {
+        let request = request.try_clone().ok_or("the request cannot be repeated")?;
+        let (why, may_pass) = match request.body(body.to_owned()).send().await.map(|response| response.status()) {
+            Ok(status) if status.is_success() => return Ok(()),
+            Ok(status) => (format!("it answered {status}"), matches!(status.as_u16(), 429 | 502..=504)),
+            Err(error) => (chain(&error.without_url()), true),
+        };
+        tokio::time::sleep(*delays.next().filter(|_| may_pass).ok_or(why)?).await;
+    }
+}

@@ -1,0 +1,92 @@
+# Prometheus alert rules. They expect the scrape jobs `fluvial-hubs` and `fluvial-agents`.
+groups:
+  - name: fluvial-hubs
+    rules:
+      - alert: FluvialHubDown
+        expr: up{job="fluvial-hubs"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The hub at {{ $labels.instance }} does not answer."
+          description: "Start it, or replace it with `fluvial hub remove` and `fluvial hub join`."
+      - alert: FluvialNoLeader
+        expr: absent(fluvial_hub_has_leader == 1)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No hub has a leader, so nothing can be changed."
+          description: "Start the missing hubs. Caches and mounts keep working meanwhile."
+      - alert: FluvialHubCutOff
+        expr: fluvial_hub_has_leader == 0 and on () max(fluvial_hub_has_leader) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The hub at {{ $labels.instance }} has no leader, while others have."
+          description: "Its /readyz says why. Check its disk and its network."
+      - alert: FluvialFrequentElections
+        expr: max(changes(fluvial_hub_term[30m])) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The hubs keep electing new leaders."
+          description: "Look for a slow disk or packet loss with `fluvial doctor`."
+      - alert: FluvialHubErrors
+        expr: sum(rate(fluvial_hub_requests_total{protocol="rest",code=~"5.."}[5m])) / sum(rate(fluvial_hub_requests_total{protocol="rest"}[5m])) > 0.1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over a tenth of the API requests fail."
+          description: "See the hubs' logs."
+  - name: fluvial-machines
+    rules:
+      - alert: FluvialDiskAlmostFull
+        expr: fluvial_disk_available_bytes < 0.1 * fluvial_disk_size_bytes and fluvial_disk_available_bytes < 10 * 2^30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left."
+          description: "Free some space or enlarge it. A hub with a full disk stops until there is room."
+      - alert: FluvialCertificateNotRenewed
+        expr: fluvial_certificate_expiration_timestamp_seconds - time() < 6 * 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} was not renewed."
+          description: "See its log. This rule assumes the default lifetime of 24 hours."
+      - alert: FluvialAgentDown
+        expr: up{job="fluvial-agents"} == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The agent or node at {{ $labels.instance }} does not answer."
+          description: "Start it, and see its log."
+      - alert: FluvialAgentRefused
+        expr: fluvial_agent_connection_state{state=~"refused|conflict"} == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The hub refuses the agent at {{ $labels.instance }}."
+          description: "Its log says whether it must join again, or another agent has its identity."
+      - alert: FluvialWorkKeepsFailing
+        expr: fluvial_agent_failing_assignments > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Work of the kind {{ $labels.kind }} keeps failing at {{ $labels.instance }}."
+          description: "`fluvial status` has the reasons."
+  - name: fluvial-fleet
+    rules:
+      - alert: FluvialClusterUnreachable
+        expr: max(fluvial_clusters{state="Unreachable"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Unreachable clusters: {{ $value }}."
+          description: "`fluvial doctor` names them. Nothing is deleted meanwhile."
+      - alert: FluvialSyncBehind
+        expr: max by (storage) (fluvial_sync_lag_seconds) > 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A sync into {{ $labels.storage }} is {{ $value | humanizeDuration }} behind."
+          description: "See `fluvial query \"select * from syncs\"`."

@@ -1,0 +1,33 @@
+//! What a hub says of itself, to `fluvial hub members`, `fluvial doctor` and the metrics.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use fluvial_certs::{Reloadable, TrustDomain};
+use fluvial_diagnostics::machine;
+use fluvial_model::health::Disk;
+use fluvial_proto::v1;
+use fluvial_raft::Store;
+
+#[derive(Clone)]
+pub struct OwnState {
+    pub store: Arc<dyn Store>,
+    pub data_dir: PathBuf,
+    pub credentials: Arc<Reloadable>,
+    pub trust_domain: TrustDomain,
+}
+
+impl OwnState {
+    pub async fn describe(&self) -> v1::HubState {
+        let is_ready = self.store.failure().is_none() && self.store.confirmed_leadership().await.leader.is_some();
+        let mut machine = machine::measure("", std::slice::from_ref(&self.data_dir), false).await;
+        let leaf = self.credentials.current().bundle.verified(&self.trust_domain);
+        machine.certificate = leaf.ok().map(|leaf| (leaf.issued_at, leaf.not_after));
+        let (version, machine) = (machine.version.clone(), serde_json::json!(machine).to_string().into());
+        v1::HubState { version, revision: self.store.revision().0, is_ready, machine }
+    }
+
+    pub async fn disk(&self) -> Option<Disk> {
+        machine::disk(&self.data_dir).await
+    }
+}

@@ -1,0 +1,31 @@
+//! ⑧ The span of an operation that has ended, and of its wait to start.
+
+use fluvial_diagnostics::traces::{Span, TRACED_SINCE, Trace};
+use fluvial_model::kinds::OperationPhase;
+use jiff::Timestamp;
+use serde_json::json;
+
+use super::handler::Handler;
+
+pub(super) fn ended<O: Handler>(operation: &O, now: Timestamp) {
+    let meta = operation.meta();
+    let (Some(trace), Some(status)) = (Trace::of(&meta.uid), operation.operation_status()) else { return };
+    let traced_since = meta.annotations.get(TRACED_SINCE).and_then(|time| time.parse::<Timestamp>().ok());
+    // Scheduled runs inherit annotations, so one from before the object was made is not its own.
+    let traced_since = traced_since.filter(|_| meta.owner_references.is_empty());
+    let start = traced_since.or(meta.creation_timestamp).unwrap_or(now);
+    if let Some(started) = status.started_time {
+        Span { start, ..trace.span("pending") }.end(started, None);
+    }
+    let attributes = vec![
+        ("fluvial.namespace", json!(meta.namespace)),
+        ("fluvial.operation", json!(meta.name)),
+        ("fluvial.cluster", json!(status.executor)),
+        ("fluvial.phase", json!(status.phase.as_str())),
+        ("fluvial.files", json!(status.progress.files_done)),
+        ("fluvial.bytes", json!(status.progress.bytes_done)),
+    ];
+    let (id, parent) = (trace.operation_span(), traced_since.map(|_| trace.command_span()));
+    let error = (status.phase == OperationPhase::Failed).then_some(status.message.as_str());
+    Span { id, parent, start, attributes, ..trace.span(O::INFO.kind) }.end(now, error);
+}

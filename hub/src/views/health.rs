@@ -1,0 +1,35 @@
+//! The machines of a cluster, as its agent and nodes measure them now.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use fluvial_model::features;
+use fluvial_model::health::Machine;
+use fluvial_model::kinds::Cluster;
+use fluvial_model::resource::Resource as _;
+use fluvial_proto::v1::DescribeMachine;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::agents::{AgentRequestError, ask};
+use super::state::ViewsState;
+use crate::status::{ApiError, Subject};
+
+/// `GET health`. Without a `machine`, `problem` says why. `missingFeatures` are those of this hub that the agent lacks.
+pub(super) async fn show(State(state): State<ViewsState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+    let found = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
+    let status = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
+    let (mut missing, has) = (features::supported(), status.unwrap_or_default().features);
+    missing.retain(|feature| !has.contains(feature));
+    let machine = match ask(&state, &name, Question::DescribeMachine(DescribeMachine {})).await {
+        Ok(data) => serde_json::from_slice::<Machine>(&data).map_err(|error| error.to_string()),
+        Err(AgentRequestError::NoAgent) => Err("its agent is not connected".to_owned()),
+        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == "Unsupported" => {
+            Err("its agent is too old to be checked".to_owned())
+        }
+        Err(error) => Err(error.to_string()),
+    };
+    let machine = machine.map(|machine| machine.received_at(Timestamp::now()));
+    Ok(Json(json!({ "machine": machine.as_ref().ok(), "problem": machine.as_ref().err(), "missingFeatures": missing })))
+}

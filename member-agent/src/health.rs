@@ -1,0 +1,56 @@
+//! Measures this machine and the cluster's nodes for `fluvial doctor`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::Reloadable;
+use fluvial_diagnostics::machine;
+use fluvial_model::health::Machine;
+use futures::future::join_all;
+use jiff::Timestamp;
+
+use crate::identity::{self, AgentFile};
+use crate::nodes::Nodes;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub struct Inspector {
+    pub node: String,
+    /// The data directory, then the cache tiers.
+    pub directories: Vec<PathBuf>,
+    /// Whether this machine caches, and so mounts.
+    pub caches: bool,
+    pub credentials: Arc<Reloadable>,
+    pub nodes: Nodes,
+}
+
+impl Inspector {
+    pub async fn describe(&self, agent: &AgentFile) -> Machine {
+        // A node has shown that it reaches the cluster's agent by getting the question.
+        let hubs = agent.hubs.iter().filter(|_| agent.node.is_none()).map(|hub| ("the hub at", hub.clone()));
+        let listening = self.nodes.addresses().into_iter().map(|address| ("the node at", address));
+        let failures = join_all(hubs.chain(listening).map(|(what, address)| probe(what, address)));
+        let (failures, (nodes, silent_nodes)) = tokio::join!(failures, self.nodes.describe_machines());
+        let own = machine::measure(&self.node, &self.directories, self.caches).await;
+        let leaf = identity::verified(&self.credentials.current().bundle, &agent.trust_domain);
+        Machine {
+            certificate: leaf.ok().map(|leaf| (leaf.issued_at, leaf.not_after)),
+            unreachable: failures.into_iter().flatten().collect(),
+            nodes,
+            silent_nodes,
+            time: Timestamp::now(),
+            ..own
+        }
+    }
+}
+
+/// Says why `address` takes no connection, if it does not.
+async fn probe(what: &'static str, address: String) -> Option<String> {
+    let why = match tokio::time::timeout(CONNECT_TIMEOUT, fluvial_seams::connect(&address)).await {
+        Ok(Ok(_)) => return None,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no answer within {CONNECT_TIMEOUT:?}"),
+    };
+    Some(format!("{what} {address}: {why}"))
+}

@@ -1,0 +1,70 @@
+//! The spans of one attempt at an operation's work, and of the stages of a copy.
+
+use std::sync::{Mutex, PoisonError};
+
+use fluvial_diagnostics::traces::{Span, Trace};
+use fluvial_model::report::{MigratePhase, Report};
+use jiff::Timestamp;
+use serde_json::json;
+
+/// The kinds of assignments whose ids end with the uid of an operation.
+const OF_OPERATIONS: [&str; 6] = ["migrate", "serve", "backup", "restore", "load", "process"];
+
+tokio::task_local! {
+    static ATTEMPT: Mutex<Attempt>;
+}
+
+/// Its spans end when it is dropped, so those of cancelled work do too.
+struct Attempt {
+    span: Span,
+    stage: Option<Span>,
+    error: Option<String>,
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        for span in self.stage.take().into_iter().chain([self.span.clone()]) {
+            span.end(Timestamp::now(), self.error.as_deref());
+        }
+    }
+}
+
+/// Runs `work` as an attempt at the assignment `id`. `error` tells why it has failed, if it has.
+pub(super) async fn attempt<T>(id: &str, work: impl Future<Output = T>, error: fn(&T) -> Option<String>) -> T {
+    let kind = id.split('/').next().filter(|kind| OF_OPERATIONS.contains(kind));
+    let Some((kind, trace)) = kind.zip(id.rsplit('/').next().and_then(Trace::of)) else { return work.await };
+    let span = Span { attributes: vec![("fluvial.assignment", json!(id))], ..trace.span(kind) };
+    let traced = async {
+        let outcome = work.await;
+        ATTEMPT.with(|attempt| attempt.lock().unwrap_or_else(PoisonError::into_inner).error = error(&outcome));
+        outcome
+    };
+    ATTEMPT.scope(Mutex::new(Attempt { span, stage: None, error: None }), traced).await
+}
+
+/// Notes the progress of the running attempt, if it is traced.
+pub(super) fn reported(report: &Report) {
+    let copy = match report {
+        Report::Migrate(copy) => copy,
+        Report::Restore(restore) => &restore.copy,
+        _ => return,
+    };
+    let name = match copy.phase {
+        MigratePhase::Planning => Some("list and compare"),
+        MigratePhase::Copying => Some("transfer"),
+        MigratePhase::Verifying => Some("verify"),
+        MigratePhase::Done | MigratePhase::Failed | MigratePhase::Discarded => None,
+    };
+    let _ = ATTEMPT.try_with(|attempt| {
+        let attempt = &mut *attempt.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(ended) = attempt.stage.take_if(|stage| Some(stage.name.as_str()) != name) {
+            ended.end(Timestamp::now(), None);
+        }
+        if let Some(name) = name.filter(|_| attempt.stage.is_none()) {
+            attempt.stage = Some(Span { parent: Some(attempt.span.id), ..attempt.span.trace.span(name) });
+        }
+        attempt.span.attributes.truncate(1);
+        let (files, bytes) = (copy.progress.files_done, copy.progress.bytes_done);
+        attempt.span.attributes.extend([("fluvial.files", json!(files)), ("fluvial.bytes", json!(bytes))]);
+    });
+}

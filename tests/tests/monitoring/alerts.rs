@@ -1,0 +1,141 @@
+//! The files of `deploy/monitoring` in a real Prometheus, while a cluster, a disk and two hubs fail.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use fluvial_model::metrics::families::{AGENT, COMMON, FLEET, HUB};
+use fluvial_tests::bed::{bed_bin, free_port};
+use fluvial_tests::federation::{Federation, Process, stdout_of};
+use fluvial_tests::kubernetes::deployed;
+use fluvial_tests::wait::wait_for;
+use serde_json::{Value, json};
+
+const LONG: Duration = Duration::from_secs(100);
+
+fn read(file: &str) -> String {
+    fs::read_to_string(deployed(&format!("monitoring/{file}"))).unwrap()
+}
+
+/// The values of every field `expr`.
+fn expressions(value: &Value) -> Vec<String> {
+    match value {
+        Value::Array(items) => items.iter().flat_map(expressions).collect(),
+        Value::Object(fields) => match fields.get("expr") {
+            Some(expression) => vec![expression.as_str().unwrap().replace("$__rate_interval", "1m")],
+            None => fields.values().flat_map(expressions).collect(),
+        },
+        _ => Vec::new(),
+    }
+}
+
+fn all_expressions() -> Vec<String> {
+    let files = ["alerts.yaml", "fluvial-fleet.json", "fluvial-agents.json"];
+    files.iter().flat_map(|file| expressions(&serde_yaml_ng::from_str(&read(file)).unwrap())).collect()
+}
+
+#[test]
+fn rules_and_dashboards_name_only_metrics_and_labels_that_exist() {
+    let promtool = bed_bin("prometheus").canonicalize().unwrap().with_file_name("promtool");
+    let checked = Command::new(promtool).args(["check", "rules", &deployed("monitoring/alerts.yaml")]).output();
+    assert!(stdout_of(checked.unwrap()).unwrap().contains("SUCCESS"));
+    let (families, all) = ([COMMON, HUB, FLEET, AGENT].concat(), all_expressions());
+    assert!(all.len() > 30);
+    for expression in all {
+        let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let mut labels = vec!["job", "instance", "le"];
+        for name in words.filter(|word| word.starts_with("fluvial_") || word.starts_with("process_")) {
+            let family = families.iter().find(|family| family.name == name.trim_end_matches("_bucket"));
+            labels.extend(family.unwrap_or_else(|| panic!("there is no metric {name}")).labels);
+        }
+        let lists = |open: &'static str, close: char| {
+            expression.split(open).skip(1).map(move |rest| rest.split(close).next().unwrap())
+        };
+        for term in lists("{", '}').chain(lists("by (", ')')).flat_map(|list| list.split(',')) {
+            assert!(labels.contains(&term.trim().split(['=', '!']).next().unwrap()), "{term} in {expression}");
+        }
+    }
+}
+
+#[test]
+fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
+    let mut fleet = Federation::start_on_disks(3);
+    let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
+    let agent = format!("127.0.0.1:{}", free_port());
+    fleet.member_arguments = vec![format!("--metrics-listen={agent}")];
+    fleet.add_member("a");
+    api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
+    let scraper: Value =
+        serde_yaml_ng::from_str(&api.fluvial(&["user", "create", "prometheus", "--token"]).unwrap()).unwrap();
+    api.kubectl(&["create", "clusterrolebinding", "p", "--clusterrole=fluvial:metrics", "--user=prometheus"]).unwrap();
+
+    // The rules as shipped, without their waiting times.
+    let rules: String =
+        read("alerts.yaml").lines().filter(|line| !line.contains("  for: ")).map(|line| format!("{line}\n")).collect();
+    fs::write(folder.join("alerts.yaml"), rules).unwrap();
+    let hubs: Vec<_> = fleet.urls.iter().map(|url| url.replace("https://", "")).collect();
+    let settings = json!({
+        "global": { "scrape_interval": "3s", "evaluation_interval": "1s" },
+        "rule_files": ["alerts.yaml"],
+        "scrape_configs": [
+            {
+                "job_name": "fluvial-hubs", "scheme": "https", "tls_config": { "ca_file": fleet.hub_dir(1).join("ca.pem") },
+                "authorization": { "credentials": scraper["users"][0]["user"]["token"] }, "static_configs": [{ "targets": hubs }],
+            },
+            { "job_name": "fluvial-agents", "static_configs": [{ "targets": [agent] }] },
+        ],
+    });
+    fs::write(folder.join("prometheus.yaml"), settings.to_string()).unwrap();
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut server = Command::new(bed_bin("prometheus"));
+    server.args(["--config.file=prometheus.yaml", "--storage.tsdb.path=series", "--web.listen-address", &address]);
+    let _server = Process::start(server.current_dir(&folder), &folder.join("prometheus.log"));
+    let client = ureq::Agent::new_with_config(ureq::Agent::config_builder().proxy(None).build());
+    let query = |expression: &str| {
+        let answer = client.get(format!("http://{address}/api/v1/query")).query("query", expression).call();
+        let answer = answer
+            .and_then(|mut answer| answer.body_mut().read_to_string())
+            .map_err(|e| format!("{expression}: {e}"))?;
+        Ok::<_, String>(serde_json::from_str::<Value>(&answer).unwrap()["data"]["result"].as_array().unwrap().clone())
+    };
+    // The agent's disk is the one of this machine, which may be nearly full.
+    let firing = || {
+        let alerts = query(
+            r#"ALERTS{alertstate="firing"} unless ALERTS{alertname="FluvialDiskAlmostFull",job="fluvial-agents"}"#,
+        )?;
+        Ok::<BTreeSet<_>, String>(
+            alerts.iter().map(|alert| alert["metric"]["alertname"].as_str().unwrap().to_owned()).collect(),
+        )
+    };
+    let until_firing = |expected: &[&str]| {
+        wait_for(LONG, &format!("the alerts {expected:?}"), || {
+            let firing = firing()?;
+            if expected.iter().all(|name| firing.contains(*name)) { Ok(()) } else { Err(format!("{firing:?}")) }
+        });
+    };
+    wait_for(LONG, "a sound fleet to raise no alert", || {
+        let (up, firing) = (query("up == 1")?.len(), firing()?);
+        if up == 4 && firing.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{up} targets, {firing:?}: {}", fleet.log("prometheus")))
+        }
+    });
+    for expression in all_expressions() {
+        query(&expression).unwrap();
+    }
+    let diagnosis = || String::from_utf8(api.command().arg("doctor").output().unwrap().stdout).unwrap();
+
+    fleet.kill_member("a");
+    fleet.disks[0].leave(8);
+    until_firing(&["FluvialClusterUnreachable", "FluvialAgentDown", "FluvialDiskAlmostFull"]);
+    let said = diagnosis();
+    assert!(said.contains("cluster a: it is Unreachable") && said.contains("hub-1: the disk of"), "{said}");
+
+    fleet.kill_hub(2);
+    fleet.kill_hub(3);
+    until_firing(&["FluvialHubDown", "FluvialNoLeader"]);
+    let said = diagnosis();
+    assert!(said.contains("there is no leader") && said.contains("fluvial hub remove hub-3"), "{said}");
+}
