@@ -1,4 +1,4 @@
-# Checks on the fleet that the README and docs/cli.md have built. manual.rs runs them in the same shell.
+# Checks on the fleet that the first steps and the command line guide have built. manual.rs runs them in the same shell.
 
 # prints PATTERN COMMAND…: the command succeeds and its output matches. refuses: it exits with 1 and its output matches.
 expect() {

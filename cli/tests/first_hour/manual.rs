@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use fluvial_tests::bed::{bed_bin, free_port, repo_root};
 use fluvial_tests::etcd::Etcd;
+use fluvial_tests::issuer::{Issuer, unix_now};
 use fluvial_tests::minio::Minio;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use serde_json::json;
 
 /// Below the limit of the test runner, so that a failure shows the transcript.
 const DEADLINE: Duration = Duration::from_secs(330);
@@ -22,12 +24,27 @@ fn read(file: &str) -> String {
     fs::read_to_string(repo_root().join(file)).unwrap()
 }
 
-fn blocks(page: &str) -> Vec<String> {
+fn blocks_in(language: &str, page: &str) -> Vec<String> {
     let text = read(page);
+    let fence = format!("```{language}\n");
     let blocks: Vec<String> =
-        text.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0.to_owned()).collect();
-    assert!(!blocks.is_empty(), "{page} has no sh block");
+        text.split(&fence).skip(1).map(|rest| rest.split_once("```").unwrap().0.to_owned()).collect();
+    assert!(!blocks.is_empty(), "{page} has no {language} block");
     blocks
+}
+
+fn blocks(page: &str) -> Vec<String> {
+    blocks_in("sh", page)
+}
+
+/// The commands of a page, on a free port if it starts a fleet on the default one.
+fn commands(page: &str) -> String {
+    blocks(page).concat().replace("fluvial up --detach\n", "fluvial up --detach --listen 127.0.0.1:7461\n")
+}
+
+/// A command that applies the manifest.
+fn apply(manifest: &str) -> String {
+    format!("fluvial apply -f - <<'END'\n{manifest}END\n")
 }
 
 fn run(mut script: String, variables: &[(&str, &str)]) {
@@ -72,10 +89,26 @@ fn run(mut script: String, variables: &[(&str, &str)]) {
 }
 
 #[test]
-fn the_readme_and_the_command_line_guide_run_as_pasted() {
+fn the_readme_syncs_two_buckets() {
+    let minio = Minio::start();
+    minio.create_bucket("raw");
+    minio.create_bucket("archive");
+    minio.put_object("raw", "photos/cat.jpg", b"cat");
+    let variables = [
+        ("AWS_ENDPOINT_URL", minio.endpoint.as_str()),
+        ("AWS_ACCESS_KEY_ID", minio.access_key.as_str()),
+        ("AWS_SECRET_ACCESS_KEY", minio.secret_key.as_str()),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+    ];
+    run(commands("README.md"), &variables);
+    assert_eq!(minio.get_object("archive", "photos/cat.jpg"), b"cat");
+}
+
+#[test]
+fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
     let minio = Minio::start();
     minio.create_bucket("tour");
-    let mut script = blocks("README.md");
+    let mut script = blocks("docs/getting-started/first-steps.md");
     let stop = script.pop().unwrap();
     script.extend(blocks("docs/cli.md"));
     script.extend([read("cli/tests/first_hour/after-the-tour.sh"), stop, read("cli/tests/first_hour/defaults.sh")]);
@@ -111,8 +144,55 @@ fn the_operations_manual_runs_as_pasted() {
 
 #[test]
 fn the_sync_guide_runs_as_pasted() {
-    let page = read("docs/sync.md");
-    let manifest = page.split_once("```yaml\n").unwrap().1.split_once("```").unwrap().0;
-    let checks = format!("diff -r source new/train\nfluvial apply -f - <<'END'\n{manifest}END\n");
-    run(blocks("docs/sync.md").concat() + &checks, &[]);
+    let page = "docs/sync.md";
+    run(commands(page) + "diff -r source new/train\n" + &apply(&blocks_in("yaml", page)[0]), &[]);
+}
+
+#[test]
+fn the_guide_moves_a_bucket_to_another_server() {
+    let (old, new) = (Minio::start(), Minio::start());
+    old.create_bucket("photos");
+    new.create_bucket("photos-new");
+    old.put_object("photos", "2026/cat.jpg", b"cat");
+    let variables = [
+        ("OLD_ENDPOINT", old.endpoint.as_str()),
+        ("OLD_KEY", old.access_key.as_str()),
+        ("OLD_SECRET", old.secret_key.as_str()),
+        ("NEW_ENDPOINT", new.endpoint.as_str()),
+        ("NEW_KEY", new.access_key.as_str()),
+        ("NEW_SECRET", new.secret_key.as_str()),
+    ];
+    let check = "fluvial query -o csv 'select uri from sources' | grep s3://photos-new\n";
+    run(commands("docs/guides/move-a-bucket.md") + check, &variables);
+    assert_eq!(new.keys("photos-new"), ["2026/cat.jpg"]);
+    assert_eq!(new.get_object("photos-new", "2026/cat.jpg"), b"cat");
+}
+
+#[test]
+fn the_training_guide_repeats_a_run_after_the_data_has_changed() {
+    let mut script = blocks("docs/guides/reproducible-training.md");
+    let stop = script.pop().unwrap();
+    let checks = "grep -x 10 models/again\nfluvial dataset lineage models@baseline | grep trips@\n";
+    run(script.concat() + checks + &stop, &[]);
+}
+
+#[test]
+fn the_manifests_of_the_concepts_work() {
+    let folder = tempfile::tempdir().unwrap();
+    let issuer = Issuer::start(&folder.path().join("issuer"));
+    let claims = json!({
+        "iss": issuer.url, "aud": "fluvial", "sub": "1", "email": "ann@example.com", "groups": ["vision"],
+        "exp": unix_now() + 3600,
+    });
+    let [data, fleet, access] = ["data", "fleet", "access"].map(|name| format!("docs/concepts/{name}.md"));
+    let [provider, quota]: [String; 2] = blocks_in("yaml", &access).try_into().unwrap();
+    let provider = provider.replace("https://login.example.com", &issuer.url);
+    let manifests = [blocks_in("yaml", &data), blocks_in("yaml", &fleet), vec![quota]].concat().join("---\n");
+    let variables = [
+        ("PROVIDER", format!("{provider}  caBundle: {}\n", json!(issuer.ca))),
+        ("TOKEN", issuer.token("one", &claims)),
+        ("COMMANDS", commands(&access)),
+        ("MANIFESTS", manifests),
+    ];
+    run(read("cli/tests/first_hour/concepts.sh"), &variables.each_ref().map(|(name, value)| (*name, value.as_str())));
 }
