@@ -32,6 +32,7 @@ mod key_rotation;
 mod kubectl;
 mod kubernetes_bed;
 mod kubernetes_chart;
+mod kubernetes_copies;
 mod kubernetes_engines;
 mod kubernetes_flow;
 mod kubernetes_hubs;
