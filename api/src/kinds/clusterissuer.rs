@@ -113,6 +113,10 @@ impl Resource for ClusterIssuer {
         } else if spec.issuer.contains('*') && !spec.keys.is_empty() {
             errors.push(&at.key("keys"), "must be left out with a * in the issuer: each cluster has its own keys");
         }
+        for name in spec.policy.names.iter().filter(|name| spec.issuer.contains('*') && !name.contains('*')) {
+            let problem = "must have a * like the issuer, or any of its clusters could take that name";
+            errors.invalid(&at.key("policy").key("names"), name, problem);
+        }
         let has_keys = |set: serde_json::Value| set["keys"].as_array().is_some_and(|keys| !keys.is_empty());
         if !spec.keys.is_empty() && !serde_json::from_str(&spec.keys).is_ok_and(has_keys) {
             errors.push(&at.key("keys"), "must be what `kubectl get --raw /openid/v1/jwks` prints in the cluster");
@@ -154,5 +158,9 @@ mod tests {
             ClusterIssuer::new("", "fleet", spec(issuer)).validate(None, &mut errors);
             assert_eq!(errors.is_empty(), is_valid, "{issuer}");
         }
+        let (mut shared, mut errors) = (project, FieldErrors::default());
+        shared.policy.names = vec!["gpus".to_owned()];
+        ClusterIssuer::new("", "fleet", shared).validate(None, &mut errors);
+        assert!(!errors.is_empty());
     }
 }

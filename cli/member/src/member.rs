@@ -201,7 +201,11 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             let (labels, staging_bytes) = (node_labels.into_iter().collect(), Some(staging));
             let kubernetes = kubernetes.platform()?;
             if let Some(platform) = &kubernetes {
-                platform.identify(&data_dir).await?;
+                // It may wait days for approval, and the first process of a container has no default signal handlers.
+                tokio::select! {
+                    identified = Box::pin(platform.identify(&data_dir)) => identified?,
+                    () = shutdown_signal()? => return Ok(()),
+                }
             }
             let process_user = Some(process_user);
             let rest = AgentConfig {
