@@ -20,6 +20,7 @@ pub mod lending;
 pub mod loans;
 pub mod meta;
 pub mod names;
+pub mod readiness;
 pub mod registration;
 pub mod resource;
 pub mod schema;

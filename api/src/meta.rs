@@ -19,6 +19,24 @@ pub const RESTORE_SCOPE: &str = "fluvial.io/restore-scope";
 pub const TRUSTED: &str = "fluvial.io/trusted";
 /// What the hub records of an object's creator. Clients cannot set, change or remove these annotations.
 pub const OF_CREATOR: [&str; 3] = [CREATOR, RESTORE_SCOPE, TRUSTED];
+/// Labels, or their prefixes, by which deployment tools find the objects that they have applied, and prune.
+const TRACKING_LABELS: [&str; 15] = [
+    "app.kubernetes.io/instance",
+    "app.kubernetes.io/managed-by",
+    "applyset.kubernetes.io/",
+    "argocd.argoproj.io/",
+    "cli-utils.sigs.k8s.io/",
+    "configmanagement.gke.io/",
+    "configsync.gke.io/",
+    "helm.sh/",
+    "helm.toolkit.fluxcd.io/",
+    "kapp.k14s.io/",
+    "kluctl.io/",
+    "kustomize.toolkit.fluxcd.io/",
+    "objectset.rio.cattle.io/",
+    "resourceset.fluxcd.controlplane.io/",
+    "tanka.dev/",
+];
 /// The annotation that says what a dataset holds.
 pub const DESCRIPTION: &str = "fluvial.io/description";
 /// The maximum total size of an object's annotations, as in Kubernetes.
@@ -59,7 +77,7 @@ pub struct ObjectMeta {
     pub finalizers: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub owner_references: Vec<OwnerReference>,
-    /// Who owns which fields, from the first server-side apply on. Only the server sets it.
+    /// Who owns which fields, from the first write that names its field manager on.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     #[schemars(skip)]
     pub managed_fields: Vec<serde_json::Value>,
@@ -116,6 +134,14 @@ impl ObjectMeta {
             self.annotations.remove(key);
             self.annotations.extend(from.annotations.get(key).map(|value| (key.to_owned(), value.clone())));
         }
+    }
+
+    /// The labels for an operation that this one starts. With a deployment tool's own, that tool would prune it.
+    #[must_use]
+    pub fn inheritable_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.labels.clone();
+        labels.retain(|key, _| !TRACKING_LABELS.iter().any(|tracking| key.starts_with(tracking)));
+        labels
     }
 
     /// Reports every rule that the metadata breaks.

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use fluvial_base::backends;
 use serde_json::Value;
 
-use crate::dialect::MAX_WARNINGS;
-use crate::dialect::{UNTRIMMED_PASSWORD, is_ignored};
+use crate::dialect::{MAX_WARNINGS, UNTRIMMED_PASSWORD, is_ignored, translate};
 use crate::names::printable;
 use crate::uri::Uri;
+
+/// Kubernetes' access modes.
+const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
 /// Warnings for the spec of a Dataset, Storage or BackupRepository.
 #[must_use]
@@ -25,6 +27,11 @@ pub fn warnings(spec: &Value) -> Vec<String> {
     keys.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
     let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
     warnings.extend(mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS));
+    warnings.extend(mounts().chain([spec]).filter_map(|it| refused_option(it, spec)).take(MAX_WARNINGS));
+    let modes = items(&spec["accessModes"]).filter_map(Value::as_str).filter(|mode| !ACCESS_MODES.contains(mode));
+    warnings.extend(modes.take(MAX_WARNINGS).map(|mode| {
+        format!("access mode `{}` is not known and allows nothing: use {}", printable(mode), ACCESS_MODES.join(", "))
+    }));
     let following = || mounts().filter(|mount| mount["followLinks"] == true);
     let follows = following().next().is_some();
     if follows && !following().any(is_folder) {
@@ -37,6 +44,18 @@ pub fn warnings(spec: &Value) -> Vec<String> {
         warnings.push(format!("the dataset can only be mounted read-only, because {why}"));
     }
     warnings
+}
+
+/// A warning if a location has an option for which its backend will refuse to open it.
+fn refused_option(location: &Value, spec: &Value) -> Option<String> {
+    let backend = backends::of_uri(location["mountPoint"].as_str().or(location["uri"].as_str())?)?;
+    let own = option_names(&location["options"], &location["encryptOptions"]);
+    let names = own.chain(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
+    // Dotted names have their warning from `dialect`.
+    let names = names.filter(|name| !name.contains('.')).map(|name| (printable(name), ()));
+    let why = backend.check_options(translate(backend.scheme, names).keys().map(String::as_str)).err()?;
+    let unless = if location["mountPoint"].is_string() { ", except by an external engine" } else { "" };
+    Some(format!("the location cannot be opened{unless}: {why}"))
 }
 
 /// A warning if a mount point has the scheme of a backend, but not its syntax.
@@ -68,4 +87,23 @@ fn unknown_option(key: &str) -> String {
         _ => "its only option is `skip_unsupported`".to_owned(),
     };
     format!("option `{}` has no effect on a folder: {hint}", printable(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn misspelt_options_and_access_modes_are_named() {
+        let dataset = |option: &str, mode: &str| {
+            let mount = json!({ "mountPoint": "s3://bucket/a", "options": { option: "x" } });
+            warnings(&json!({ "mounts": [mount], "accessModes": [mode] })).join("; ")
+        };
+        assert_eq!(dataset("region", "ReadWriteMany") + &dataset("region_name", "ReadOnlyMany"), "");
+        assert!(dataset("regoin", "ReadWriteMany").contains("`regoin` is not known"));
+        assert!(dataset("region", "ReadWriteMeny").contains("`ReadWriteMeny` is not known"));
+        assert_eq!(warnings(&json!({ "uri": "s3://bucket", "options": { "regoin": "x" } })).len(), 1);
+    }
 }

@@ -14,7 +14,7 @@ pub const OVER_BUDGET: &str = "OverBudget";
 /// Fails an operation that its namespace has no budget for, before it has done anything.
 pub fn refuse(status: &mut OperationStatus, message: &str, now: Timestamp) {
     status.started_time = None;
-    status.end(OperationPhase::Failed, OVER_BUDGET, message, now);
+    status.finish(OperationPhase::Failed, OVER_BUDGET, message, now);
 }
 
 /// A cost, or what has to be declared for it to be known.

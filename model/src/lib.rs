@@ -49,8 +49,8 @@ pub mod writes;
 
 use fluvial_api::substitution;
 pub use fluvial_api::{
-    access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, registration, resource,
-    schema, selector, uri, usage,
+    access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, readiness, registration,
+    resource, schema, selector, uri, usage,
 };
 pub use fluvial_base::{
     audit, backends, causes, file_report, health, manifest, source_filter, storage_check, store, transfer,

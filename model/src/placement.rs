@@ -3,6 +3,8 @@
 //! Invariants: it is deterministic; passing the result back as `previous` changes nothing; a cluster that holds the
 //! data keeps it while merely unresponsive, because nothing is removed on suspicion.
 
+pub mod health;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -189,6 +191,15 @@ fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str, holds: bo
 
 /// Why a cluster is ineligible, if it is.
 fn filter_reason(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
+    exclusion(choice, cluster).or_else(|| match cluster.state() {
+        ClusterState::Ready => None,
+        ClusterState::Suspect | ClusterState::Unreachable if previous.contains(cluster.metadata.name.as_str()) => None,
+        state => Some(format!("it is {}", state.as_str())),
+    })
+}
+
+/// Why a cluster is ineligible whatever its state, if it is.
+fn exclusion(choice: &ClusterChoice, cluster: &Cluster) -> Option<String> {
     let name = &cluster.metadata.name;
     if !choice.names.is_empty() && !choice.names.contains(name) {
         return Some("it is not among the named clusters".to_owned());
@@ -200,14 +211,7 @@ fn filter_reason(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<
         return Some("it is being drained or removed".to_owned());
     }
     let taint = cluster.spec.taints.iter().find(|t| !choice.tolerations.contains(&t.key));
-    if let Some(taint) = taint {
-        return Some(format!("taint {} is not tolerated", taint.key));
-    }
-    match cluster.state() {
-        ClusterState::Ready => None,
-        ClusterState::Suspect | ClusterState::Unreachable if previous.contains(name.as_str()) => None,
-        state => Some(format!("it is {}", state.as_str())),
-    }
+    taint.map(|taint| format!("taint {} is not tolerated", taint.key))
 }
 
 /// The label key that `spreadBy` refers to.

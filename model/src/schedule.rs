@@ -171,8 +171,12 @@ fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Optio
 /// Returns the current time if there is an unhandled event.
 fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
     runs.next_schedule_time = None;
-    let trigger_key =
-        inputs.repetition.trigger.events.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ");
+    let rules = &inputs.repetition.trigger.events;
+    let trigger_key = serde_json::json!(rules).to_string();
+    // An earlier release wrote the rules in this form. Taking it for a change would drop the events since.
+    if runs.trigger_key == rules.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ") {
+        runs.trigger_key.clone_from(&trigger_key);
+    }
     if inputs.repetition.trigger.suspend || runs.trigger_key != trigger_key || runs.seen.len() != inputs.events.len() {
         // The existing state is the baseline, not an event.
         runs.seen = inputs.events.to_vec();

@@ -240,6 +240,15 @@ impl DataFlow {
         if run > 1 { format!("{name}-{run}") } else { name }
     }
 
+    /// The operation for a step's first run, unless it depends on the results of other steps.
+    #[must_use]
+    pub fn first_operation(&self, step: &FlowStep) -> Option<Value> {
+        let lookup = |reference: &str| Some(self.spec.parameters.get(reference.strip_prefix("parameters.")?)?.clone());
+        let spec = substitution::fill(&Value::Object(step.spec.0.clone()), &lookup).ok()?;
+        let name = self.operation_name(&step.name, 1);
+        Some(serde_json::json!({ "metadata": { "namespace": self.metadata.namespace, "name": name }, "spec": spec }))
+    }
+
     /// A flow works on no dataset of its own.
     fn no_dataset(&self) -> (&str, &str) {
         (&self.metadata.namespace, "")
@@ -323,13 +332,8 @@ impl DataFlow {
         if of_steps || !errors.is_empty() {
             return;
         }
-        let lookup = |reference: &str| Some(self.spec.parameters.get(reference.strip_prefix("parameters.")?)?.clone());
-        let Ok(spec) = substitution::fill(&Value::Object(step.spec.0.clone()), &lookup) else { return };
-        let kind = step.kind.kind();
-        let name = self.operation_name(&step.name, 1);
-        let metadata = serde_json::json!({ "namespace": self.metadata.namespace, "name": name });
-        let object = serde_json::json!({ "metadata": metadata, "spec": spec });
-        match (kind.validate)(&object, None) {
+        let Some(object) = self.first_operation(step) else { return };
+        match (step.kind.kind().validate)(&object, None) {
             Err(error) => errors.push(&at.key("spec"), fluvial_base::causes::chain(&error)),
             Ok(found) => {
                 let below = |error: FieldError| FieldError { field: format!("{at}.{}", error.field), ..error };

@@ -122,6 +122,22 @@ impl Quantity {
     }
 }
 
+/// Reads an optional number of bytes that may be written as a quantity, such as `10Ti`.
+pub(super) fn bytes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let given = Value::deserialize(deserializer)?;
+    let bytes = match &given {
+        Value::Null => return Ok(None),
+        Value::Number(number) => number.as_u64().or_else(|| Quantity::Number(number.clone()).bytes()),
+        Value::String(text) => text.parse().ok().or_else(|| Quantity::Text(text.clone()).bytes()),
+        _ => None,
+    };
+    let problem = || {
+        let given = crate::names::printable(&given.to_string());
+        serde::de::Error::custom(format!("{given} is not a number of bytes, such as 1000000, 500G or 10Ti"))
+    };
+    bytes.map(Some).ok_or_else(problem)
+}
+
 /// The regular expression for a quantity string.
 pub const QUANTITY: &str = r"^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$";
 

@@ -38,7 +38,8 @@ pub struct LinkSpec {
     /// The destination, in the same format as `from`.
     pub to: String,
     /// The total bandwidth limit for all transfers on the Link. No limit if unset.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::embedded::bytes")]
+    #[schemars(with = "Option<super::embedded::Quantity>")]
     pub bandwidth_bytes_per_second: Option<u64>,
     /// Maximum concurrent migrations on the Link; others are queued. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]

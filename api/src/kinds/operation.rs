@@ -15,7 +15,8 @@ use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::resource::Resource;
 
-/// The annotation of an operation that was admitted before the objects that it names.
+/// The annotation of an operation that was admitted before the objects that it names. On a flow, `false` says that its
+/// steps must not wait for theirs.
 pub const AWAITS_REFERENCES: &str = "fluvial.io/awaits-references";
 
 /// The common interface of operation kinds.
@@ -407,7 +408,12 @@ impl OperationStatus {
 
     /// Ends the operation and sets the matching condition.
     pub fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
-        self.end(phase, reason, message, now);
+        self.phase = phase;
+        reason.clone_into(&mut self.reason);
+        message.clone_into(&mut self.message);
+        let started = *self.started_time.get_or_insert(now);
+        self.finished_time = Some(now);
+        self.duration = duration_text(now.duration_since(started));
         self.progress.eta_seconds = None;
         self.progress.bottleneck = None;
         self.progress.nodes = None;
@@ -420,16 +426,6 @@ impl OperationStatus {
             last_transition_time: now,
         };
         set_condition(&mut self.conditions, condition);
-    }
-
-    /// Ends the operation without setting a condition.
-    pub fn end(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
-        self.phase = phase;
-        reason.clone_into(&mut self.reason);
-        message.clone_into(&mut self.message);
-        let started = *self.started_time.get_or_insert(now);
-        self.finished_time = Some(now);
-        self.duration = duration_text(now.duration_since(started));
     }
 }
 

@@ -6,6 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cachelocation::CacheLocationStatus;
 use super::dataset::history::validate_reference;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
@@ -228,5 +229,23 @@ impl Placement {
     pub fn failover_after(&self) -> Option<SignedDuration> {
         let after: SignedDuration = self.spec.failover_after.as_ref()?.trim().parse().ok()?;
         (SignedDuration::from_secs(1)..=SignedDuration::from_hours(366 * 24)).contains(&after).then_some(after)
+    }
+}
+
+impl CacheLocationStatus {
+    /// What it says about a Placement's version; `None` if it does not take the Placement into account yet.
+    #[must_use]
+    pub fn for_placement(self, placement: &Placement) -> Option<Self> {
+        if placement.spec.version.is_empty() {
+            return (placement.spec.is_on_demand() || self.covers(&placement.spec.paths)).then_some(self);
+        }
+        let own = self.versions.iter().find(|version| version.placements.contains(&placement.metadata.name))?.clone();
+        Some(Self {
+            phase: own.phase,
+            message: own.message,
+            cached_bytes: own.cached_bytes,
+            cached_files: own.cached_files,
+            ..self
+        })
     }
 }

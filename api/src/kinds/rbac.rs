@@ -223,12 +223,9 @@ fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {
     if subject.api_group != group {
         errors.invalid(&at.key("apiGroup"), &subject.api_group, format!("must be \"{group}\""));
     }
-    if (subject.kind == "ServiceAccount") == subject.namespace.is_empty() {
-        errors.invalid(
-            &at.key("namespace"),
-            &subject.namespace,
-            "is required for a ServiceAccount, and not allowed otherwise",
-        );
+    // As in Kubernetes, that of a user or a group is ignored. Terraform's provider always fills it in.
+    if subject.kind == "ServiceAccount" && subject.namespace.is_empty() {
+        errors.invalid(&at.key("namespace"), &subject.namespace, "is required for a ServiceAccount");
     }
 }
 

@@ -55,17 +55,22 @@ pub struct EncryptOptionSource {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Mount {
+    /// The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
     #[schemars(length(min = 5))]
     pub mount_point: String,
+    /// The name of its directory in the dataset, unless `path` is set.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub path: String,
+    /// Settings of the storage backend or the engine, such as `endpoint` and `region`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
+    /// Options whose values are in Secrets, such as access keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub encrypt_options: Vec<EncryptOption>,
+    /// Nothing is written to this source, whatever the dataset's access modes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -51,8 +51,9 @@ pub struct StorageSpec {
     /// Price of keeping a GB for a month.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_month: Option<f64>,
-    /// The maximum total size of the homes in this storage.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The maximum total size of the homes in this storage, as a number or a quantity such as `10Ti`.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::embedded::bytes")]
+    #[schemars(with = "Option<super::embedded::Quantity>")]
     pub capacity_bytes: Option<u64>,
 }
 

@@ -24,7 +24,8 @@ pub struct Window {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
     /// The bandwidth limit during the window. Defaults to the Link's.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::embedded::bytes")]
+    #[schemars(with = "Option<super::embedded::Quantity>")]
     pub bandwidth_bytes_per_second: Option<u64>,
 }
 

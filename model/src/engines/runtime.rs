@@ -6,7 +6,9 @@ use super::definition::{Access, Definition};
 use super::runtime_status::runtime_status;
 use super::settings::Settings;
 use super::{alluxio, juicefs, template, vineyard};
-use crate::kinds::{BoundRuntime, DatasetStatus};
+use crate::kinds::{BoundRuntime, Dataset, DatasetStatus};
+use crate::readiness::{self, Health, Readiness, Server};
+use crate::resource::Resource as _;
 
 /// The name of the built-in engine.
 pub const NATIVE: &str = "nodecache";
@@ -85,6 +87,27 @@ impl Runtime {
         let mut status = if own.is_empty() { serde_json::Map::new() } else { runtime_status(&self.kind, &own) };
         status.insert("conditions".to_owned(), serde_json::json!([condition]));
         status.into()
+    }
+
+    /// Whether this runtime on the hub is ready: its Dataset is, and its engine wherever that runs.
+    #[must_use]
+    pub fn readiness(&self, dataset: Option<&Dataset>) -> Readiness {
+        let of_dataset = dataset.and_then(|it| readiness::of(Dataset::INFO.kind, Server::Hub, &it.to_value().ok()?));
+        let Some((of_dataset, status)) = of_dataset.zip(dataset.and_then(|dataset| dataset.status.as_ref())) else {
+            return Readiness::new(Health::Reconciling, "NoDataset", format!("no dataset {}", self.name));
+        };
+        if of_dataset.health != Health::Ready {
+            return of_dataset;
+        }
+        let mut own = status.engines.iter().filter(|engine| Some(&engine.name) == self.engine.as_ref());
+        if let Some(engine) = own.find(|engine| !engine.ready) {
+            let message = format!("{} in {}: {}", engine.name, engine.cluster, engine.message);
+            return Readiness::new(Health::Reconciling, "EngineNotReady", message);
+        }
+        match status.conditions.iter().find(|condition| condition.kind == CONDITION && self.engine.is_some()) {
+            Some(engine) => Readiness::new(Health::Ready, &engine.reason, engine.message.clone()),
+            None => Readiness::new(Health::Ready, "Served", "the native cache serves the dataset"),
+        }
     }
 
     /// Why the native cache serves in place of an engine that is not enabled.

@@ -286,11 +286,8 @@ impl<'a> State<'a> {
 
     pub(super) fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str) -> Next {
         let (operation, now) = (&mut self.status.operation, self.inputs.now);
-        operation.end(phase, reason, message, now);
+        operation.finish(phase, reason, message, now);
         if phase == OperationPhase::Complete {
-            operation.progress.eta_seconds = None;
-            operation.progress.bottleneck = None;
-            operation.progress.nodes = None;
             operation.progress.bytes_per_second = operation.average_rate(now);
         }
         Next::Idle

@@ -42,7 +42,12 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         Err(NoRoute { reasons, may_change: true }) => {
             return state.wait(format!("waiting for an agent: {}", reasons.join("; ")));
         }
-        Err(none) => return state.fail("NoRoute", &none.reasons.join("; ")),
+        Err(none) => {
+            // The Storage may have been created before its cluster.
+            let reason =
+                if inputs.clusters.contains_key(&request.target.spec.cluster) { "NoRoute" } else { "ClusterNotFound" };
+            return state.fail(reason, &none.reasons.join("; "));
+        }
     };
     if let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters).filter(|_| state.chosen.is_some()) {
         return state.wait(why);

@@ -238,3 +238,13 @@ fn schedule_resumes_after_a_clock_that_was_far_ahead_is_corrected() {
     played.end_all(hour(720));
     assert!(played.reconcile(hour(1), &[]).is_none() && played.reconcile(hour(2), &[]).is_some());
 }
+
+#[test]
+fn event_is_not_lost_when_the_key_of_an_earlier_release_is_replaced() {
+    let rule = crate::kinds::EventRule::default();
+    let mut played = Fixture::new("OnEvent", "", &Trigger { events: vec![rule.clone()], ..Trigger::default() });
+    played.reconcile(at(1_000_000_000), &["one"]);
+    played.status.runs.as_mut().unwrap().trigger_key = format!("{rule:?}");
+    assert!(played.reconcile(at(1_000_000_001), &["two"]).is_some());
+    assert_eq!(played.status.runs.unwrap().trigger_key, r#"[{"event":"SourceChanged"}]"#);
+}

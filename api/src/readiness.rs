@@ -1,0 +1,122 @@
+//! ⑧ The conditions `Ready`, `Reconciling` and `Stalled`, and `status.observedGeneration`, as Kubernetes' kstatus library
+//! reads them. Helm and Flux judge health with it.
+//!
+//! They are derived from the rest of an object: by the hub when it answers, and by a cluster's operator when it writes.
+//! So the hub stores nothing for most kinds, and objects of earlier releases have them too.
+//!
+//! Invariants: the result depends on nothing but the object; deriving twice changes nothing; `Reconciling` and `Stalled`
+//! are present only while true; an object that no controller has seen is not ready.
+
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use jiff::Timestamp;
+use schemars::generate::SchemaSettings;
+use serde_json::{Value, json};
+
+use self::rules::{Finding, text};
+pub use self::rules::{Health, READY, RECONCILING, Readiness, STALLED, Server};
+use crate::meta::{Condition, ConditionStatus};
+use crate::resource::Kind;
+
+/// The `observedGeneration` that a cluster's API server gives an object without a status. kstatus would take that for
+/// healthy.
+pub const UNOBSERVED: i64 = -1;
+
+/// Whether objects of this kind have the conditions.
+#[must_use]
+pub fn applies_to(kind: &str) -> bool {
+    rules::of(kind).is_some()
+}
+
+impl Readiness {
+    /// Stores the conditions, for a controller that knows more than the object shows. They follow the others.
+    pub fn record(&self, conditions: &mut Vec<Condition>, observed_generation: i64, now: Timestamp) {
+        let before: Vec<Condition> = conditions.extract_if(.., |it| is_derived(&it.kind)).collect();
+        for (kind, status) in self.conditions() {
+            let same = before.iter().find(|old| old.kind == kind && old.status == status);
+            conditions.push(Condition {
+                kind: kind.to_owned(),
+                status,
+                observed_generation,
+                reason: self.reason.clone(),
+                message: self.message.clone(),
+                last_transition_time: same.map_or(now, |old| old.last_transition_time),
+            });
+        }
+    }
+
+    fn conditions(&self) -> Vec<(&'static str, ConditionStatus)> {
+        match self.health {
+            Health::Ready => vec![(READY, ConditionStatus::True)],
+            Health::Unknown => vec![(READY, ConditionStatus::Unknown), (RECONCILING, ConditionStatus::True)],
+            Health::Reconciling => vec![(READY, ConditionStatus::False), (RECONCILING, ConditionStatus::True)],
+            Health::Stalled => vec![(READY, ConditionStatus::False), (STALLED, ConditionStatus::True)],
+        }
+    }
+}
+
+fn is_derived(kind: &str) -> bool {
+    [READY, RECONCILING, STALLED].contains(&kind)
+}
+
+/// Adds the conditions and `observedGeneration` to an object's status.
+pub fn derive(kind: &str, server: Server, object: &mut Value) {
+    let Some(rule) = rules::of(kind).filter(|_| object.is_object()) else { return };
+    let Finding { readiness, observed, hides_observed, since, outcome, is_stored } = rules::find(rule, server, object);
+    let condition = |kind: &str, status: ConditionStatus, since: &str| {
+        json!({
+            "type": kind, "status": status, "observedGeneration": observed,
+            "reason": readiness.reason, "message": readiness.message, "lastTransitionTime": since,
+        })
+    };
+    let status = &mut object["status"];
+    if !status.is_object() {
+        *status = json!({});
+    }
+    let mut conditions = match status["conditions"].take() {
+        Value::Array(conditions) => conditions,
+        _ => Vec::new(),
+    };
+    conditions.retain(|it| !is_derived(text(&it["type"])) || (is_stored && it["type"] == READY));
+    if let Some(outcome) = outcome.filter(|outcome| conditions.iter().all(|it| it["type"] != *outcome)) {
+        conditions.push(condition(&outcome, ConditionStatus::True, &since));
+    }
+    let missing = readiness.conditions().into_iter().filter(|(kind, _)| !is_stored || *kind != READY);
+    conditions.extend(missing.map(|(kind, status)| condition(kind, status, &since)));
+    status["conditions"] = conditions.into();
+    status["observedGeneration"] = observed.into();
+    if let Some(fields) = status.as_object_mut().filter(|_| hides_observed) {
+        fields.remove("observedGeneration");
+    }
+}
+
+/// What [`derive()`] says of an object.
+#[must_use]
+pub fn of(kind: &str, server: Server, object: &Value) -> Option<Readiness> {
+    Some(rules::find(rules::of(kind)?, server, object).readiness)
+}
+
+/// Whether a field is one that [`derive()`] adds, and that a client may therefore send back.
+#[must_use]
+pub fn is_derived_field(kind: &str, path: &str) -> bool {
+    applies_to(kind) && ["status.conditions", "status.observedGeneration"].contains(&path)
+}
+
+/// A kind's schema, with those fields.
+#[must_use]
+pub fn schema(kind: &Kind) -> Value {
+    let mut schema = (kind.schema)().to_value();
+    if applies_to(kind.info.kind) {
+        let fields = &mut schema["properties"]["status"]["properties"];
+        if fields["conditions"].is_null() {
+            let mut generator = SchemaSettings::openapi3().with(|it| it.inline_subschemas = true).into_generator();
+            fields["conditions"] = generator.subschema_for::<Vec<Condition>>().to_value();
+        }
+        if fields["observedGeneration"].is_null() {
+            fields["observedGeneration"] = json!({ "type": "integer", "format": "int64" });
+        }
+    }
+    schema
+}

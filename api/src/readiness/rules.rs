@@ -1,0 +1,276 @@
+//! ⑧ When an object of each kind is ready.
+//!
+//! The rules read JSON, because decoding each object of a long list would cost more than sending it.
+
+use serde_json::Value;
+
+use crate::kinds::datamigrate::FOLLOWING;
+use crate::kinds::dataset::scanned;
+
+/// The object is what its spec asks for.
+pub const READY: &str = "Ready";
+/// It is not, and may become so without a user.
+pub const RECONCILING: &str = "Reconciling";
+/// It is not, and a user has to act.
+pub const STALLED: &str = "Stalled";
+
+/// Fluid's conditions of a runtime.
+const RUNTIME_PARTS: [&str; 3] = ["MasterReady", "WorkersReady", "FusesReady"];
+/// The reasons for which a cluster's operator gives up on a Dataset or its runtime.
+const CLUSTER_FAILURES: [&str; 7] = [
+    "ClaimRefused",
+    "DuplicateRuntime",
+    "InvalidReference",
+    "Refused",
+    scanned::NO_MOUNTS,
+    scanned::SOURCE_UNREADABLE,
+    scanned::UNSUPPORTED,
+];
+
+/// The API server that has an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Server {
+    Hub,
+    Cluster,
+}
+
+/// Which of the conditions is true.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    Ready,
+    /// No controller has looked at the current spec.
+    Unknown,
+    Reconciling,
+    Stalled,
+}
+
+/// Whether an object is ready, and why.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Readiness {
+    pub health: Health,
+    pub reason: String,
+    pub message: String,
+}
+
+impl Readiness {
+    #[must_use]
+    pub fn new(health: Health, reason: &str, message: impl Into<String>) -> Self {
+        Self { health, reason: reason.to_owned(), message: message.into() }
+    }
+}
+
+/// What a rule finds.
+pub(super) struct Finding {
+    pub(super) readiness: Readiness,
+    /// The generation that it is about.
+    pub(super) observed: i64,
+    /// The status must not have `observedGeneration`.
+    pub(super) hides_observed: bool,
+    pub(super) since: String,
+    /// The final phase of an operation, which is a condition too.
+    pub(super) outcome: Option<String>,
+    /// The object's own `Ready` says the same, and stays.
+    pub(super) is_stored: bool,
+}
+
+impl Finding {
+    fn new(readiness: Readiness, observed: &Value, since: &Value) -> Self {
+        let (observed, since) = (number(observed), text(since).to_owned());
+        Self { readiness, observed, hides_observed: false, since, outcome: None, is_stored: false }
+    }
+
+    fn of_condition(health: Health, condition: &Value) -> Self {
+        let readiness = Readiness::new(health, text(&condition["reason"]), text(&condition["message"]));
+        Self::new(readiness, &condition["observedGeneration"], &condition["lastTransitionTime"])
+    }
+}
+
+pub(super) type Rule = fn(Server, &Value) -> Finding;
+
+/// The rule of a kind.
+pub(super) fn of(kind: &str) -> Option<Rule> {
+    let rule: Rule = match kind {
+        "Dataset" => dataset,
+        "DataBackup" | "DataFlow" | "DataLoad" | "DataMigrate" | "DataProcess" | "DataRestore" => operation,
+        "Cluster" => cluster,
+        "DatasetMount" => mount,
+        "CacheLocation" => cache,
+        "BackupRepository" => repository,
+        "Placement" | "Storage" => recorded,
+        "Quota" | "SourceHook" | "ThinRuntimeProfile" => setting,
+        _ if kind.ends_with("Runtime") => runtime,
+        _ => return None,
+    };
+    Some(rule)
+}
+
+/// Applies a rule, and what holds for every kind.
+pub(super) fn find(rule: Rule, server: Server, object: &Value) -> Finding {
+    let (mut found, metadata) = (rule(server, object), &object["metadata"]);
+    let instead = if metadata["deletionTimestamp"].is_string() {
+        Some(Readiness::new(Health::Reconciling, "Deleting", "it is being deleted"))
+    } else if found.observed != number(&metadata["generation"]) {
+        Some(Readiness::new(Health::Unknown, "Progressing", "waiting for its controller"))
+    } else {
+        None
+    };
+    if let Some(readiness) = instead {
+        found = Finding { readiness, outcome: None, is_stored: false, hides_observed: false, ..found };
+        found.observed = number(&object["status"]["observedGeneration"]).max(0);
+    }
+    if found.since.is_empty() {
+        metadata["creationTimestamp"].as_str().unwrap_or("1970-01-01T00:00:00Z").clone_into(&mut found.since);
+    }
+    found
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn text_or<'a>(value: &'a Value, otherwise: &'a str) -> &'a str {
+    value.as_str().filter(|text| !text.is_empty()).unwrap_or(otherwise)
+}
+
+fn number(value: &Value) -> i64 {
+    value.as_i64().unwrap_or_default()
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// The condition of this type, or null.
+fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
+    items(&object["status"]["conditions"]).find(|it| it["type"] == kind).unwrap_or(&Value::Null)
+}
+
+/// For a kind whose controller writes `Ready` itself.
+fn own_ready(object: &Value, is_stalled: bool) -> Finding {
+    let ready = condition(object, READY);
+    let health = match text(&ready["status"]) {
+        "True" => Health::Ready,
+        "False" if is_stalled => Health::Stalled,
+        _ => Health::Reconciling,
+    };
+    Finding { is_stored: ready.is_object(), ..Finding::of_condition(health, ready) }
+}
+
+/// For a kind whose controller calls `Readiness::record`.
+fn recorded(_: Server, object: &Value) -> Finding {
+    own_ready(object, condition(object, STALLED)["status"] == "True")
+}
+
+fn repository(_: Server, object: &Value) -> Finding {
+    own_ready(object, condition(object, READY)["reason"] != "Locked")
+}
+
+/// For a kind that is in force once it is stored.
+fn setting(_: Server, object: &Value) -> Finding {
+    let readiness = Readiness::new(Health::Ready, "Accepted", "it applies from now on");
+    Finding::new(readiness, &object["metadata"]["generation"], &Value::Null)
+}
+
+fn dataset(server: Server, object: &Value) -> Finding {
+    let (status, generation) = (&object["status"], number(&object["metadata"]["generation"]));
+    if server == Server::Cluster {
+        return own_ready(object, status["phase"] == "Failed");
+    }
+    let (scan, has_version) = (condition(object, scanned::CONDITION), status["root"].is_string());
+    let (reason, message) = (text(&scan["reason"]), text(&scan["message"]));
+    // The stored `observedGeneration` is that of the last scan that succeeded.
+    let is_current = has_version && number(&status["observedGeneration"]) == generation;
+    let has_copy = || items(&status["homes"]).any(|home| home["state"] == "Ready" && home["root"] == status["root"]);
+    let down = items(&status["engines"]).next().filter(|engine| engine["readyWorkers"] == 0);
+    let readiness = match (reason, down) {
+        (scanned::SOURCE_UNREADABLE, _) if !(is_current && has_copy()) => {
+            Readiness::new(Health::Stalled, reason, message)
+        }
+        (scanned::UNSUPPORTED | scanned::NO_MOUNTS, _) if !is_current => {
+            Readiness::new(Health::Stalled, reason, message)
+        }
+        (_, Some(engine)) => {
+            let message = format!("{} is not ready: {}", text(&engine["name"]), text(&engine["message"]));
+            Readiness::new(Health::Reconciling, "EngineNotReady", message)
+        }
+        _ if is_current => Readiness::new(Health::Ready, "Bound", "its files are known"),
+        _ if scan["status"] == "False" => Readiness::new(Health::Reconciling, reason, message),
+        _ => Readiness::new(Health::Reconciling, "Waiting", "its sources are being listed"),
+    };
+    let observed = if is_current { &status["observedGeneration"] } else { &scan["observedGeneration"] };
+    // Clients take `root` for the version of the generation that the status names, and kstatus reports no reason while
+    // it names an earlier one.
+    let hides_observed = has_version && !is_current;
+    Finding { hides_observed, ..Finding::new(readiness, observed, &scan["lastTransitionTime"]) }
+}
+
+fn runtime(server: Server, object: &Value) -> Finding {
+    if server == Server::Hub {
+        return recorded(server, object);
+    }
+    let parts = RUNTIME_PARTS.map(|part| condition(object, part));
+    match parts.into_iter().find(|part| part["status"] != "True") {
+        None => Finding::of_condition(Health::Ready, parts[0]),
+        Some(part) if CLUSTER_FAILURES.contains(&text(&part["reason"])) => Finding::of_condition(Health::Stalled, part),
+        Some(part) => Finding::of_condition(Health::Reconciling, part),
+    }
+}
+
+fn operation(_: Server, object: &Value) -> Finding {
+    let status = &object["status"];
+    let phase = text_or(&status["phase"], "Pending");
+    let (reason, message) = (text_or(&status["reason"], phase), text_or(&status["message"], phase));
+    let is_final = matches!(phase, "Complete" | "Failed" | "Cancelled");
+    // The other fields of a recurring operation describe its latest run, which may have been cancelled by itself.
+    let recurs = status["runs"].is_object() && object["spec"]["cancel"] != true;
+    let follow = &status["follow"];
+    let readiness = match phase {
+        "Failed" if recurs => Readiness::new(Health::Ready, "LastRunFailed", message),
+        _ if recurs => Readiness::new(Health::Ready, "Scheduled", "its runs are separate operations"),
+        "Complete" => Readiness::new(Health::Ready, reason, message),
+        "Failed" | "Cancelled" => Readiness::new(Health::Stalled, reason, message),
+        "Paused" => Readiness::new(Health::Reconciling, phase, message),
+        _ if follow["syncedTime"].is_string() && number(&follow["failures"]) == 0 => {
+            Readiness::new(Health::Ready, FOLLOWING, "the copy follows its source")
+        }
+        _ => Readiness::new(Health::Reconciling, reason, message),
+    };
+    // No change of the spec undoes a result, except another attempt of a flow.
+    let is_over = is_final && !recurs && number(&object["spec"]["attempt"]) <= number(&status["attempt"]);
+    let observed = if is_over { &object["metadata"]["generation"] } else { &status["observedGeneration"] };
+    let since = if is_over { &status["finishedTime"] } else { &Value::Null };
+    Finding { outcome: is_over.then(|| phase.to_owned()), ..Finding::new(readiness, observed, since) }
+}
+
+fn cluster(_: Server, object: &Value) -> Finding {
+    let status = &object["status"];
+    let state = text_or(&status["state"], "Pending");
+    let (health, message) = match state {
+        "Ready" => (Health::Ready, "its agent is connected"),
+        "Suspect" => (Health::Reconciling, "its agent has missed heartbeats"),
+        "Unreachable" => (Health::Stalled, "its agent is silent: check that it runs and reaches the hubs"),
+        _ => (Health::Reconciling, "waiting for its agent to connect"),
+    };
+    Finding::new(Readiness::new(health, state, message), &status["observedGeneration"], &status["stateSince"])
+}
+
+/// For a kind with a phase and a message.
+fn by_phase(status: &Value, ready: &[&str], stalled: &[&str]) -> Readiness {
+    let phase = text_or(&status["phase"], "Pending");
+    let health = match phase {
+        _ if ready.contains(&phase) => Health::Ready,
+        _ if stalled.contains(&phase) => Health::Stalled,
+        _ => Health::Reconciling,
+    };
+    Readiness::new(health, phase, text_or(&status["message"], phase))
+}
+
+fn mount(_: Server, object: &Value) -> Finding {
+    let status = &object["status"];
+    Finding::new(by_phase(status, &["Mounted"], &["Failed"]), &status["observedGeneration"], &Value::Null)
+}
+
+fn cache(_: Server, object: &Value) -> Finding {
+    let readiness = by_phase(&object["status"], &["Ready", "OnDemand"], &["Failed", "Partial"]);
+    Finding::new(readiness, &object["metadata"]["generation"], &Value::Null)
+}
