@@ -274,6 +274,7 @@ impl Hub {
                 Arc::new(metrics),
                 (api.catalog.clone(), audit.clone()),
             );
+            let storage_checks = views::keep_storages_checked(views.clone());
             let api = crate::api::router(api);
             let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
             let services = Services { grpc, rest, requests, peers: peers.clone() };
@@ -321,6 +322,7 @@ impl Hub {
                 needs_resync: Arc::default(),
             };
             if config.plans {
+                tasks.spawn(storage_checks);
                 tasks.set.spawn(planner::run(planning, cancel.clone()));
             }
             tracing::info!(id = record.node_id, address = %server.address(), "hub started");
@@ -383,6 +385,7 @@ fn api_state(
         catalog,
         watches: Watches::default(),
         namespaces: namespaces.clone(),
+        deleted_runtimes: Default::default(),
         check_runtimes: planner::check_runtimes,
     }
 }

@@ -56,6 +56,7 @@ mod snapshot;
 mod source;
 mod state;
 mod storage;
+mod storage_health;
 mod tokens;
 mod tree;
 mod upload;
@@ -67,6 +68,7 @@ use fluvial_model::kinds::{DataBackup, DataRestore};
 
 use self::handler::boxed;
 pub use self::state::{MetricSources, ViewsState};
+pub use self::storage_health::keep_storages_checked;
 
 /// The router for these endpoints, with `rest` as its fallback.
 pub fn router(state: ViewsState, rest: Router) -> Router {

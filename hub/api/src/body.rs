@@ -14,7 +14,7 @@ use fluvial_api::field::FieldErrors;
 use fluvial_api::field::Path;
 use fluvial_api::kinds::{BackupRepository, Dataset, Storage};
 use fluvial_api::resource::{DecodeError, Kind, Resource as _};
-use fluvial_api::{credentials, dialect};
+use fluvial_api::{credentials, dialect, readiness};
 use fluvial_hub_core::status::{ApiError, Subject};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -218,6 +218,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
         )));
     }
     let mut unknown = decoded.unknown;
+    unknown.retain(|path| !readiness::is_derived_field(info.kind, path));
     unknown.sort_unstable();
     unknown.dedup();
     let warnings: Vec<String> = unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect();

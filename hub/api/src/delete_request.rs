@@ -1,8 +1,9 @@
 //! ① DELETE requests for one object or a collection: their options and responses.
 
 use axum::response::Response;
-use fluvial_api::kinds::Namespace;
+use fluvial_api::kinds::{Dataset, Namespace};
 use fluvial_api::resource::{Kind, Resource as _, Writers};
+use fluvial_hub_core::admission;
 use fluvial_hub_core::copies::describe_copies;
 use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
 use fluvial_hub_core::garbage;
@@ -95,7 +96,16 @@ pub async fn delete(
     let deletion = parse_deletion(options, headers, bytes)?;
     let now = state.clock.now();
     let mut kept = copies::within(state, &target.kind.info, name).await;
-    let fate = delete_object(&state.objects, now, target.kind, target.namespace_text(), name, &deletion).await?;
+    let (info, namespace) = (&target.kind.info, target.namespace_text());
+    let is_dataset = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
+    let runtimes = if is_dataset { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
+    let fate = match delete_object(&state.objects, now, target.kind, namespace, name, &deletion).await {
+        Err(ApiError::NotFound(subject)) if state.deleted_runtimes.take(&info.key(namespace, name)) => {
+            return Ok(json_response(StatusCode::OK, &deleted(&subject, "")));
+        }
+        fate => fate?,
+    };
+    state.deleted_runtimes.remember(runtimes);
     let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &fate;
     kept.extend(describe_copies(&target.kind.info, object));
     let mut response = match fate {

@@ -4,6 +4,8 @@ use fluvial_api::kinds::KINDS;
 use fluvial_api::resource::{Kind, KindInfo, Scope, Writers};
 use serde_json::{Value, json};
 
+use super::definitions;
+
 /// Each group and its version, in the order of the table, the core group left out.
 #[must_use]
 pub fn groups() -> Vec<(&'static str, &'static str)> {
@@ -14,6 +16,7 @@ pub fn groups() -> Vec<(&'static str, &'static str)> {
             groups.push(pair);
         }
     }
+    groups.push((definitions::GROUP, definitions::VERSION));
     groups
 }
 
@@ -77,12 +80,20 @@ pub fn group(name: &str) -> Option<Value> {
 pub fn resource_list(group: &str, version: &str) -> Option<Value> {
     let mut resources = Vec::new();
     let mut group_version = None;
+    if (group, version) == (definitions::GROUP, definitions::VERSION) {
+        group_version = Some(format!("{group}/{version}"));
+        resources.push(definitions::resource());
+    }
     for Kind { info, scale, .. } in kinds_of(group, version) {
         group_version = Some(info.api_version());
         let namespaced = info.scope == Scope::Namespaced;
+        // `kubectl get all` shows what users run. `kubectl delete all` must spare limits and hooks.
+        let is_workload =
+            namespaced && info.writers == Writers::Users && info.status && !matches!(info.kind, "Quota" | "SourceHook");
+        let categories: Vec<&str> = info.categories.iter().copied().chain(is_workload.then_some("all")).collect();
         resources.push(json!({
             "name": info.plural, "singularName": info.singular, "namespaced": namespaced, "kind": info.kind,
-            "verbs": verbs(info), "shortNames": info.short_names, "categories": info.categories,
+            "verbs": verbs(info), "shortNames": info.short_names, "categories": categories,
         }));
         if scale.is_some() {
             resources.push(json!({

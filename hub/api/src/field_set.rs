@@ -37,6 +37,12 @@ impl FieldSet {
         Some(Self(old_keys.chain(added).filter_map(below).collect())).filter(|set| !set.is_empty())
     }
 
+    /// Drops what Kubernetes' libraries write besides names: `.` for an object itself, and the items of lists.
+    pub(super) fn normalize(&mut self) {
+        self.0.retain(|key, _| key.starts_with("f:"));
+        self.0.values_mut().for_each(Self::normalize);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -10,15 +10,17 @@
 //! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current
 //! [`AuthorizationCache`] to the request).
 
+mod as_written;
 pub mod body;
 pub mod catalog;
 mod checks;
 pub mod continuation;
 mod copies;
 mod creator;
+mod definitions;
 mod delete_request;
+pub mod deleted_runtimes;
 pub mod discovery;
-mod explicit_defaults;
 mod field_set;
 pub mod grants;
 mod identities;
@@ -162,6 +164,10 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     let segments = path::segments(&path)?;
     let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (group, version, skip) = match texts.as_slice() {
+        ["apis", definitions::GROUP, definitions::VERSION, definitions::PLURAL] => {
+            may_discover()?;
+            return describe(&parts, &path, &texts);
+        }
         ["api", version, _, ..] => ("", *version, 2),
         ["apis", group, version, _, ..] => (*group, *version, 3),
         other => {
@@ -247,10 +253,11 @@ fn describe(parts: &Parts, path: &str, segments: &[&str]) -> Result<Response, Ap
         ["api", version] => discovery::resource_list("", version),
         ["apis", group] => discovery::group(group),
         ["apis", group, version] => discovery::resource_list(group, version),
+        ["apis", definitions::GROUP, definitions::VERSION, definitions::PLURAL] => Some(definitions::list()),
         ["openapi", "v2"] if negotiate::accepts(&parts.headers, openapi::VERSION_2_MESSAGE) => {
             return Ok(([(CONTENT_TYPE, openapi::VERSION_2_ANSWER)], openapi::version_2_message()).into_response());
         }
-        ["openapi", "v2"] => Some(openapi::version_2()),
+        ["openapi", "v2"] => return Ok(([(CONTENT_TYPE, "application/json")], openapi::version_2()).into_response()),
         ["openapi", "v3"] => Some(openapi::index().clone()),
         ["openapi", "v3", "api", version] => openapi::document("", version),
         ["openapi", "v3", "apis", group, version] => openapi::document(group, version),

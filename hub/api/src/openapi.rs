@@ -1,10 +1,12 @@
 //! ① OpenAPI v3, one document for each group and version, from the table of kinds: `kubectl explain` shows it, and it
-//! tells `kubectl` that the hub validates fields.
+//! tells `kubectl` that the hub validates fields. Version 2 has the same schemas, for Terraform.
 
 use std::sync::LazyLock;
 
+use fluvial_api::kinds::KINDS;
+use fluvial_api::readiness;
 use fluvial_api::resource::{Kind, KindInfo, Scope};
-use fluvial_api::schema::openapi;
+use fluvial_api::schema::{children, openapi};
 use prost::Message;
 use serde_json::{Map, Value, json};
 
@@ -56,10 +58,45 @@ pub fn document(group: &str, version: &str) -> Option<Value> {
     }))
 }
 
-/// `/openapi/v2`: a stub without schemas, which are served in version 3.
+/// `/openapi/v2` as JSON: the schemas, without paths.
 #[must_use]
-pub fn version_2() -> Value {
-    json!({ "swagger": "2.0", "info": { "title": "Fluvial", "version": env!("CARGO_PKG_VERSION") }, "paths": {}, "definitions": {} })
+pub fn version_2() -> &'static str {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+        let mut definitions = Map::new();
+        for kind in KINDS {
+            let mut schema = schema(kind);
+            downgrade(&mut schema);
+            // Terraform's provider looks it up by this name.
+            let metadata = std::mem::replace(
+                &mut schema["properties"]["metadata"],
+                json!({ "$ref": format!("#/definitions/{METADATA}") }),
+            );
+            definitions.entry(METADATA).or_insert(metadata);
+            definitions.insert(schema_name(&kind.info), schema);
+        }
+        let info = json!({ "title": "Fluvial", "version": env!("CARGO_PKG_VERSION") });
+        json!({ "swagger": "2.0", "info": info, "paths": {}, "definitions": definitions }).to_string()
+    });
+    &DOCUMENT
+}
+
+/// Kubernetes' name for the schema of `metadata`.
+const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+
+/// Removes what version 2 cannot express.
+fn downgrade(schema: &mut Value) {
+    let Value::Object(fields) = schema else { return };
+    for keyword in ["nullable", "oneOf", "anyOf", "allOf", "default"] {
+        fields.remove(keyword);
+    }
+    // Terraform's provider takes the type of an object that may have other fields from the manifest.
+    if fields.get("additionalProperties").is_some_and(Value::is_boolean)
+        || fields.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true))
+    {
+        fields.remove("additionalProperties");
+        fields.remove("properties");
+    }
+    children(fields).into_iter().for_each(downgrade);
 }
 
 /// The media type with which `kubectl` requests version 2 before sending a `List`. It skips validation where it finds
@@ -85,7 +122,7 @@ struct Info {
     version: String,
 }
 
-/// [`version_2`] as a protobuf message.
+/// Version 2 as a protobuf message, which has no schemas.
 #[must_use]
 pub fn version_2_message() -> Vec<u8> {
     let info = Info { title: "Fluvial".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
@@ -106,7 +143,7 @@ fn gvk(info: &KindInfo, kind: &str) -> Value {
 }
 
 fn schema(kind: &Kind) -> Value {
-    let mut schema = (kind.schema)().to_value();
+    let mut schema = readiness::schema(kind);
     openapi(&mut schema);
     if let Some(fields) = schema.as_object_mut() {
         fields.insert("type".into(), json!("object"));
@@ -249,8 +286,6 @@ fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_api::kinds::KINDS;
-
     use super::*;
 
     #[test]

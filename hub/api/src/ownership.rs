@@ -1,16 +1,22 @@
 //! ① Field ownership for server-side apply: which manager set which fields of an object.
 //!
-//! Tracking starts with an object's first apply. Invariants: an apply removes only fields that its manager alone
-//! applied before; it changes another manager's field only with `force`; repeating it changes nothing.
+//! Tracking starts with the first write that names its manager, as kubectl, Helm and Flux do. Objects that programs create
+//! by the million carry no owners. Invariants: an apply removes only fields that its manager alone applied before; it
+//! changes another manager's field only with `force`; repeating it changes nothing.
 //!
 //! Deliberately absent: owners of the status, of finalizers and of owner references. An apply only adds to the last
 //! two.
 
+use fluvial_api::kinds::operation::AWAITS_REFERENCES;
+use fluvial_api::meta::{LAST_APPLIED, OF_CREATOR};
 use fluvial_api::names::printable;
 use fluvial_hub_core::status::ApiError;
+use http::HeaderMap;
+use http::header::USER_AGENT;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::as_written;
 use super::field_set::FieldSet;
 use super::options::Options;
 
@@ -20,6 +26,11 @@ pub(super) const MEDIA_TYPE: &str = "application/apply-patch+yaml";
 const MAX_NAME: usize = 128;
 /// Beyond this many managers, the fields of the earliest have no owner any more.
 const MAX_MANAGERS: usize = 32;
+/// The managers of `kubectl apply`, with and without `--server-side`.
+const KUBECTL: &str = "kubectl";
+const KUBECTL_CLIENT_SIDE: &str = "kubectl-client-side-apply";
+const APPLY: &str = "Apply";
+const UPDATE: &str = "Update";
 
 /// An item of `metadata.managedFields`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,22 +38,78 @@ const MAX_MANAGERS: usize = 32;
 struct Entry {
     manager: String,
     operation: String,
-    api_version: Value,
+    api_version: String,
     fields_type: String,
     fields_v1: FieldSet,
+    /// See [`as_written::KEY`].
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    as_written: Value,
+}
+
+impl Entry {
+    fn new(manager: &str, operation: &str, object: &Value, fields_v1: FieldSet) -> Self {
+        Self {
+            manager: manager.to_owned(),
+            operation: operation.to_owned(),
+            api_version: object["apiVersion"].as_str().unwrap_or_default().to_owned(),
+            fields_type: "FieldsV1".to_owned(),
+            fields_v1,
+            as_written: Value::Null,
+        }
+    }
+
+    fn applies_client_side(&self) -> bool {
+        let has_annotation = || !self.fields_v1.intersection(&last_applied_field()).is_empty();
+        self.operation == UPDATE && (self.manager == KUBECTL_CLIENT_SIDE || has_annotation())
+    }
+}
+
+fn last_applied_field() -> FieldSet {
+    FieldSet::of(&json!({ "metadata": { "annotations": { LAST_APPLIED: "" } } }))
 }
 
 /// The author of a write.
 #[derive(Debug)]
 pub(super) struct Manager {
     name: String,
-    /// For an apply, the fields of its configuration.
-    applied: Option<FieldSet>,
+    /// Whether the request names it.
+    is_named: bool,
+    /// For an apply, its configuration and the fields of that.
+    applied: Option<(Value, FieldSet)>,
     force: bool,
 }
 
+/// The owners of a stored object. If it was applied client-side before they were tracked, its annotation tells them.
 fn entries(object: &Value) -> Vec<Entry> {
-    object["metadata"].get("managedFields").and_then(|list| Vec::deserialize(list).ok()).unwrap_or_default()
+    let mut entries = Vec::<Entry>::deserialize(&object["metadata"]["managedFields"]).unwrap_or_default();
+    let annotation = last_applied_field();
+    if let Some(manifest) = object["metadata"]["annotations"][LAST_APPLIED].as_str()
+        && entries.iter().all(|entry| entry.fields_v1.intersection(&annotation).is_empty())
+        && let Ok(manifest) = serde_json::from_str(manifest)
+    {
+        let mut fields = FieldSet::of(&ownable(&manifest));
+        fields.extend(annotation);
+        entries.iter().for_each(|entry| fields.subtract(&entry.fields_v1));
+        entries.push(Entry::new(KUBECTL_CLIENT_SIDE, UPDATE, object, fields));
+    }
+    entries
+}
+
+/// The owners that an update asks for. As in Kubernetes, `[{}]` clears them, and an empty or invalid list changes nothing.
+fn edited(requested: &Value, before: &[Entry]) -> Option<Vec<Entry>> {
+    if *requested == json!([{}]) {
+        return Some(Vec::new());
+    }
+    let mut entries = Vec::<Entry>::deserialize(requested).ok().filter(|entries| !entries.is_empty())?;
+    for entry in &mut entries {
+        if entry.manager.len() > MAX_NAME || ![APPLY, UPDATE].contains(&entry.operation.as_str()) {
+            return None;
+        }
+        entry.fields_v1.normalize();
+        let same = before.iter().find(|old| old.manager == entry.manager && old.operation == entry.operation);
+        entry.as_written = same.map(|old| old.as_written.clone()).unwrap_or_default();
+    }
+    Some(entries)
 }
 
 /// The part of an object that can have owners.
@@ -51,6 +118,9 @@ fn ownable(object: &Value) -> Value {
     fields.retain(|key, _| !matches!(key.as_str(), "apiVersion" | "kind" | "status"));
     if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {
         metadata.retain(|key, _| key == "labels" || key == "annotations");
+        if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
+            annotations.retain(|key, _| !OF_CREATOR.contains(&key.as_str()) && key != AWAITS_REFERENCES);
+        }
     }
     // A Secret stores these keys under `data`.
     if let Some(plain) = fields.remove("stringData") {
@@ -60,10 +130,13 @@ fn ownable(object: &Value) -> Value {
 }
 
 impl Manager {
-    /// The author of any write but an apply.
-    pub(super) fn updating(options: &Options) -> Self {
-        let name = options.text("fieldManager").unwrap_or("unknown").chars().take(MAX_NAME).collect();
-        Self { name, applied: None, force: true }
+    /// The author of any write but an apply. As in Kubernetes, it defaults to the client's name.
+    pub(super) fn updating(options: &Options, headers: &HeaderMap) -> Self {
+        let named = options.text("fieldManager");
+        let client = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()?.split('/').next());
+        let name = named.or(client.filter(|client| !client.is_empty())).unwrap_or("unknown");
+        let name = name[..name.floor_char_boundary(MAX_NAME)].to_owned();
+        Self { name, is_named: named.is_some(), applied: None, force: true }
     }
 
     /// The author of an apply.
@@ -73,25 +146,33 @@ impl Manager {
                 "server-side apply needs the query parameter fieldManager, of at most {MAX_NAME} bytes"
             ))
         })?;
+        let content = ownable(configuration);
+        let fields = FieldSet::of(&content);
         Ok(Self {
             name: name.to_owned(),
-            applied: Some(FieldSet::of(&ownable(configuration))),
+            is_named: true,
+            applied: Some((content, fields)),
             force: options.flag("force")?,
         })
     }
 
     fn operation(&self) -> &'static str {
-        if self.applied.is_some() { "Apply" } else { "Update" }
+        if self.applied.is_some() { APPLY } else { UPDATE }
     }
 
     fn is(&self, entry: &Entry) -> bool {
         entry.manager == self.name && entry.operation == self.operation()
     }
 
+    /// Whether an apply replaces this entry: its own, and for `kubectl apply --server-side` that of a client-side apply.
+    fn succeeds(&self, entry: &Entry) -> bool {
+        self.applied.is_some() && (self.is(entry) || (self.name == KUBECTL && entry.applies_client_side()))
+    }
+
     /// Removes the fields that an apply no longer lists and that no other manager owns.
     pub(super) fn prune(&self, object: &mut Value) {
-        let Some(applied) = &self.applied else { return };
-        let (own, others): (Vec<_>, Vec<_>) = entries(object).into_iter().partition(|entry| self.is(entry));
+        let Some((_, applied)) = &self.applied else { return };
+        let (own, others): (Vec<_>, Vec<_>) = entries(object).into_iter().partition(|entry| self.succeeds(entry));
         for Entry { fields_v1: mut dropped, .. } in own {
             dropped.subtract(applied);
             others.iter().for_each(|other| dropped.subtract(&other.fields_v1));
@@ -99,15 +180,20 @@ impl Manager {
         }
     }
 
-    /// Sets the managed fields of `new`, which replaces `old` (null for a new object).
+    /// Sets the managed fields of `new`, which replaces `old` (null for a new object). `requested` is what the request has
+    /// for them.
     ///
     /// # Errors
     /// The description of a conflict.
-    pub(super) fn record(&self, old: &Value, new: &mut Value) -> Result<(), String> {
-        let mut entries = entries(old);
-        if entries.is_empty() && self.applied.is_none() {
+    pub(super) fn record(&self, old: &Value, requested: &Value, new: &mut Value) -> Result<(), String> {
+        if !self.is_named && old["metadata"]["managedFields"].is_null() {
             return Ok(());
         }
+        let mut entries = entries(old);
+        if let Some(edited) = edited(requested, &entries).filter(|_| self.applied.is_none()) {
+            entries = edited;
+        }
+        entries.retain(|entry| self.is(entry) || !self.succeeds(entry));
         let content = ownable(new);
         let changed = FieldSet::changed(&ownable(old), &content);
         for entry in &mut entries {
@@ -124,20 +210,20 @@ impl Manager {
             entry.fields_v1.subtract(&changed);
         }
         let own = entries.iter().position(|entry| self.is(entry)).unwrap_or_else(|| {
-            entries.push(Entry {
-                manager: self.name.clone(),
-                operation: self.operation().to_owned(),
-                api_version: new["apiVersion"].clone(),
-                fields_type: "FieldsV1".to_owned(),
-                fields_v1: FieldSet::default(),
-            });
+            entries.push(Entry::new(&self.name, self.operation(), new, FieldSet::default()));
             entries.len() - 1
         });
+        let own = &mut entries[own];
         match &self.applied {
-            Some(applied) => entries[own].fields_v1.clone_from(applied),
-            None => entries[own].fields_v1.extend(FieldSet::of(&content).intersection(&changed)),
+            Some((configuration, applied)) => {
+                own.fields_v1.clone_from(applied);
+                // A Secret's values are kept nowhere but in its data.
+                own.as_written =
+                    if new["kind"] == "Secret" { Value::Null } else { as_written::lost(configuration, &content) };
+            }
+            None => own.fields_v1.extend(FieldSet::of(&content).intersection(&changed)),
         }
-        entries.retain(|entry| !entry.fields_v1.is_empty());
+        entries.retain(|entry| !entry.fields_v1.is_empty() || !entry.as_written.is_null());
         if !entries.is_empty() {
             new["metadata"]["managedFields"] = json!(entries[entries.len().saturating_sub(MAX_MANAGERS)..]);
         }

@@ -3,6 +3,8 @@
 //! Invariants: all pages of a list show one revision; a read without `resourceVersion` is linearizable.
 
 use axum::response::Response;
+use fluvial_api::readiness::{self, Server};
+use fluvial_api::resource::Kind;
 use fluvial_base::store::Revision;
 use fluvial_hub_core::objects::PAGE;
 use fluvial_hub_core::path::Target;
@@ -12,13 +14,20 @@ use fluvial_raft::{Consistency, ListRequest, StoreError};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
+use super::as_written;
 use super::continuation::Continuation;
-use super::explicit_defaults::restored;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
 use super::selection::Selection;
 use super::state::ApiState;
 use super::table::{self, Include};
+
+/// A stored object as clients see it.
+pub(super) fn shown(kind: &Kind, mut object: Value) -> Value {
+    as_written::restore(kind, &mut object);
+    readiness::derive(kind.info.kind, Server::Hub, &mut object);
+    object
+}
 
 /// Renders one object in the requested representation.
 ///
@@ -36,13 +45,15 @@ pub fn answer(
         return Ok(json_response(code, &super::scale::of(paths, object)));
     }
     Ok(match shape(headers)? {
-        Shape::Object => json_response(code, restored(target.kind, object).as_ref().unwrap_or(object)),
+        Shape::Object => json_response(code, &shown(target.kind, object.clone())),
         Shape::Metadata => json_response(code, &table::metadata(object)),
         Shape::Table => {
             let list = json!({ "resourceVersion": stored::meta(object, "resourceVersion") });
             let include = Include::parse(options.text("includeObject"));
             let objects = std::slice::from_ref(object);
-            json_response(code, &table::table(&target.kind.info, objects, &list, include, state.clock.now()))
+            let mut table = table::table(&target.kind.info, objects, &list, include, state.clock.now());
+            table::format_sizes(&mut table, headers);
+            json_response(code, &table)
         }
     })
 }
@@ -121,14 +132,15 @@ pub async fn list(
     let info = &target.kind.info;
     let body = match shape {
         Shape::Object => {
-            let items: Value =
-                listed.objects.into_iter().map(|object| restored(target.kind, &object).unwrap_or(object)).collect();
+            let items: Value = listed.objects.into_iter().map(|object| shown(target.kind, object)).collect();
             json!({ "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items })
         }
         Shape::Metadata => table::metadata_list(&listed.objects, &metadata),
         Shape::Table => {
             let include = Include::parse(options.text("includeObject"));
-            table::table(info, &listed.objects, &metadata, include, state.clock.now())
+            let mut table = table::table(info, &listed.objects, &metadata, include, state.clock.now());
+            table::format_sizes(&mut table, headers);
+            table
         }
     };
     Ok(json_response(StatusCode::OK, &body))

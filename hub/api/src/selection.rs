@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::options::Options;
 
-/// The fields that every kind can be selected by.
-const FIELDS: &[&str] = &["metadata.name", "metadata.namespace"];
+/// The fields that every kind can be selected by. One that an object lacks is empty.
+const FIELDS: &[&str] = &["metadata.name", "metadata.namespace", "status.phase", "status.state"];
 /// Additional selectable fields of Events.
 const EVENT_FIELDS: &[&str] = &[
     "involvedObject.kind",

@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use http::{Extensions, StatusCode};
 use serde_json::Value;
 
+use super::deleted_runtimes::DeletedRuntimes;
 use super::namespaces::Namespaces;
 use super::watches::Watches;
 use crate::catalog::QueryEngine;
@@ -34,6 +35,7 @@ pub struct ApiState {
     pub catalog: Arc<QueryEngine>,
     pub watches: Watches,
     pub namespaces: Namespaces,
+    pub deleted_runtimes: DeletedRuntimes,
     pub check_runtimes: RuntimeCheck,
 }
 

@@ -1,9 +1,14 @@
 //! ① `Table` and `PartialObjectMetadata` answers, from the columns in the table of kinds.
 
-use fluvial_api::display::age;
+use fluvial_api::display::{age, human_bytes};
+use fluvial_api::readiness::{self, Server};
 use fluvial_api::resource::{KindInfo, PrinterColumn};
+use http::HeaderMap;
+use http::header::USER_AGENT;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+
+use super::as_written;
 
 /// The column that every table begins with.
 const NAME: PrinterColumn = PrinterColumn { name: "Name", kind: "string", pointer: "/metadata/name", priority: 0 };
@@ -28,6 +33,28 @@ impl Include {
     }
 }
 
+/// Writes the sizes of a table for reading, if the client prints cells as they come. `fluvial` formats numbers itself.
+pub fn format_sizes(table: &mut Value, headers: &HeaderMap) {
+    let client = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    if !["kubectl", "k9s"].iter().any(|name| client.starts_with(name)) {
+        return;
+    }
+    for at in 0..table["columnDefinitions"].as_array().map_or(0, Vec::len) {
+        let column = &mut table["columnDefinitions"][at];
+        let field = column["description"].as_str().unwrap_or_default().to_ascii_lowercase();
+        if column["type"] != "integer" || !field.contains("bytes") {
+            continue;
+        }
+        column["type"] = json!("string");
+        let unit = if field.contains("persecond") { "/s" } else { "" };
+        for cell in table["rows"].as_array_mut().into_iter().flatten().map(|row| &mut row["cells"][at]) {
+            if let Some(bytes) = cell.as_u64() {
+                *cell = json!(human_bytes(bytes) + unit);
+            }
+        }
+    }
+}
+
 /// A `Table` of objects. `list_metadata` is the list's, or empty.
 #[must_use]
 pub fn table(info: &KindInfo, objects: &[Value], list_metadata: &Value, include: Include, now: Timestamp) -> Value {
@@ -47,7 +74,12 @@ pub fn table(info: &KindInfo, objects: &[Value], list_metadata: &Value, include:
             match include {
                 Include::Nothing => json!({ "cells": cells }),
                 Include::Metadata => json!({ "cells": cells, "object": metadata(object) }),
-                Include::Object => json!({ "cells": cells, "object": object }),
+                Include::Object => {
+                    let mut object = object.clone();
+                    as_written::hide(&mut object);
+                    readiness::derive(info.kind, Server::Hub, &mut object);
+                    json!({ "cells": cells, "object": object })
+                }
             }
         })
         .collect();
@@ -83,7 +115,10 @@ fn cell(column: &PrinterColumn, object: &Value, now: Timestamp) -> Value {
 /// Only an object's metadata.
 #[must_use]
 pub fn metadata(object: &Value) -> Value {
-    json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object.get("metadata") })
+    let mut partial =
+        json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object.get("metadata") });
+    as_written::hide(&mut partial);
+    partial
 }
 
 /// A list with only metadata.

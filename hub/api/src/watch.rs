@@ -27,9 +27,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::checks::{allowed, caller};
-use super::explicit_defaults::restored;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
+use super::read::shown;
 use super::selection::Selection;
 use super::state::ApiState;
 use super::table::{self, Include};
@@ -253,7 +253,8 @@ fn bookmark(target: &Target, revision: Revision, initial_end: bool) -> Value {
 
 fn line(state: &ApiState, target: &Target, shape: Shape, include: Include, kind: &str, object: &Value) -> Bytes {
     let object = match shape {
-        Shape::Object => restored(target.kind, object).unwrap_or_else(|| object.clone()),
+        Shape::Object if kind == "BOOKMARK" => object.clone(),
+        Shape::Object => shown(target.kind, object.clone()),
         Shape::Metadata => table::metadata(object),
         Shape::Table => {
             let list = json!({ "resourceVersion": stored::meta(object, "resourceVersion") });

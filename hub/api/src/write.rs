@@ -10,8 +10,8 @@
 
 use axum::response::Response;
 use fluvial_api::access::RBAC_GROUP;
-use fluvial_api::kinds::Namespace;
 use fluvial_api::kinds::operation::AWAITS_REFERENCES;
+use fluvial_api::kinds::{DataFlow, Namespace, Storage};
 use fluvial_api::names::printable;
 use fluvial_api::resource::{Resource as _, Scope, Writers};
 use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
@@ -40,7 +40,7 @@ use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::state::ApiState;
-use super::{creator, explicit_defaults, grants, identities, protobuf, restore_scope, scale, trust};
+use super::{as_written, creator, grants, identities, protobuf, restore_scope, scale, trust};
 
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -76,13 +76,8 @@ fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
                     printable(given)
                 )));
             }
-            None if field == "namespace" && cluster_scoped && !given.is_empty() => {
-                return Err(ApiError::BadRequest(format!(
-                    "the namespace of the object ({}) must be empty: {} belong to no namespace",
-                    printable(given),
-                    target.kind.info.plural
-                )));
-            }
+            // Overlays add one to every object. As in Kubernetes, it is dropped.
+            None if field == "namespace" && cluster_scoped => drop(metadata.remove(field)),
             None => {}
         }
     }
@@ -139,7 +134,7 @@ pub async fn create(
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
     let wanted = || incoming(target, options, &parts.headers, bytes, "");
-    insert(state, target, options, parts, &Manager::updating(options), wanted).await
+    insert(state, target, options, parts, &Manager::updating(options, &parts.headers), wanted).await
 }
 
 /// Creates an object, retried if what it refers to changes.
@@ -172,22 +167,27 @@ async fn insert(
         grants::check(&parts.extensions, target, &object, None)?;
         restore_scope::record(&parts.extensions, target, &mut object)?;
         manager
-            .record(&Value::Null, &mut object)
+            .record(&Value::Null, &Value::Null, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         let key = info.key(target.namespace_text(), &name);
         let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
         let newest = round > 0 || dry_run;
         txn.compares.extend(require_active_namespace(state, target, newest).await?);
         let admitted = if options.flag("requireReferences")? {
+            if admission::is::<DataFlow>(info) {
+                object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("false");
+            }
             admission::check_create(&state.objects, info, &object).await
         } else {
             admission::check_create_in_any_order(&state.objects, info, &object).await
         };
         let Admitted { compares, ops, missing } = admitted.map_err(|error| refused(subject.clone(), error))?;
-        if !missing.is_empty() {
+        let is_storage = admission::is::<Storage>(info);
+        if !missing.is_empty() && !is_storage {
             object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
-            warnings.extend(missing.iter().map(|missing| format!("{missing}; the operation waits for it")));
         }
+        let waiting = if is_storage { "Storage" } else { "operation" };
+        warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting} waits for it")));
         let checked = (state.check_runtimes)(&state.objects, info, &object, None).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         txn.compares.extend(compares);
@@ -321,7 +321,7 @@ pub async fn update(
 ) -> Result<Response, ApiError> {
     let headers = &parts.headers;
     hub_writes(target)?;
-    let manager = Manager::updating(options);
+    let manager = Manager::updating(options, &parts.headers);
     if let Some(paths) = target.scale() {
         let wanted = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
         let scaled = |held: &StoredObject| {
@@ -365,14 +365,10 @@ pub async fn patch(
     })?;
     let validation = options.field_validation()?;
     let patch = body::parse(bytes, BodyFormat::Json, target.kind.info.secret)?;
-    change(state, target, name, options, parts, &Manager::updating(options), &|held| {
-        let shown = explicit_defaults::restored(target.kind, &held.object);
-        body::decode(
-            target.kind,
-            name,
-            patched(target, kind, shown.as_ref().unwrap_or(&held.object), &patch)?,
-            validation,
-        )
+    change(state, target, name, options, parts, &Manager::updating(options, &parts.headers), &|held| {
+        let mut shown = held.object.clone();
+        as_written::restore(target.kind, &mut shown);
+        body::decode(target.kind, name, patched(target, kind, &shown, &patch)?, validation)
     })
     .await
 }
@@ -407,7 +403,8 @@ async fn apply(
     let mut configuration = parse(BodyFormat::Json).or_else(|_| parse(BodyFormat::Yaml))?;
     body::drop_nulls(&mut configuration);
     let whole = target.part == Part::Whole;
-    let manager = if whole { Manager::applying(options, &configuration)? } else { Manager::updating(options) };
+    let manager =
+        if whole { Manager::applying(options, &configuration)? } else { Manager::updating(options, &parts.headers) };
     let merge = |held: &StoredObject| {
         let mut object = held.object.clone();
         manager.prune(&mut object);
@@ -462,9 +459,10 @@ async fn change(
         let Incoming { object: mut new, mut warnings } = wanted(&held)?;
         match_url(target, &mut new)?;
         preconditions(&subject, &held, &new)?;
+        let owners = if target.part == Part::Whole { new["metadata"]["managedFields"].clone() } else { Value::Null };
         let mut object = merged(target, &subject, &held.object, new)?;
         manager
-            .record(&held.object, &mut object)
+            .record(&held.object, &owners, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         validate(target, name, &object, Some(&held.object))?;
         grants::check(&parts.extensions, target, &object, Some(&held.object))?;

@@ -13,8 +13,8 @@ use fluvial_api::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_api::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_api::kinds::datarestore::RESTORE_FINALIZER;
 use fluvial_api::kinds::{
-    BackupRepository, Cluster, ClusterRoleBinding, DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore,
-    Dataset, IdentityGrant, Namespace, Operation as _, RoleBinding, Storage, User, rbac,
+    BackupRepository, Cluster, ClusterRoleBinding, DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess,
+    DataRestore, Dataset, IdentityGrant, KINDS, Namespace, Operation as _, RoleBinding, Storage, User, rbac,
 };
 use fluvial_api::names::printable;
 use fluvial_api::resource::{KindInfo, Resource};
@@ -37,7 +37,7 @@ const MAX_NAMES: usize = 10;
 pub struct Admitted {
     pub compares: Vec<Compare>,
     pub ops: Vec<Op>,
-    /// The references of an operation that do not exist yet.
+    /// The references of an operation or a Storage that do not exist yet.
     pub missing: Vec<String>,
 }
 
@@ -104,7 +104,7 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
 }
 
 /// The additional writes for a deletion: deleting a user revokes their certificates, and deleting a dataset ends
-/// its share, grant and usage, which would otherwise apply to a new dataset of that name until garbage collection.
+/// its share, grant, usage and runtimes, which would otherwise apply to a new dataset of that name until garbage collection.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -130,17 +130,35 @@ pub async fn deletion_side_effect(
     ops.extend(binding.is_some_and(is_owned).then_some(Op::Delete { key }));
     let key = IdentityGrant::INFO.key("", &crate::owned_grants::name(info, meta("uid")));
     ops.extend(objects.store.get(&key, Consistency::Stale).await?.map(|_| Op::Delete { key }));
+    ops.extend(runtimes_of(objects, meta("namespace"), meta("name")).await?.into_iter().map(|key| Op::Delete { key }));
     Ok(ops)
 }
 
+/// The keys of the runtimes that are deleted with a Dataset. One with an owner or a finalizer has its own life cycle.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn runtimes_of(objects: &Objects, namespace: &str, dataset: &str) -> Result<Vec<String>, StoreError> {
+    let mut keys = Vec::new();
+    for kind in KINDS.iter().filter(|kind| kind.info.kind.ends_with("Runtime")) {
+        let Some(kv) = objects.store.get(&kind.info.key(namespace, dataset), Consistency::Stale).await? else {
+            continue;
+        };
+        let runtime: Value = serde_json::from_slice(&kv.value).unwrap_or_default();
+        if ["ownerReferences", "finalizers"].iter().all(|field| runtime["metadata"][field][0].is_null()) {
+            keys.push(kv.key);
+        }
+    }
+    Ok(keys)
+}
+
 /// Whether nothing is wrong except that referenced objects do not exist.
-#[must_use]
-pub fn only_missing(errors: &FieldErrors) -> bool {
+fn only_missing(errors: &FieldErrors) -> bool {
     errors.0.iter().all(|error| error.cause == Cause::NotFound)
 }
 
-/// Like [`check_create`], but an operation may precede the objects it refers to: `kubectl apply` and Helm choose their
-/// own order.
+/// Like [`check_create`], but an object may precede those it refers to: `kubectl apply` and Helm choose their own order,
+/// and Flux tries every object before it writes any.
 ///
 /// # Errors
 /// As [`check_create`].
@@ -149,6 +167,22 @@ pub async fn check_create_in_any_order(
     info: &KindInfo,
     object: &Value,
 ) -> Result<Admitted, AdmissionError> {
+    if !is::<DataFlow>(info) {
+        return Box::pin(check_in_any_order(objects, info, object)).await;
+    }
+    let (flow, mut missing) = (DataFlow::from_value(object)?, Vec::new());
+    // What later steps name may be made by earlier ones. Each step is checked again when it starts.
+    for step in &flow.spec.steps {
+        let Some(operation) = flow.first_operation(step).filter(|_| step.depends_on.is_empty()) else { continue };
+        let info = step.kind.kind().info;
+        let admitted = Box::pin(check_in_any_order(objects, &info, &operation)).await.unwrap_or_default();
+        missing.extend(admitted.missing.iter().map(|problem| format!("step {}: {problem}", step.name)));
+    }
+    missing.truncate(MAX_NAMES);
+    Ok(Admitted { missing, ..Admitted::default() })
+}
+
+async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Admitted, AdmissionError> {
     let mut errors = FieldErrors::default();
     if is::<DataProcess>(info) {
         let process = DataProcess::from_value(object)?;
@@ -157,7 +191,7 @@ pub async fn check_create_in_any_order(
         require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
     } else {
         match check_create(objects, info, object).await {
-            Err(AdmissionError::Invalid(found)) if !is::<Storage>(info) && only_missing(&found) => errors = found,
+            Err(AdmissionError::Invalid(found)) if only_missing(&found) => errors = found,
             checked => return checked,
         }
     }
@@ -243,8 +277,9 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
         };
         let cluster = &storage.spec.cluster;
         if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
-            let problem = format!("its cluster {} does not exist any more", printable(cluster));
-            errors.invalid(&storage_at, target, problem);
+            let problem =
+                format!("no Cluster named {}; the Storage {} belongs to it", printable(cluster), printable(target));
+            errors.push_as(Cause::NotFound, &storage_at, problem);
         }
     }
     if !errors.is_empty() {

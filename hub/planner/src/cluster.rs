@@ -2,7 +2,7 @@
 //!
 //! Removal has a deadline. The cluster's work is unassigned first, so its agent can clean up while still authorized.
 //! Once nothing is cached there or the deadline passes, one transaction deletes the object and revokes its
-//! certificates.
+//! certificates. If the deadline has passed with assignments left, a revocation also comes before their removal, which may fail.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,6 +25,7 @@ use tracing::{info, warn};
 
 use super::apply::{Change, UNASSIGN_BATCH};
 use super::context::PlannerContext;
+use super::event::{self, Notice};
 use super::failures::Failures;
 use super::informer::{InformerCache, NamespacedName, QueueItem, Revisioned};
 
@@ -38,6 +39,8 @@ const LAST_SEEN_SPREAD: usize = 15;
 const KUBERNETES: &str = "kubernetes";
 /// Cluster statuses written per transaction, at about 1 KiB each.
 const STATUS_BATCH: usize = 100;
+/// The same for changes of state, which may each come with an Event. etcd takes 128 writes by default.
+const TRANSITION_BATCH: usize = 50;
 /// Attempts per batch; each retry drops the cluster that conflicted.
 const STATUS_ATTEMPTS: usize = 5;
 /// Nodes revoked per transaction, within the limits of any store. The write queues the cluster again for the rest.
@@ -56,13 +59,17 @@ pub(super) async fn update_liveness(
     for (name, cluster) in &informer.clusters {
         let Some(revision) = informer.cluster_revisions.get(name) else { continue };
         let (previous, silence) = (cluster.state(), context.liveness.time_since_heartbeat(name));
+        // Heartbeats are kept by name, so before its agent has reported they are those of an earlier Cluster.
+        let has_agent = cluster.status.as_ref().is_some_and(|it| !it.instance.is_empty() || !it.platform.is_empty());
+        let silence = silence.filter(|_| has_agent || previous != ClusterState::Pending);
         let leaving = cluster.metadata.deletion_timestamp.is_some();
         let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
         let update = LivenessUpdate { cluster, revision: *revision, state, silence };
         let seen = cluster.status.as_ref().and_then(|s| s.last_seen);
         let is_alive = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
-        if state != previous {
-            info!(cluster = name, from = previous.as_str(), to = state.as_str(), "cluster state");
+        let is_observed =
+            cluster.status.as_ref().is_some_and(|it| it.observed_generation == cluster.metadata.generation);
+        if state != previous || !is_observed {
             changed.push(update);
         } else if is_alive && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_INTERVAL) {
             refreshed.push(update);
@@ -71,8 +78,7 @@ pub(super) async fn update_liveness(
     // Spread the refreshes over several ticks, so that the whole fleet is not written at once.
     refreshed.sort_by_key(|update| update.cluster.status.as_ref().and_then(|s| s.last_seen));
     refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
-    changed.append(&mut refreshed);
-    let mut batches: VecDeque<_> = changed.chunks(STATUS_BATCH).collect();
+    let mut batches: VecDeque<_> = changed.chunks(TRANSITION_BATCH).chain(refreshed.chunks(STATUS_BATCH)).collect();
     while let Some(batch) = batches.pop_front() {
         match (write_batch(context, batch, now).await, batch) {
             (outcome, [only]) => {
@@ -109,6 +115,25 @@ struct LivenessUpdate<'a> {
     silence: Option<Duration>,
 }
 
+impl LivenessUpdate<'_> {
+    /// What administrators are told of it: that the cluster is lost, or back.
+    fn notice(&self) -> Option<Notice<'static>> {
+        match (self.cluster.state(), self.state) {
+            (ClusterState::Unreachable, ClusterState::Ready) => Some(Notice {
+                reason: "Reconnected",
+                message: "the cluster's agent is connected again",
+                is_warning: false,
+            }),
+            (ClusterState::Ready | ClusterState::Suspect, ClusterState::Unreachable) => Some(Notice {
+                reason: "Unreachable",
+                message: "the cluster's agent has stopped responding",
+                is_warning: true,
+            }),
+            _ => None,
+        }
+    }
+}
+
 /// Writes all the states atomically, or returns the conflicting key.
 async fn write(
     context: &PlannerContext,
@@ -116,20 +141,35 @@ async fn write(
     now: Timestamp,
 ) -> Result<Option<String>, ObjectError> {
     let mut change = Change::default();
-    for LivenessUpdate { cluster, revision, state, silence } in updates {
+    for update in updates {
+        let LivenessUpdate { cluster, revision, state, silence } = update;
         let mut object = (*cluster).clone();
         let mut status = object.status.take().unwrap_or_default();
         if status.state != *state {
             status.state_since = Some(now);
         }
         status.state = *state;
+        status.observed_generation = cluster.metadata.generation;
         if let Some(silence) = silence {
             status.last_seen = now.checked_sub(*silence).ok();
         }
         object.status = Some(status);
         change.put(context, &object, Some(*revision))?;
+        if let Some(notice) = update.notice() {
+            event::record(context, &mut change, "", cluster.as_owner(), notice)?;
+        }
     }
-    change.commit_or_conflict(context).await
+    let conflict = change.commit_or_conflict(context).await?;
+    for update in updates.iter().filter(|update| conflict.is_none() && update.state != update.cluster.state()) {
+        let (cluster, from, to) =
+            (&update.cluster.metadata.name, update.cluster.state().as_str(), update.state.as_str());
+        match update.notice() {
+            // The return is a warning too: a log that shows the loss must show its end.
+            Some(notice) => warn!(cluster, from, to, "{}", notice.message),
+            None => info!(cluster, from, to, "cluster state"),
+        }
+    }
+    Ok(conflict)
 }
 
 /// Revokes a cluster's removed nodes, and finalizes a cluster that is being deleted.
@@ -160,8 +200,16 @@ pub(super) async fn reconcile(
     let operations = operations.map(|(_, id)| id.clone());
     let left: BTreeSet<String> = informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
     let left = Vec::from_iter(left);
-    if !has_left || !left.iter().all(|id| id.starts_with("leave/")) {
+    let has_work = !left.iter().all(|id| id.starts_with("leave/"));
+    if !has_left || has_work {
         warn!(cluster = name, assignments = left.len(), "the cluster is being removed before its agent has cleaned up");
+    }
+    let identity = Identity::Cluster { name: name.to_owned() };
+    if has_work && waited >= LEAVE_TIMEOUT {
+        let mut change = Change::default();
+        change.require_revision(key.clone(), Some(revision));
+        revoke(context, &mut change, &identity, |before| Revocation { before }.to_bytes()).await?;
+        change.commit(context).await?;
     }
     for batch in left.chunks(UNASSIGN_BATCH) {
         let mut change = Change::default();
@@ -180,7 +228,6 @@ pub(super) async fn reconcile(
     let mut change = Change::default();
     change.delete(key, revision);
     change.record(context, &AuditAction::of_fleet("delete", Cluster::INFO.plural, name));
-    let identity = Identity::Cluster { name: name.to_owned() };
     revoke(context, &mut change, &identity, |before| Revocation { before }.to_bytes()).await?;
     if change.commit(context).await? {
         info!(cluster = name, "cluster removed, its certificates are revoked");

@@ -10,12 +10,15 @@ use fluvial_model::job::NO_DATASET;
 use fluvial_model::kinds::{
     CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement,
 };
-use fluvial_model::lending;
+use fluvial_model::meta::Condition;
 use fluvial_model::placement::Decision;
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::KeyValue;
+use fluvial_model::{engines, lending};
 use futures::stream::StreamExt as _;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
 
 use super::apply::Change;
 use super::context::PlannerContext;
@@ -88,7 +91,7 @@ async fn forget(context: &PlannerContext, informer: &InformerCache, name: &Datas
         let status = DatasetMountStatus { observed_generation, message, ..Default::default() };
         put_mount(context, &mut change, at, status)?;
     }
-    put_runtimes(&mut change, informer, name, &DatasetStatus::default());
+    put_runtimes(context, &mut change, informer, name, None);
     change.commit_for(context, name.key(), None).await?;
     Ok(true)
 }
@@ -123,7 +126,7 @@ async fn plan(
             put_mount(context, &mut change, at, status.clone())?;
         }
     }
-    put_runtimes(&mut change, informer, name, &next.status);
+    put_runtimes(context, &mut change, informer, name, Some(&dataset));
     match change.commit_for(context, name.key(), Some(revision)).await {
         Ok(_) => write_statuses(context, informer, name, next.cache_locations).await,
         // The other clusters have their assignments.
@@ -236,9 +239,23 @@ pub(super) fn mounts_of<'a>(
 }
 
 /// Writes the status of the dataset's runtimes if it changed.
-fn put_runtimes(change: &mut Change, informer: &InformerCache, name: &DatasetName, dataset: &DatasetStatus) {
+fn put_runtimes(
+    context: &PlannerContext,
+    change: &mut Change,
+    informer: &InformerCache,
+    name: &DatasetName,
+    dataset: Option<&Dataset>,
+) {
     for cached in informer.runtimes.of(name) {
-        let status = cached.runtime.status(dataset);
+        let known = dataset.and_then(|dataset| dataset.status.as_ref());
+        let mut status = cached.runtime.status(known.unwrap_or(&DatasetStatus::default()));
+        let read = |status: &Value| Vec::<Condition>::deserialize(&status["conditions"]).unwrap_or_default();
+        let mut conditions = read(&status);
+        // The earlier ones have the transition times.
+        conditions.extend(read(&cached.object["status"]).into_iter().filter(|it| it.kind != engines::CONDITION));
+        let generation = cached.object["metadata"]["generation"].as_i64().unwrap_or_default();
+        cached.runtime.readiness(dataset).record(&mut conditions, generation, context.clock.now());
+        status["conditions"] = json!(conditions);
         if cached.object["status"] != status {
             let mut object = cached.object.clone();
             object["status"] = status;

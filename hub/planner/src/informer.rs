@@ -81,6 +81,16 @@ fn owner_of(work: &Work) -> Option<String> {
     }
 }
 
+/// When a Placement's CacheLocations are read again.
+#[derive(Debug, Default)]
+pub(super) struct CacheCheck {
+    /// Its conditions come from a reading of them.
+    pub(super) is_judged: bool,
+    /// It is to be judged again.
+    pub(super) is_wanted: bool,
+    pub(super) not_before: Option<std::time::Instant>,
+}
+
 /// The planner's view of the store at `revision`.
 #[derive(Debug, Default)]
 pub(super) struct InformerCache {
@@ -112,6 +122,9 @@ pub(super) struct InformerCache {
     pub(super) reports: BTreeMap<NamespacedName, StoredReport>,
     /// The latest decision for each Placement.
     pub(super) decisions: BTreeMap<NamespacedName, Decision>,
+    pub(super) cache_checks: BTreeMap<NamespacedName, CacheCheck>,
+    /// The datasets that were deleted since the last tick, or whose locations have changed. Only the leader keeps them.
+    changed_caches: BTreeSet<DatasetName>,
     pub(super) work_queue: WorkQueue,
 }
 
@@ -289,6 +302,7 @@ impl InformerCache {
             && let Some(at) = read::<CacheLocation>(objects, kv)
         {
             self.locations.put(&at.value, at.revision);
+            self.note_cache_change(DatasetName::new(&at.value.metadata.namespace, &at.value.spec.dataset));
         }
     }
 
@@ -353,6 +367,7 @@ impl InformerCache {
             for storage in self.datasets.remove(&name) {
                 self.work_queue.storage(&storage);
             }
+            self.note_cache_change(name.clone());
             self.work_queue.dataset(name);
         } else if let Some((operation, _)) = self.operations.parse_key(key) {
             if let Some(deleted) = self.operations.remove(&operation) {
@@ -372,6 +387,7 @@ impl InformerCache {
             }
         } else if let Some(named) = in_namespace(Placement::INFO.prefix()) {
             self.decisions.remove(&named);
+            self.cache_checks.remove(&named);
             if let Some(gone) = self.placements.remove(&named) {
                 self.enqueue_selected(&named.0, [&gone.value.spec]);
             }

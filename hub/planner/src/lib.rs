@@ -21,6 +21,7 @@ mod openlineage;
 mod operations;
 mod parts;
 mod placement;
+mod placement_health;
 mod repository;
 mod runtime_check;
 mod standby;
@@ -129,6 +130,7 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 informer.enqueue_unfinished();
                 failures.enqueue_due(&mut informer.work_queue);
                 informer.enqueue_due(context.clock.now());
+                informer.enqueue_cache_checks();
                 operations::expire(context, &informer).await?;
                 // Count the interval from the end of this tick, so that slow ticks cannot starve events.
                 tick.reset();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::placement::EXPIRED;
 use fluvial_model::kinds::{Dataset, Placement, PlacementStatus};
-use fluvial_model::placement::{Decision, Failover, place};
+use fluvial_model::placement::{Decision, Failover, health, place};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::route;
 use fluvial_raft::Consistency;
@@ -15,6 +15,7 @@ use super::context::PlannerContext;
 use super::event::{self, Notice};
 use super::expiry;
 use super::informer::{InformerCache, NamespacedName};
+use super::placement_health;
 
 /// Maximum reasons in the status: at about 80 bytes each, 20 KB in an object rewritten on every change.
 const REASONS: usize = 256;
@@ -28,6 +29,7 @@ pub(super) async fn reconcile(
 ) -> Result<(), ObjectError> {
     let Some(at) = informer.placements.get(key).cloned() else {
         informer.decisions.remove(key);
+        informer.cache_checks.remove(key);
         return Ok(());
     };
     let mut placement = at.value;
@@ -51,6 +53,7 @@ pub(super) async fn reconcile(
         conditions: previous.conditions.clone(),
         ..PlacementStatus::default()
     };
+    status.reasons.extend(health::missing_clusters(&placement, &informer.clusters));
     let expiry_check = expiry::apply(context, informer, key, &placement, &mut status).await?;
     decision.requeue_at = decision.requeue_at.into_iter().chain(expiry_check).min();
     let mut change = Change::default();
@@ -68,11 +71,13 @@ pub(super) async fn reconcile(
     if informer.decisions.get(key).is_none_or(|old| old.clusters != decision.clusters) {
         informer.work_queue.datasets(chosen.names());
     }
+    Box::pin(placement_health::update(context, informer, key, (&placement, &decision), &mut status)).await?;
     informer.decisions.insert(key.clone(), decision);
     if status != previous {
         placement.status = Some(status);
         change.put(context, &placement, Some(at.revision))?;
         if !change.commit(context).await? {
+            informer.cache_checks.remove(key);
             // The conflicting write may have changed only labels, which queues nothing.
             informer.work_queue.placement(key.clone());
         }

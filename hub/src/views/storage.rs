@@ -1,16 +1,20 @@
-//! Checks a Storage: an agent writes and deletes a small file there, or tries every call.
+//! Checks a Storage: an agent writes and deletes a small file there, or tries every call. What the Storage's own agent
+//! finds becomes its condition `Ready`.
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use fluvial_model::kinds::Storage;
+use fluvial_model::kinds::{Cluster, Storage};
 use fluvial_model::lending::{self, Access};
+use fluvial_model::readiness::{Health, Readiness};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::storage_check::CheckReport;
+use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_model::uri::Uri;
 use fluvial_model::{features, route};
 use fluvial_proto::v1::CheckStorage;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
+use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -18,6 +22,9 @@ use super::agents::{AgentRequestError, ask};
 use super::state::ViewsState;
 use crate::reads::{clusters, lend, need_identity, secrets};
 use crate::status::{ApiError, Subject};
+
+/// The reason of a Storage that no agent could try.
+const NOT_CHECKED: &str = "NotChecked";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -37,12 +44,71 @@ pub(super) async fn check(
 ) -> Result<Json<Value>, ApiError> {
     let found = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
     let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    let answer = Box::pin(ask_agent(&state, &storage, cluster.as_ref(), full)).await?;
+    if answer["cluster"] == storage.spec.cluster && answer["writable"].is_boolean() {
+        record(&state, &storage, &readiness(&answer)).await;
+    }
+    Ok(Json(answer))
+}
+
+/// Has the Storage's own agent check it, and records the result. Returns whether an agent has tried.
+pub(super) async fn check_own(state: &ViewsState, storage: &Storage) -> bool {
+    let cluster = &storage.spec.cluster;
+    let found = match state.objects.get::<Cluster>("", cluster, Consistency::Stale).await {
+        Ok(None) => Readiness::new(Health::Reconciling, "ClusterNotFound", format!("no cluster {cluster}")),
+        Ok(Some(_)) => match Box::pin(ask_agent(state, storage, None, false)).await {
+            Ok(answer) => readiness(&answer),
+            Err(error) => Readiness::new(Health::Reconciling, NOT_CHECKED, error.to_string()),
+        },
+        Err(_) => return false,
+    };
+    record(state, storage, &found).await;
+    found.health != Health::Reconciling
+}
+
+fn readiness(answer: &Value) -> Readiness {
+    let message = answer["message"].as_str().unwrap_or_default();
+    match answer["writable"].as_bool() {
+        Some(true) => Readiness::new(Health::Ready, "Writable", "its agent has written and deleted a file"),
+        Some(false) => Readiness::new(Health::Stalled, "NotWritable", message),
+        None => Readiness::new(Health::Reconciling, NOT_CHECKED, message),
+    }
+}
+
+/// Stores the result, unless the Storage's spec has changed since it was read. If that fails, a later check does it.
+async fn record(state: &ViewsState, checked: &Storage, found: &Readiness) {
+    const ATTEMPTS: usize = 4;
+    let (objects, metadata) = (&state.objects, &checked.metadata);
+    for _ in 0..ATTEMPTS {
+        let Ok(Some(held)) = objects.get::<Storage>("", &metadata.name, Consistency::Linearizable).await else {
+            return;
+        };
+        let mut next = held.object.clone();
+        found.record(&mut next.status.get_or_insert_default().conditions, metadata.generation, Timestamp::now());
+        if (&next.metadata.uid, next.metadata.generation) != (&metadata.uid, metadata.generation) || next == held.object
+        {
+            return;
+        }
+        let Ok(value) = objects.encode(&next) else { return };
+        if !matches!(objects.txn(Txn::replace(next.key(), held.revision, value)).await, Ok(TxnOutcome::Conflict { .. }))
+        {
+            return;
+        }
+    }
+}
+
+async fn ask_agent(
+    state: &ViewsState,
+    storage: &Storage,
+    cluster: Option<&String>,
+    full: bool,
+) -> Result<Value, ApiError> {
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
-    let (own, cluster) = (&storage.spec.cluster, cluster.as_ref().unwrap_or(&storage.spec.cluster));
+    let (own, cluster) = (&storage.spec.cluster, cluster.unwrap_or(&storage.spec.cluster));
     if uri.is_local() && cluster != own {
         return Err(ApiError::BadRequest(format!("only cluster \"{own}\" reaches {uri}")));
     }
-    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(&storage, uri)]).await?;
+    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
     let mut lent_on = if need_identity(&endpoints) { clusters(&state.objects, true).await? } else { Vec::new() };
     lent_on.retain(|it| it.status.is_some() && lending::refusal_in(it, &endpoints, Access::Write).is_none());
     let checker = lent_on.iter().find(|it| it.metadata.name == *cluster);
@@ -52,7 +118,7 @@ pub(super) async fn check(
     let secrets = secrets(&state.objects, &endpoints).await?;
     let question = CheckStorage { endpoint: json!(endpoints[0]).to_string().into_bytes().into(), secrets, full };
     let mut report = CheckReport::default();
-    let (writable, message) = match ask(&state, cluster, Question::CheckStorage(question)).await {
+    let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
             // An older agent only writes and deletes, and answers with nothing.
             if !data.is_empty() {
@@ -71,8 +137,8 @@ pub(super) async fn check(
         Err(error) => (None, error.to_string()),
     };
     let lent_on: Vec<_> = lent_on.iter().map(|it| &it.metadata.name).collect();
-    Ok(Json(json!({
+    Ok(json!({
         "cluster": cluster, "writable": writable, "message": message,
         "calls": report.calls, "leftBehind": report.left_behind, "lentOn": lent_on,
-    })))
+    }))
 }

@@ -94,6 +94,7 @@ impl Hub {
             catalog,
             watches: Watches::default(),
             namespaces: Default::default(),
+            deleted_runtimes: Default::default(),
             check_runtimes: fluvial_hub_planner::check_runtimes,
         };
         let rights = AuthorizationCache::default();

@@ -12,10 +12,12 @@ fn migrate(name: &str, dataset: &str, storage: &str) -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn a_storage_needs_its_cluster() {
+async fn a_storage_waits_for_its_cluster_unless_references_are_required() {
     let hub = Hub::start().await;
     let storage = json!({ "metadata": { "name": "s" }, "spec": { "uri": "file:///a", "cluster": "moon" } });
-    let refused = hub.post(STORAGES, &storage).await;
+    let early = hub.post(&format!("{STORAGES}?dryRun=All"), &storage).await;
+    assert!(early.code == 201 && early.headers["warning"].to_str().unwrap().contains("the Storage waits"), "{early:?}");
+    let refused = hub.post(&format!("{STORAGES}?requireReferences=true"), &storage).await;
     assert_eq!((refused.code, &refused.body["details"]["causes"][0]["field"]), (422, &json!("spec.cluster")));
     assert!(refused.message().contains("no Cluster named moon; there are none"), "{}", refused.text);
     let cluster = hub.post(CLUSTERS, &json!({ "metadata": { "name": "moon" } })).await.ok(201);

@@ -77,7 +77,7 @@ impl Datasets {
         self.known.keys()
     }
 
-    pub(super) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.known.contains_key(name)
     }
 

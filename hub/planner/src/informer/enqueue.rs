@@ -56,6 +56,29 @@ impl InformerCache {
         self.work_queue.placements.extend(again.map(|(key, _)| key.clone()));
     }
 
+    pub(super) fn note_cache_change(&mut self, dataset: DatasetName) {
+        if self.leading_since.is_some() {
+            self.changed_caches.insert(dataset);
+        }
+    }
+
+    /// Enqueues the Placements whose readiness may have changed with their caches.
+    pub(crate) fn enqueue_cache_checks(&mut self) {
+        let changed = std::mem::take(&mut self.changed_caches);
+        let namespaces: BTreeSet<&str> = changed.iter().map(DatasetName::namespace).collect();
+        let now = std::time::Instant::now();
+        for (key, check) in &mut self.cache_checks {
+            if let Some(at) = self.placements.get(key).filter(|_| namespaces.contains(key.0.as_str())) {
+                let choice = &at.value.spec.datasets;
+                let has_changed = |name: &String| changed.contains(&DatasetName::new(&key.0, name));
+                check.is_wanted |= choice.selector.is_some() || choice.names.iter().any(has_changed);
+            }
+            if check.is_wanted && check.not_before.is_none_or(|time| time <= now) {
+                self.work_queue.placements.insert(key.clone());
+            }
+        }
+    }
+
     /// Handles a cluster change: enqueues all Placements and the cluster's own work. Other datasets follow if a
     /// placement decision changes; those waiting for a cluster to scan them are enqueued on the next tick.
     pub(super) fn enqueue_for_cluster(&mut self, cluster: &str) {

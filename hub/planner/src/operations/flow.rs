@@ -11,6 +11,7 @@ use fluvial_hub_core::quota;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
 use fluvial_model::field::FieldErrors;
+use fluvial_model::kinds::operation::AWAITS_REFERENCES;
 use fluvial_model::kinds::{DataFlow, StepKind};
 use fluvial_model::meta::{ObjectMeta, OwnerReference};
 use fluvial_model::resource::Resource as _;
@@ -25,8 +26,6 @@ use crate::informer::{InformerCache, Slots};
 
 /// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";
-/// For this many seconds after a flow's creation, objects that its steps name may still arrive from the same manifest.
-const REFERENCE_GRACE_SECONDS: i64 = 10;
 
 /// Why a step's operation cannot be created.
 struct Refused {
@@ -107,7 +106,7 @@ async fn make(
     let mut metadata = ObjectMeta {
         namespace: namespace.to_owned(),
         name: begin.name.clone(),
-        labels: flow.metadata.labels.clone(),
+        labels: flow.metadata.inheritable_labels(),
         owner_references: vec![OwnerReference { controller: Some(true), ..flow.as_owner() }],
         ..ObjectMeta::default()
     };
@@ -126,17 +125,21 @@ async fn make(
         Ok(errors) => return Ok(Err(Refused::broken(&errors))),
         Err(error) => return Ok(Err(Refused::permanent(fluvial_model::causes::chain(&error)))),
     }
-    let admitted = match admission::check_create(&context.objects, &kind.info, &object).await {
+    let checked = if flow.metadata.annotations.get(AWAITS_REFERENCES).is_some_and(|awaits| awaits == "false") {
+        admission::check_create(&context.objects, &kind.info, &object).await
+    } else {
+        admission::check_create_in_any_order(&context.objects, &kind.info, &object).await
+    };
+    let admitted = match checked {
         Ok(admitted) => admitted,
-        Err(AdmissionError::Invalid(errors)) => {
-            let age = context.clock.now().duration_since(flow.metadata.creation_timestamp.unwrap_or_default());
-            let permanent = age.as_secs() >= REFERENCE_GRACE_SECONDS || !admission::only_missing(&errors);
-            return Ok(Err(Refused { permanent, ..Refused::broken(&errors) }));
-        }
+        Err(AdmissionError::Invalid(errors)) => return Ok(Err(Refused::broken(&errors))),
         Err(AdmissionError::Objects(error)) => return Err(error),
         Err(AdmissionError::Store(source)) => return Err(ObjectError::Store { key, source }),
         Err(error) => return Ok(Err(Refused::transient(error.to_string()))),
     };
+    if !admitted.missing.is_empty() {
+        object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
+    }
     let counted = match quota::admit(&context.objects, &kind.info, namespace, &begin.name).await {
         Ok(counted) => counted,
         Err(ApiError::Forbidden { message, .. }) => return Ok(Err(Refused::transient(message))),

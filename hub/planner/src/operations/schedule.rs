@@ -125,7 +125,7 @@ async fn add_run<O: Recurring>(
     name.clone_into(&mut meta.name);
     begin(meta, context.clock.now());
     meta.inherit_creator(owner);
-    meta.labels.clone_from(&owner.labels);
+    meta.labels = owner.inheritable_labels();
     meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
     // Inherit the hub's finalizers for this kind.
     meta.finalizers = owner.finalizers.iter().filter(|finalizer| finalizer.starts_with(OWN)).cloned().collect();

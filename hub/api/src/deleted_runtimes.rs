@@ -1,0 +1,34 @@
+//! ① The runtimes that were just deleted with their Datasets.
+//!
+//! `kubectl delete -f` deletes a manifest's Dataset and then its runtime, and would fail if it found that gone.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// For this long, the first request to delete such a runtime succeeds.
+const LIFETIME: Duration = Duration::from_secs(300);
+/// Beyond this many, the oldest is forgotten.
+const MAX_REMEMBERED: usize = 4096;
+
+/// Their store keys, oldest first. Only the hub that deleted them knows.
+#[derive(Debug, Clone, Default)]
+pub struct DeletedRuntimes(Arc<Mutex<VecDeque<(String, Instant)>>>);
+
+impl DeletedRuntimes {
+    pub(super) fn remember(&self, keys: impl IntoIterator<Item = String>) {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.extend(keys.into_iter().map(|key| (key, Instant::now())));
+        let excess = known.len().saturating_sub(MAX_REMEMBERED);
+        known.drain(..excess);
+    }
+
+    /// Whether this is one of them. It is then forgotten.
+    pub(super) fn take(&self, key: &str) -> bool {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let position = known.iter().rposition(|(known, _)| known == key);
+        position.and_then(|position| known.remove(position)).is_some_and(|(_, since)| since.elapsed() < LIFETIME)
+    }
+}

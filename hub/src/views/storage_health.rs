@@ -1,0 +1,82 @@
+//! ⑧ Keeps the condition `Ready` of Storages: the leader has the agent of each write and delete a file there.
+//!
+//! A Storage that passed is checked again only when its spec changes or a user asks, because requests cost money. One
+//! that did not is retried with a back-off.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use fluvial_model::kinds::Storage;
+use fluvial_model::meta::ConditionStatus;
+use fluvial_model::readiness::READY;
+use fluvial_model::resource::Resource as _;
+use fluvial_raft::Consistency;
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use tokio::time::Instant;
+
+use super::state::ViewsState;
+use super::storage;
+
+/// How often the leader looks for Storages that are due. `fluvial storage create` has usually checked by then.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest pause between the checks of a Storage that its agent cannot write, and of one that no agent has tried.
+const MAX_PAUSE: Duration = Duration::from_secs(120);
+const MAX_PAUSE_WITHOUT_AGENT: Duration = Duration::from_secs(4);
+/// Checks at a time.
+const CONCURRENCY: usize = 16;
+
+/// The checks of one generation of one Storage.
+struct Attempts {
+    pause: Duration,
+    /// `None` while one runs.
+    next: Option<Instant>,
+}
+
+/// Checks Storages whenever this hub leads.
+pub fn keep_storages_checked(state: ViewsState) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut attempts: HashMap<(String, i64), Attempts> = HashMap::new();
+        let mut running = FuturesUnordered::<BoxFuture<'_, ((String, i64), bool)>>::new();
+        let mut tick = tokio::time::interval(INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut listed = (None, Vec::<Storage>::new());
+        loop {
+            tokio::select! {
+                Some((id, was_tried)) = running.next() => {
+                    if let Some(known) = attempts.get_mut(&id) {
+                        known.pause = (known.pause * 2).min(if was_tried { MAX_PAUSE } else { MAX_PAUSE_WITHOUT_AGENT });
+                        known.next = Some(Instant::now() + known.pause);
+                    }
+                    continue;
+                }
+                _ = tick.tick() => {}
+            }
+            if !state.objects.store.leadership().borrow().is_self {
+                continue;
+            }
+            let revision = Some(state.objects.store.revision());
+            if listed.0 != revision {
+                let Ok(all) = state.objects.list::<Storage>(Consistency::Stale).await else { continue };
+                listed = (revision, all.into_iter().map(|stored| stored.object).filter(lacks_check).collect());
+            }
+            let mut before = std::mem::take(&mut attempts);
+            for storage in &listed.1 {
+                let (id, now) = ((storage.metadata.uid.clone(), storage.metadata.generation), Instant::now());
+                let mut known = before.remove(&id).unwrap_or(Attempts { pause: INTERVAL, next: Some(now) });
+                if running.len() < CONCURRENCY && known.next.take_if(|next| *next <= now).is_some() {
+                    let (state, storage, id) = (&state, storage.clone(), id.clone());
+                    running.push(Box::pin(async move { (id, storage::check_own(state, &storage).await) }));
+                }
+                attempts.insert(id, known);
+            }
+        }
+    })
+}
+
+fn lacks_check(storage: &Storage) -> bool {
+    let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
+    let generation = storage.meta().generation;
+    !conditions.any(|it| it.kind == READY && it.status == ConditionStatus::True && it.observed_generation == generation)
+}
