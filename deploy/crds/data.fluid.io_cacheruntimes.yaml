@@ -1708,8 +1708,13 @@ spec:
               mountTime:
                 type: string
                 format: date-time
+              observedGeneration:
+                type: integer
+                format: int64
             description: The observed state of the engine.
             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
         description: A dataset served by any cache engine.
     additionalPrinterColumns:
     - name: Age

@@ -574,6 +574,8 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
             description: The observed state of the operation.
             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
         description: A backup of one dataset.
     additionalPrinterColumns:
     - name: Dataset

@@ -1031,6 +1031,8 @@ spec:
                   type: string
             description: The observed state of the operation.
             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
         description: A load of one dataset.
     additionalPrinterColumns:
     - name: Dataset

@@ -1756,6 +1756,8 @@ spec:
                   type: string
             description: The observed state of the operation.
             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
         description: A migration of one dataset.
     additionalPrinterColumns:
     - name: Phase

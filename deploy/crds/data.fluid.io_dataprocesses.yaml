@@ -5007,6 +5007,8 @@ spec:
                   type: string
             description: The observed state of the operation.
             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
         description: A job or a script over one dataset.
     additionalPrinterColumns:
     - name: Dataset

@@ -41,18 +41,22 @@ spec:
                   type: object
                   properties:
                     mountPoint:
+                      description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       type: string
                       minLength: 5
                     name:
+                      description: The name of its directory in the dataset, unless `path` is set.
                       type: string
                     path:
                       description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
                       type: string
                     options:
+                      description: Settings of the storage backend or the engine, such as `endpoint` and `region`.
                       type: object
                       additionalProperties:
                         type: string
                     encryptOptions:
+                      description: Options whose values are in Secrets, such as access keys.
                       type: array
                       items:
                         description: An option whose value is kept in a Secret.
@@ -83,6 +87,7 @@ spec:
                         required:
                         - name
                     readOnly:
+                      description: Nothing is written to this source, whatever the dataset's access modes.
                       type: boolean
                     shared:
                       type: boolean
@@ -522,13 +527,16 @@ spec:
                     properties:
                       mountPoint:
                         type: string
+                        description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       name:
                         type: string
+                        description: The name of its directory in the dataset, unless `path` is set.
                       path:
                         type: string
                         description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
                       options:
                         type: object
+                        description: Settings of the storage backend or the engine, such as `endpoint` and `region`.
                         additionalProperties:
                           type: string
                       encryptOptions:
@@ -560,8 +568,10 @@ spec:
                                   x-kubernetes-preserve-unknown-fields: true
                               x-kubernetes-preserve-unknown-fields: true
                           x-kubernetes-preserve-unknown-fields: true
+                        description: Options whose values are in Secrets, such as access keys.
                       readOnly:
                         type: boolean
+                        description: Nothing is written to this source, whatever the dataset's access modes.
                       shared:
                         type: boolean
                       include:
@@ -866,17 +876,21 @@ spec:
                   type: object
                   properties:
                     mountPoint:
+                      description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       type: string
                     name:
+                      description: The name of its directory in the dataset, unless `path` is set.
                       type: string
                     path:
                       description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
                       type: string
                     options:
+                      description: Settings of the storage backend or the engine, such as `endpoint` and `region`.
                       type: object
                       additionalProperties:
                         type: string
                     encryptOptions:
+                      description: Options whose values are in Secrets, such as access keys.
                       type: array
                       items:
                         description: An option whose value is kept in a Secret.
@@ -906,6 +920,7 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                         x-kubernetes-preserve-unknown-fields: true
                     readOnly:
+                      description: Nothing is written to this source, whatever the dataset's access modes.
                       type: boolean
                     shared:
                       type: boolean
@@ -987,6 +1002,8 @@ spec:
               The observed state of the dataset. Sizes and counts are numeric; the string forms that Fluid's clients read are
               separate fields.
             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
         description: 'A dataset: a tree of files with sources, homes and caches.'
     additionalPrinterColumns:
     - name: Ufs Total Size

@@ -1629,6 +1629,34 @@ spec:
           status:
             type: object
             description: A profile has no status fields.
+            properties:
+              conditions:
+                type: array
+                items:
+                  description: One observed aspect of an object.
+                  type: object
+                  properties:
+                    type:
+                      type: string
+                    status:
+                      description: '`True`, `False` or `Unknown`, as Kubernetes spells them.'
+                      type: string
+                    observedGeneration:
+                      type: integer
+                      format: int64
+                    reason:
+                      type: string
+                    message:
+                      type: string
+                    lastTransitionTime:
+                      description: When `status` last changed. Conditions that Fluid's controllers wrote may lack it.
+                      type: string
+                      format: date-time
+                  x-kubernetes-preserve-unknown-fields: true
+              observedGeneration:
+                type: integer
+                format: int64
+            x-kubernetes-preserve-unknown-fields: true
         description: A FUSE client that ThinRuntimes run.
     additionalPrinterColumns:
     - name: Age

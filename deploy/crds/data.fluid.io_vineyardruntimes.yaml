@@ -2060,17 +2060,21 @@ spec:
                   type: object
                   properties:
                     mountPoint:
+                      description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       type: string
                     name:
+                      description: The name of its directory in the dataset, unless `path` is set.
                       type: string
                     path:
                       description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
                       type: string
                     options:
+                      description: Settings of the storage backend or the engine, such as `endpoint` and `region`.
                       type: object
                       additionalProperties:
                         type: string
                     encryptOptions:
+                      description: Options whose values are in Secrets, such as access keys.
                       type: array
                       items:
                         description: An option whose value is kept in a Secret.
@@ -2100,6 +2104,7 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                         x-kubernetes-preserve-unknown-fields: true
                     readOnly:
+                      description: Nothing is written to this source, whatever the dataset's access modes.
                       type: boolean
                     shared:
                       type: boolean
@@ -2207,8 +2212,13 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                 description: The nodes that hold cached data, for pods that read it.
                 x-kubernetes-preserve-unknown-fields: true
+              observedGeneration:
+                type: integer
+                format: int64
             description: The observed state of a runtime's masters, workers and FUSE pods.
             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
         description: A dataset of objects in memory, served by Vineyard.
     additionalPrinterColumns:
     - name: Ready Masters

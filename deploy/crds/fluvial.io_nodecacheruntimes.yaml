@@ -1122,18 +1122,22 @@ spec:
                   type: object
                   properties:
                     mountPoint:
+                      description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       type: string
                       minLength: 5
                     name:
+                      description: The name of its directory in the dataset, unless `path` is set.
                       type: string
                     path:
                       description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
                       type: string
                     options:
+                      description: Settings of the storage backend or the engine, such as `endpoint` and `region`.
                       type: object
                       additionalProperties:
                         type: string
                     encryptOptions:
+                      description: Options whose values are in Secrets, such as access keys.
                       type: array
                       items:
                         description: An option whose value is kept in a Secret.
@@ -1164,6 +1168,7 @@ spec:
                         required:
                         - name
                     readOnly:
+                      description: Nothing is written to this source, whatever the dataset's access modes.
                       type: boolean
                     shared:
                       type: boolean
@@ -1280,7 +1285,12 @@ spec:
                     required:
                     - nodeSelectorTerms
                 description: The nodes that hold cached data, for pods that read it.
+              observedGeneration:
+                type: integer
+                format: int64
             description: The observed state of a runtime's masters, workers and FUSE pods.
+            default:
+              observedGeneration: -1
         description: A dataset served by the native engine.
     additionalPrinterColumns:
     - name: Ready Workers

@@ -75,7 +75,12 @@ pub(crate) struct Context {
 
 /// Converts a cluster object into the model's Dataset.
 pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
-    Ok(Dataset::from_value(&serde_json::to_value(object)?)?)
+    let mut dataset = Dataset::from_value(&serde_json::to_value(object)?)?;
+    // The API server's default stands for no status.
+    dataset.status.take_if(|status| {
+        status.observed_generation == fluvial_model::readiness::UNOBSERVED && status.conditions.is_empty()
+    });
+    Ok(dataset)
 }
 
 /// The requeue delay for a Dataset whose claim is in this state.

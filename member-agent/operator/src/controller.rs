@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use fluvial_model::engines;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetStatus};
+use fluvial_model::readiness::{self, Server};
 use fluvial_model::registration::DatasetRegistration;
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
@@ -201,6 +202,8 @@ impl Context {
         let status = dataset::status(&inputs);
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
+        } else {
+            self.add_readiness(&self.kind, object).await?;
         }
         if let Some((kind, object)) = &served_by {
             self.update_runtime(kind, object, &status, dataset_state).await?;
@@ -243,10 +246,10 @@ impl Context {
             created: object.creation_timestamp().and_then(|time| Timestamp::from_second(time.0.as_second()).ok()),
             status: object.data.get("status"),
         };
-        if let Some(reported) = runtime::status(&runtime, status, dataset_state, now())? {
-            self.write_status(kind, object, &reported).await?;
+        match runtime::status(&runtime, status, dataset_state, now())? {
+            Some(reported) => self.write_status(kind, object, &reported).await,
+            None => self.add_readiness(kind, object).await,
         }
-        Ok(())
     }
 
     /// Registers a Fluid-served Dataset with the hub and passes Fluid's status to the agent.
@@ -280,7 +283,16 @@ impl Context {
         reported.insert(uid, (status, Instant::now()));
     }
 
-    /// Writes an object's status.
+    /// Writes a status again if it lacks the conditions of [`readiness`], as those of earlier releases do.
+    pub(crate) async fn add_readiness(&self, kind: &ApiResource, object: &DynamicObject) -> Result<(), Error> {
+        let status = &object.data["status"];
+        if with_readiness(&kind.kind, object, status.clone()) == *status {
+            return Ok(());
+        }
+        Box::pin(self.write_status(kind, object, status)).await
+    }
+
+    /// Writes an object's status, with the conditions of [`readiness`].
     pub(crate) async fn write_status(
         &self,
         kind: &ApiResource,
@@ -289,6 +301,7 @@ impl Context {
     ) -> Result<(), Error> {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let (uid, status) = (object.uid().unwrap_or_default(), serde_json::to_value(status)?);
+        let status = with_readiness(&kind.kind, object, status);
         if self.recently_written(&uid, &status) {
             return Ok(());
         }
@@ -307,6 +320,15 @@ impl Context {
         self.record_status_write(uid, status);
         Ok(())
     }
+}
+
+/// A status for `object`, with the conditions that Helm and Flux wait for.
+pub(crate) fn with_readiness(kind: &str, object: &DynamicObject, status: Value) -> Value {
+    let metadata =
+        json!({ "generation": object.metadata.generation, "creationTimestamp": object.metadata.creation_timestamp });
+    let mut whole = json!({ "metadata": metadata, "spec": object.data["spec"], "status": status });
+    readiness::derive(kind, Server::Cluster, &mut whole);
+    whole["status"].take()
 }
 
 /// The retry delay after a failed registration.

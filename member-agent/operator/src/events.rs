@@ -31,7 +31,8 @@ struct Summary<'a> {
 fn summary(status: &Value) -> Option<Summary<'_>> {
     let text = |pointer: &str| status.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
     let phase = text("/phase").unwrap_or_default();
-    if text("/conditions/0/type").is_some_and(|kind| kind.ends_with("Ready")) {
+    let is_operation = status.get("progress").is_some();
+    if !is_operation && text("/conditions/0/type").is_some_and(|kind| kind.ends_with("Ready")) {
         let (reason, message) = (text("/conditions/0/reason")?, text("/conditions/0/message")?);
         return Some(Summary {
             phase,

@@ -20,6 +20,7 @@ use serde_json::Value;
 
 use crate::agent::{NamespacedName, Refusal};
 use crate::context::{CONCURRENCY, Context, RETRY, now, waits};
+use crate::controller::with_readiness;
 use crate::error::Error;
 use crate::informer::{ChangeStream, Informer, resource};
 
@@ -64,6 +65,7 @@ impl Context {
         }
         let repetition = own.repetition();
         if own.phase().is_final() && repetition.is_none() {
+            self.add_readiness(&resource(&O::INFO), object).await?;
             return self.expire_after_ttl(&own).await;
         }
         let mut next = own.clone();
@@ -133,8 +135,9 @@ impl Context {
         mut next: O,
     ) -> Result<(), Error> {
         next.operation_status_mut().observed_generation = before.meta().generation;
-        if next != *before {
-            self.write_status(&resource(&O::INFO), object, &next.to_value()?["status"]).await?;
+        let status = with_readiness(O::INFO.kind, object, next.to_value()?["status"].take());
+        if with_status(before, status.clone())? != *before {
+            self.write_status(&resource(&O::INFO), object, &status).await?;
         }
         Ok(())
     }

@@ -42,6 +42,7 @@ impl Context {
         }
         let repetition = process.repetition().filter(|_| refusal(&process).is_none());
         if process.phase().is_final() && repetition.is_none() {
+            self.add_readiness(&resource(&DataProcess::INFO), object).await?;
             return self.expire_after_ttl(&process).await;
         }
         let (namespace, dataset) = process.dataset();
@@ -56,6 +57,8 @@ impl Context {
         let again = self.advance(&process, &mut status).await?;
         if process.status.as_ref() != Some(&status) {
             self.write_status(&resource(&DataProcess::INFO), object, &status).await?;
+        } else {
+            self.add_readiness(&resource(&DataProcess::INFO), object).await?;
         }
         Ok(if status.operation.phase.is_final() { Action::await_change() } else { Action::requeue(again) })
     }

@@ -197,6 +197,8 @@ impl Context {
         let status = status(dataset, shown.as_ref().map_err(Clone::clone), &binding, now());
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
+        } else {
+            self.add_readiness(&self.kind, object).await?;
         }
         if let Ok(of) = of {
             self.record_reference((meta.namespace.clone(), meta.name.clone()), DatasetReference { of, is_served })

@@ -1,7 +1,8 @@
 //! ⑤ A kind's structural schema, used by the API server for validation, pruning and defaulting.
 
 use fluvial_model::kinds::DATA_GROUP;
-use fluvial_model::resource::Kind;
+use fluvial_model::readiness::{self, UNOBSERVED};
+use fluvial_model::resource::{Kind, Scope};
 use fluvial_model::schema::{children, openapi};
 use serde_json::{Value, json};
 
@@ -9,7 +10,7 @@ use super::embedded::{self, DEFAULT};
 
 /// The schema of a kind.
 pub(super) fn of(kind: &Kind) -> Value {
-    let mut schema = (kind.schema)().to_value();
+    let mut schema = readiness::schema(kind);
     embedded::expand(&mut schema);
     openapi(&mut schema);
     structural(&mut schema);
@@ -21,6 +22,10 @@ pub(super) fn of(kind: &Kind) -> Value {
         && let Some(status) = schema.pointer_mut("/properties/status")
     {
         preserve_unknown_status(status);
+    }
+    // No controller writes the status of the others.
+    if kind.info.status && kind.info.scope == Scope::Namespaced {
+        schema["properties"]["status"]["default"] = json!({ "observedGeneration": UNOBSERVED });
     }
     schema
 }

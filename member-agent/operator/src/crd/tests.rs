@@ -237,6 +237,7 @@ fn defaults_match_fluid() {
         "replicas=1",
         "restartPolicy=Never",
         "service=",
+        r#"status={"observedGeneration":-1}"#,
         "volumeType=hostPath",
     ];
     assert_eq!(found.iter().map(String::as_str).collect::<Vec<_>>(), expected);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use fluvial_model::kinds::trigger::Repetition;
-use fluvial_model::kinds::{DataProcess, Operation as _, OperationKind, Recurring as _};
+use fluvial_model::kinds::{DataProcess, DataProcessStatus, Operation as _, OperationKind, Recurring as _};
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::schedule::{self, Inputs, RUN_OF, Run};
@@ -16,6 +16,7 @@ use kube::runtime::controller::Action;
 use serde_json::json;
 
 use crate::context::{Context, apply_params, delete, now};
+use crate::controller::with_readiness;
 use crate::error::Error;
 use crate::informer::{reference, resource};
 
@@ -64,9 +65,11 @@ impl Context {
                 "cancel a run of a DataProcess",
             )?;
         }
-        if plan.status != status.operation {
-            status.operation = plan.status;
-            self.write_status(&kind, object, &status).await?;
+        // The plan has the conditions of the latest run, whose readiness is not that of the schedule.
+        status.operation = plan.status;
+        let next = with_readiness(&kind.kind, object, serde_json::to_value(&status)?);
+        if process.status != serde_json::from_value::<Option<DataProcessStatus>>(next.clone())? {
+            self.write_status(&kind, object, &next).await?;
         }
         for name in &plan.forget {
             delete(&api, name, "delete an old run of a DataProcess").await?;
@@ -87,7 +90,7 @@ impl Context {
 fn new_run(process: &DataProcess, name: &str) -> DataProcess {
     let mut run = process.new_run();
     name.clone_into(&mut run.metadata.name);
-    run.metadata.labels.clone_from(&process.metadata.labels);
+    run.metadata.labels = process.metadata.inheritable_labels();
     run.metadata.labels.insert(RUN_OF.to_owned(), process.metadata.name.clone());
     run.metadata.owner_references = vec![OwnerReference { controller: Some(true), ..process.as_owner() }];
     run
