@@ -108,10 +108,10 @@ fn a_mistake_in_any_document_leaves_everything_as_it_was() {
         let error = bed.apply(&bad).unwrap_err();
         assert!(error.starts_with("error: ") && error.contains(word), "{word}: {error}");
     }
-    // A document may refer to an object created by an earlier document, but not by a later one.
+    // A document may refer to an object that another document creates.
     let good = storage.replace("ftp://x", "s3://bucket").replace("cluster: A", "cluster: a");
-    assert!(bed.apply(&format!("{good}---\n{CLUSTER}")).unwrap_err().contains("no Cluster named a"));
-    assert!(bed.apply(&format!("{CLUSTER}---\n{good}")).unwrap().ends_with("storage.fluvial.io/s created\n"));
+    assert!(bed.apply(&good).unwrap_err().contains("no Cluster named a"));
+    assert!(bed.apply(&format!("{good}---\n{CLUSTER}")).unwrap().starts_with("storage.fluvial.io/s created\n"));
 }
 
 #[test]

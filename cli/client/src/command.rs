@@ -96,7 +96,7 @@ pub enum Command {
     Edit(edit::Arguments),
     /// Set or remove labels of an object.
     Label(edit::Label),
-    /// Delete an object.
+    /// Delete an object, or those of a manifest.
     Delete(delete::Arguments),
     /// Print a line for each change.
     Watch(watch::Arguments),

@@ -1,5 +1,8 @@
 //! Reads manifests as kubectl does: YAML with merge keys, streams of JSON objects, lists, and directories of files.
 
+mod duplicates;
+mod scalars;
+
 use std::io::Read as _;
 use std::path::Path;
 
@@ -26,20 +29,48 @@ pub fn load(path: &Path) -> Result<Vec<(String, Value)>> {
 
 fn read(file: &Path) -> Result<String> {
     let shown = || format!("reading {}", file.display());
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let size = if file.as_os_str() == "-" {
-        std::io::stdin().lock().take(MAX_INPUT + 1).read_to_string(&mut text).context("reading stdin")?
+        std::io::stdin().lock().take(MAX_INPUT + 1).read_to_end(&mut bytes).context("reading stdin")?
     } else {
         std::fs::File::open(file)
             .with_context(shown)?
             .take(MAX_INPUT + 1)
-            .read_to_string(&mut text)
+            .read_to_end(&mut bytes)
             .with_context(shown)?
     };
     if size as u64 > MAX_INPUT {
         bail!("{} has more than {MAX_INPUT} bytes", file.display());
     }
-    Ok(text)
+    decode(bytes).with_context(shown)
+}
+
+/// The text of UTF-8, or of UTF-16 with a byte order mark, as PowerShell writes it.
+fn decode(bytes: Vec<u8>) -> Result<String> {
+    let wide = |unit: fn([u8; 2]) -> u16| {
+        let (units, rest) = bytes.as_chunks::<2>();
+        String::from_utf16(&units.iter().copied().map(unit).collect::<Vec<_>>()).ok().filter(|_| rest.is_empty())
+    };
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.context("it is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8")?;
+    // Files that were joined have a mark at the start of each part.
+    Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
+}
+
+/// Warns of repeated keys, and fails if one shows that an object would be lost.
+fn check_duplicates(file: &str, text: &str) -> Result<()> {
+    for duplicates::Duplicate { key, line, begins_object } in duplicates::find(text) {
+        let found = format!("{file}: duplicate key \"{}\", line {line}", crate::output::plain(&key));
+        if begins_object {
+            bail!("{found}: put a line with --- between two objects");
+        }
+        eprintln!("warning: {found}: only its last value counts");
+    }
+    Ok(())
 }
 
 /// The objects in a text. Lists are split into their items, and empty documents are skipped.
@@ -51,6 +82,7 @@ fn documents(file: &str, text: &str) -> Result<Vec<(String, Value)>> {
         let yaml = serde_yaml_ng::Deserializer::from_str(text).enumerate();
         yaml.map(|(n, document)| Value::deserialize(document).map(merged).with_context(|| at(n))).collect::<Result<_>>()
     })?;
+    check_duplicates(file, text)?;
     let mut found = Vec::new();
     for (position, value) in values.into_iter().enumerate().filter(|(_, value)| !value.is_null()) {
         let Some(kind) = value["kind"].as_str().and_then(|kind| kind.strip_suffix("List")) else {
@@ -67,6 +99,7 @@ fn documents(file: &str, text: &str) -> Result<Vec<(String, Value)>> {
             found.push((format!("{}, item {}", at(position), n + 1), item));
         }
     }
+    found.iter_mut().for_each(|(_, object)| scalars::convert(object));
     Ok(found)
 }
 

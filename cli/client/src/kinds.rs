@@ -35,7 +35,10 @@ impl Kinds {
         let mut lists = vec![client::get(client, "/api/v1", JSON).await?];
         let groups = client::get(client, "/apis", JSON).await?;
         for group in texts(&groups, "/groups", "/preferredVersion/groupVersion") {
-            lists.push(client::get(client, &format!("/apis/{group}"), JSON).await?);
+            // The hub has no CustomResourceDefinitions, only a list of them for Terraform.
+            if !group.starts_with("apiextensions.k8s.io/") {
+                lists.push(client::get(client, &format!("/apis/{group}"), JSON).await?);
+            }
         }
         Ok(Self(lists.iter().flat_map(read).collect()))
     }

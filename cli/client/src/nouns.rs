@@ -2,6 +2,7 @@
 //!
 //! Each verb is a copy of the generic command with the kind filled in, so both spellings have the same options.
 
+use clap::builder::Resettable;
 use clap::{ArgMatches, Command};
 
 /// Each noun, and the resource that it stands for.
@@ -56,6 +57,14 @@ pub fn add_verbs(mut root: Command) -> Command {
                     .clone()
                     .name(verb)
                     .mut_arg(KIND, |kind| kind.long(KIND).hide(true).required(false).default_value(resource));
+                // `dataset delete` takes a name, and no manifest with objects of any kind.
+                let command = match verb {
+                    "delete" => command
+                        .mut_arg(KIND, |kind| kind.required_unless_present(Resettable::Reset))
+                        .mut_arg("files", |files| files.hide(true))
+                        .mut_arg("name", |name| name.required_unless_present(Resettable::Reset).required(true)),
+                    _ => command,
+                };
                 root = root.mut_subcommand(noun, |noun| noun.subcommand(command));
             }
         }

@@ -11,7 +11,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_api::kinds::KINDS;
 use fluvial_api::meta::LAST_APPLIED;
+use fluvial_api::resource::Scope;
 use http::Method;
 use kube::Client;
 use kube::core::Status;
@@ -58,25 +60,46 @@ impl Done {
 }
 
 /// A document that names a kind of the hub and an object.
-struct Document<'a> {
+pub(super) struct Document<'a> {
     /// File and number, for errors.
-    at: String,
-    kind: &'a Kind,
-    namespace: String,
-    name: String,
+    pub(super) at: String,
+    pub(super) kind: &'a Kind,
+    pub(super) namespace: String,
+    pub(super) name: String,
     body: Value,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let mut found = Vec::new();
-    for file in &arguments.files {
-        found.extend(documents::load(file)?);
-    }
-    if found.is_empty() {
-        bail!("the input contains no document: nothing to apply");
-    }
+    let found = load(&arguments.files, "apply")?;
     let client = client::connect(kubeconfig).await?;
+    if let Some(namespace) = &arguments.namespace.namespace {
+        warn_of_other_namespaces(&found, namespace);
+    }
     apply(&client, arguments.namespace.of(&client), found, arguments.dry_run, output::print).await
+}
+
+/// The documents of all files, of which there must be one. `verb` is what the command would do with them.
+pub(super) fn load(files: &[PathBuf], verb: &str) -> Result<Vec<(String, Value)>> {
+    let found = files.iter().map(|file| documents::load(file)).collect::<Result<Vec<_>>>()?.concat();
+    if found.is_empty() {
+        bail!("the input contains no document: nothing to {verb}");
+    }
+    Ok(found)
+}
+
+/// Says which documents do not go to the namespace on the command line.
+fn warn_of_other_namespaces(found: &[(String, Value)], namespace: &str) {
+    for (at, body) in found {
+        let has_namespace = KINDS.iter().any(|it| body["kind"] == it.info.kind && it.info.scope == Scope::Namespaced);
+        let own = body["metadata"]["namespace"].as_str().unwrap_or_default();
+        if has_namespace && !own.is_empty() && own != namespace {
+            let own = output::plain(own);
+            eprintln!(
+                "warning: {at}: its namespace \"{own}\" does not match --namespace {namespace}, and it goes to \"{own}\": \
+                 remove metadata.namespace to choose with the option"
+            );
+        }
+    }
 }
 
 /// Applies documents, each given with its position for errors, and reports one line for each.
@@ -107,7 +130,12 @@ pub(crate) async fn apply(
     Ok(())
 }
 
-fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value) -> Result<Document<'a>> {
+pub(super) fn parse_document<'a>(
+    kinds: &'a Kinds,
+    namespace: &str,
+    at: String,
+    mut body: Value,
+) -> Result<Document<'a>> {
     let text = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (api_version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
     for (field, value) in [("apiVersion", &api_version), ("kind", &kind), ("metadata.name", &name)] {
@@ -129,6 +157,9 @@ fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: V
     let metadata = metadata.with_context(|| format!("{at}: metadata: must be an object"))?;
     if kind.namespaced {
         metadata.insert("namespace".to_owned(), json!(namespace));
+    } else {
+        // Overlays add one to every object.
+        metadata.remove("namespace");
     }
     // Drop server-managed fields.
     for field in ["resourceVersion", "uid", "creationTimestamp", "generation", "managedFields"] {
@@ -154,8 +185,8 @@ fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: V
     Ok(Document { at, kind, namespace, name, body })
 }
 
-/// Dry-runs a document. It may refer to objects that earlier documents will create; an operation also to those of
-/// later ones.
+/// Dry-runs a document. It may refer to objects that earlier documents will create; an operation or a Storage also to
+/// those of later ones.
 async fn dry_run_document(
     client: &Client,
     document: &Document<'_>,

@@ -1,11 +1,11 @@
-//! `fluvial delete`: removes an object, and optionally waits until it is gone.
+//! `fluvial delete`: removes an object or those of manifests, and optionally waits until they are gone.
 
 pub(crate) mod copies;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use http::Method;
 use kube::Client;
@@ -13,9 +13,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use self::copies::{CopyOptions, Target};
+use super::apply;
 use crate::args::{Namespace, duration};
-use crate::client::{self, JSON};
-use crate::kinds::Kinds;
+use crate::client::{self, Failure, JSON};
+use crate::kinds::{Kind, Kinds};
 use crate::output;
 
 /// The poll interval while waiting for a deletion.
@@ -24,8 +25,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// A kind: plural, singular or short name.
-    kind: String,
-    name: String,
+    #[arg(required_unless_present = "files")]
+    kind: Option<String>,
+    #[arg(required_unless_present = "files")]
+    name: Option<String>,
+    /// Delete the objects of a manifest, as `apply` reads it, from the last to the first.
+    #[arg(short, long = "filename", value_name = "FILE", conflicts_with_all = ["kind", "name"])]
+    files: Vec<PathBuf>,
+    /// Do not fail if an object does not exist.
+    #[arg(long)]
+    ignore_not_found: bool,
     #[command(flatten)]
     namespace: Namespace,
     /// Wait until it is gone.
@@ -39,21 +48,48 @@ pub struct Arguments {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let found = if arguments.files.is_empty() { Vec::new() } else { apply::load(&arguments.files, "delete")? };
     let client = client::connect(kubeconfig).await?;
-    let kinds = Kinds::discover(&client).await?;
-    let kind = kinds.named(&arguments.kind)?;
-    let shown = kind.object(&arguments.name);
-    let (namespace, name) = (arguments.namespace.of(&client), &arguments.name);
-    let path = kind.one(namespace, name)?;
+    let (kinds, namespace) = (Kinds::discover(&client).await?, arguments.namespace.of(&client));
+    if let Some((kind, name)) = arguments.kind.as_ref().zip(arguments.name.as_ref()) {
+        return Box::pin(delete(&client, &arguments, kinds.named(kind)?, namespace, name)).await;
+    }
+    let documents = found.into_iter().map(|(at, body)| apply::parse_document(&kinds, namespace, at, body));
+    let documents = documents.collect::<Result<Vec<_>>>()?;
+    let is_elsewhere = |it: &&apply::Document<'_>| it.kind.namespaced && it.namespace != namespace;
+    if let Some(other) = documents.iter().find(is_elsewhere).filter(|_| arguments.namespace.namespace.is_some()) {
+        let own = output::plain(&other.namespace);
+        bail!("{}: its namespace \"{own}\" does not match --namespace {namespace}; nothing was deleted", other.at);
+    }
+    let mut failures = 0;
+    for document in documents.iter().rev() {
+        if let Err(error) =
+            Box::pin(delete(&client, &arguments, document.kind, &document.namespace, &document.name)).await
+        {
+            eprintln!("error: {}: {error:#}", document.at);
+            failures += 1;
+        }
+    }
+    ensure!(failures == 0, "{failures} of {} objects were not deleted", documents.len());
+    Ok(())
+}
+
+async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: &str, name: &str) -> Result<()> {
+    let (shown, path) = (kind.object(name), kind.one(namespace, name)?);
     let target = Target { kind: &kind.singular, namespace, name, path: &path };
-    arguments.copies.apply(&client, target, arguments.timeout).await?;
-    match remove(&client, &path).await? {
-        None => output::print(&format!("{shown} deleted")),
-        Some(left) if arguments.wait => {
-            gone(&client, &path, &left, arguments.timeout).await?;
+    arguments.copies.apply(client, target, arguments.timeout).await?;
+    let is_ignored = |error: &anyhow::Error| {
+        arguments.ignore_not_found && error.downcast_ref::<Failure>().is_some_and(Failure::is_not_found)
+    };
+    match remove(client, &path).await {
+        Err(error) if is_ignored(&error) => Ok(()),
+        Err(error) => Err(error),
+        Ok(None) => output::print(&format!("{shown} deleted")),
+        Ok(Some(left)) if arguments.wait => {
+            gone(client, &path, &left, arguments.timeout).await?;
             output::print(&format!("{shown} deleted"))
         }
-        Some(left) => output::print(&format!("{shown} is being deleted: waiting for {}", finalizers(&left))),
+        Ok(Some(left)) => output::print(&format!("{shown} is being deleted: waiting for {}", finalizers(&left))),
     }
 }
 

@@ -266,7 +266,7 @@ impl OptionsSecret {
 /// # Errors
 /// If the API call fails.
 pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, secret: &OptionsSecret) -> Result<Value> {
-    let trial = client::with_query(path, [("dryRun", "All")]);
+    let trial = client::with_query(path, [("dryRun", "All"), client::REQUIRE_REFERENCES]);
     client::write(client, Method::POST, &trial, Some((JSON, object))).await?;
     secret.store(client).await?;
     let created = match client::write(client, Method::POST, path, Some((JSON, object))).await {

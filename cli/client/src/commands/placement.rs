@@ -7,8 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_api::kinds::{
-    CacheLocation, CacheLocationStatus, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec,
-    PlacementStatus,
+    CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
 };
 use fluvial_api::resource::Resource as _;
 use fluvial_api::selector::LabelSelector;
@@ -190,21 +189,6 @@ async fn check_version(client: &Client, namespace: &str, spec: &PlacementSpec) -
     Ok(())
 }
 
-/// What a cache says about a placement's version; `None` if it does not take the placement into account yet.
-fn status_for(status: CacheLocationStatus, placement: &Placement) -> Option<CacheLocationStatus> {
-    if placement.spec.version.is_empty() {
-        return (placement.spec.is_on_demand() || status.covers(&placement.spec.paths)).then_some(status);
-    }
-    let own = status.versions.iter().find(|version| version.placements.contains(&placement.metadata.name))?.clone();
-    Some(CacheLocationStatus {
-        phase: own.phase,
-        message: own.message,
-        cached_bytes: own.cached_bytes,
-        cached_files: own.cached_files,
-        ..status
-    })
-}
-
 /// Fails if the placement names something that does not exist, or if a selector matches nothing.
 async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -> Result<()> {
     for dataset in &spec.datasets.names {
@@ -296,7 +280,7 @@ async fn cache_progress(
     }
     for mut location in all {
         // Locations are updated shortly after the placement's status.
-        location.status = location.status.and_then(|status| status_for(status, &placement));
+        location.status = location.status.and_then(|status| status.for_placement(&placement));
         if location.status.is_some()
             && let Some(slot) = wanted.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone()))
         {

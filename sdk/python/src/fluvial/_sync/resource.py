@@ -121,7 +121,7 @@ class Resource:
 
     def _waiting_for(self) -> str:
         unmet = [found.get("message", "") for found in self.status.get("conditions", []) if found["status"] != "True"]
-        return self.status.get("message") or "; ".join(unmet)
+        return self.status.get("message") or "; ".join(dict.fromkeys(unmet))
 
     def _not_ready(self, message: str, reason: str = "") -> NotReady:
         return NotReady(f"{self.kind} {self.name!r} cannot be used: {message}", reason)
@@ -207,9 +207,11 @@ class Resource:
     def _post(cls, hub: Transport, kind: Kind, namespace: str, manifest: Json, backend: Backend | None) -> Self:
         """Stores an object, and its credentials in a Secret that is deleted with it."""
         collection = kind.collection(namespace)
+        # Otherwise a Storage with a misspelt cluster would wait for it.
+        strict = True if kind.name == "Storage" else None
         if not backend or not backend.credentials:
-            return cls(hub, kind, hub.request("POST", collection, manifest))
-        hub.request("POST", collection, manifest, dryRun="All")
+            return cls(hub, kind, hub.request("POST", collection, manifest, requireReferences=strict))
+        hub.request("POST", collection, manifest, dryRun="All", requireReferences=strict)
         owner = f"{kind.name.lower().removeprefix('backup')}.{manifest['metadata']['name']}"[:63].rstrip(".-")
         with suppress(NotFound):
             leftover = Resource._get(hub, SECRET, namespace, backend.secret)

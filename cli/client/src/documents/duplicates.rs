@@ -1,0 +1,114 @@
+//! Finds a key that a mapping has twice. Parsers keep the last value without a word.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+
+/// The keys that every object has once.
+const IDENTITY: [&str; 3] = ["apiVersion", "kind", "metadata"];
+
+/// A repeated key.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Duplicate {
+    pub(super) key: String,
+    pub(super) line: usize,
+    /// A second object begins there, in the same document.
+    pub(super) begins_object: bool,
+}
+
+/// The first repeated key of each document, up to where the text stops being YAML, as a stream of JSON objects does.
+pub(super) fn find(text: &str) -> Vec<Duplicate> {
+    let mut all = Vec::new();
+    for document in serde_yaml_ng::Deserializer::from_str(text) {
+        let found = Cell::new(None);
+        // Only an error tells the parser's position.
+        let Err(error) = (Walk { found: &found, is_top: true }).deserialize(document) else { continue };
+        let Some(((key, begins_object), position)) = found.take().zip(error.location()) else { break };
+        all.push(Duplicate { key, line: position.line(), begins_object });
+    }
+    all
+}
+
+/// Visits any value.
+#[derive(Clone, Copy)]
+struct Walk<'a> {
+    found: &'a Cell<Option<(String, bool)>>,
+    is_top: bool,
+}
+
+/// Visits a key, and fails if it was seen.
+struct Key<'a>(Walk<'a>, &'a mut BTreeSet<String>);
+
+macro_rules! ignore {
+    ($($method:ident($type:ty))*) => {$(
+        fn $method<E: Error>(self, _: $type) -> Result<(), E> {
+            Ok(())
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for Walk<'_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("any value")
+    }
+
+    ignore!(visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) visit_str(&str));
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_none<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        while items.next_element_seed(Self { is_top: false, ..self })?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        let mut seen = BTreeSet::new();
+        while fields.next_key_seed(Key(self, &mut seen))?.is_some() {
+            fields.next_value_seed(Self { is_top: false, ..self })?;
+        }
+        Ok(())
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Walk<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl Visitor<'_> for Key<'_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a key")
+    }
+
+    fn visit_str<E: Error>(self, key: &str) -> Result<(), E> {
+        let Self(walk, seen) = self;
+        if seen.insert(key.to_owned()) {
+            return Ok(());
+        }
+        walk.found.set(Some((key.to_owned(), walk.is_top && IDENTITY.contains(&key))));
+        Err(E::custom("duplicate key"))
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Key<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_str(self)
+    }
+}

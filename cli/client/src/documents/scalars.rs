@@ -1,0 +1,65 @@
+//! Reads the scalars that kubectl's YAML 1.1 takes for booleans and integers, and YAML 1.2 does not.
+//!
+//! The kind's schema says where one is meant, so a label `on` stays text.
+
+use fluvial_api::kinds::KINDS;
+use serde_json::Value;
+
+/// Converts them in an object of one of the hub's kinds.
+pub(super) fn convert(object: &mut Value) {
+    // Making a schema takes longer than reading most manifests.
+    if let Some(kind) = KINDS.iter().find(|kind| object["kind"] == kind.info.kind).filter(|_| has_candidate(object)) {
+        let mut schema = (kind.schema)().to_value();
+        fluvial_api::schema::openapi(&mut schema);
+        follow(&schema, object);
+    }
+}
+
+fn has_candidate(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => fields.values().any(has_candidate),
+        Value::Array(items) => items.iter().any(has_candidate),
+        _ => boolean(value).or_else(|| integer(value)).is_some(),
+    }
+}
+
+fn follow(schema: &Value, value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            for (key, field) in fields {
+                follow(schema["properties"].get(key).unwrap_or(&schema["additionalProperties"]), field);
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| follow(&schema["items"], item)),
+        _ => {
+            let converted = match schema["type"].as_str() {
+                Some("boolean") => boolean(value),
+                Some("integer" | "number") => integer(value),
+                // Where any value is allowed, text may be meant.
+                _ => integer(value).filter(|_| value.is_number()),
+            };
+            if let Some(converted) = converted {
+                *value = converted;
+            }
+        }
+    }
+}
+
+fn boolean(value: &Value) -> Option<Value> {
+    match value.as_str()?.to_ascii_lowercase().as_str() {
+        "y" | "yes" | "on" => Some(true.into()),
+        "n" | "no" | "off" => Some(false.into()),
+        _ => None,
+    }
+}
+
+/// `1.0`, `1e12`, `1_000` and `0644`.
+fn integer(value: &Value) -> Option<Value> {
+    let number: i64 = match value {
+        Value::Number(number) if number.is_f64() => number.as_f64()?.to_string().parse().ok()?,
+        Value::String(text) if text.len() > 1 && text.starts_with('0') => i64::from_str_radix(text, 8).ok()?,
+        Value::String(text) if text.contains('_') => text.replace('_', "").parse().ok()?,
+        _ => return None,
+    };
+    Some(number.into())
+}
