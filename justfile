@@ -49,6 +49,12 @@ s3-clients:
     FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/debug/fluvial PYTHONPATH=sdk/python/src \
       python-sdk -m pytest -p no:cacheprovider -m '' sdk/python/tests/test_s3_clients.py
 
+# OpenTofu and Flux's library against a hub. CI leaves them out because of their downloads and a Go build. Needs micromamba.
+gitops:
+    tests/bed/install kubectl tofu terraform-provider-kubernetes flux-apply
+    cargo build --locked --workspace --bin fluvial --test gitops-tools
+    cargo test --locked --workspace --test gitops-tools
+
 # Licences, bans, sources and, unlike CI, known vulnerabilities (needs the network).
 deny:
     tests/bed/install cargo-deny

@@ -61,6 +61,13 @@ impl Api {
         let uri = format!("s3://{place}");
         let arguments = ["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"];
         self.fluvial_with(&arguments, &s3_options_at(minio, endpoint)).expect("failed to create the storage");
+        self.until_checked(name);
+    }
+
+    /// Waits until the hub has tried to check a Storage, so that its requests are not counted as those of a later step.
+    #[track_caller]
+    pub fn until_checked(&self, storage: &str) {
+        self.wait_until("storage", storage, "/status/conditions/0/status", |ready| ready != "Unknown");
     }
 
     /// A dataset of a folder, scanned.

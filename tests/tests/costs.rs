@@ -103,6 +103,7 @@ fn plans_have_the_bytes_and_requests_that_the_servers_count() {
     let create = "storage create three --uri s3://aws/three --cluster aws --region north --price-per-thousand-writes 1000 --no-check";
     api.fluvial_with(&Vec::from_iter(create.split(' ')), &s3_options_at(&clouds.minio, &clouds.target.endpoint))
         .unwrap();
+    api.until_checked("three");
     run(api, "migrate d --to three --dry-run", 0, "Costs:      13.00");
     let places = api
         .query("select cloud, region from storages where name = 'three' union all select cloud, region from sources");

@@ -89,6 +89,8 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
 
     // A new leader may not have seen `b` yet if it is connected to a third hub, and must not mark it Suspect for that.
     let leader = federation.leader();
+    let log = federation.log(&format!("hub-{leader}"));
+    assert!(log.contains("the cluster's agent has stopped responding"), "{log}");
     federation.kill_hub(leader);
     let witness = leader % 3 + 1;
     wait_for(DEADLINE, "another leader", || match federation.leader_seen_by(witness)? {
@@ -100,6 +102,8 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
 
     federation.run_member("a");
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
+    let story = api.fluvial(&["describe", "cluster", "a"]).unwrap();
+    assert!(story.contains("has stopped responding") && story.contains("Reconnected"), "{story}");
     // The returning cluster drops its cache, and `b` keeps the placement.
     chosen(json!(["b"]));
     wait_for(DEADLINE, "the cache on `a` to be removed", || match api.get("cachelocation", "set.a") {

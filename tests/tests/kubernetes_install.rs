@@ -205,7 +205,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     });
     // User-created objects are left as their users wrote them.
     let left = bed.cluster.get("dataset", "set").unwrap();
-    assert!(left["status"].is_null() && left["metadata"]["labels"].is_null(), "{left}");
+    assert!(left["status"]["phase"].is_null() && left["metadata"]["labels"].is_null(), "{left}");
     bed.cluster.kubectl(&["delete", "dataset,alluxioruntime", "set", "claimed"]).unwrap();
     bed.cluster.kubectl(&["delete", "pvc/disk", "pv/disk"]).unwrap();
     assert_eq!(bed.cluster.get("dataprocess", "own").unwrap()["status"]["phase"], "Complete", "it must not run again");

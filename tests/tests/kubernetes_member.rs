@@ -388,6 +388,9 @@ fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     };
     cluster.apply(&migrate("copy", json!({ "storage": { "name": "away" } }))).unwrap();
     ended("datamigrate", "copy", "Complete");
+    for condition in ["--for=condition=Complete", "--for=condition=Ready"] {
+        cluster.kubectl(&["wait", condition, "datamigrate/copy"]).unwrap();
+    }
     let homes = federation.api.query("select storage, bytes, state from homes").unwrap();
     assert_eq!(homes, json!([{ "storage": "away", "bytes": 16 << 20, "state": "Ready" }]));
 
@@ -472,6 +475,11 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     cluster.apply(foreign).unwrap();
     let output = cluster.wait_until("dataset", "foreign", "/status/phase", |phase| phase == "Failed");
     assert!(output["status"]["conditions"].to_string().contains("scheme \\\"juicefs\\\" is not supported"), "{output}");
+
+    // What Helm and Flux wait for.
+    cluster.kubectl(&["wait", "--for=condition=Ready", "dataset/alluxio", "alluxioruntime/alluxio"]).unwrap();
+    cluster.kubectl(&["wait", "--for=condition=Stalled", "dataset/foreign", "juicefsruntime/foreign"]).unwrap();
+    assert_eq!(cluster.get("alluxioruntime", "alluxio").unwrap()["status"]["observedGeneration"], 1);
 
     let misspelt = format!("'s3://data', options: {{endpoint: '{}', regoin: x}}", minio.endpoint);
     cluster.apply(&foreign.replace("foreign", "misspelt").replace("'juicefs:///'", &misspelt)).unwrap();

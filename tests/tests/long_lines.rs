@@ -17,6 +17,7 @@ fn far_store(files: usize) -> (Up, MemoryS3, Line) {
     up.api.path_dataset("d", &source);
     let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://bucket", "--no-check"];
     up.api.fluvial_with(&create, &MemoryS3::options(&line.endpoint())).unwrap();
+    up.api.until_checked("far");
     (up, store, line)
 }
 

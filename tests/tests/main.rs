@@ -18,6 +18,7 @@ mod etcd_store;
 mod fleet;
 mod flows;
 mod fuzz;
+mod gitops;
 mod hostile;
 mod hub_clocks;
 mod hub_damage;

@@ -60,6 +60,7 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     assert_eq!(Requests { list: 0, ..source.take_requests() }, Requests::default());
     let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://copies", "--no-check"];
     api.fluvial_with(&create, &MemoryS3::options(&target.endpoint())).unwrap();
+    api.until_checked("far");
     api.fluvial(&["sync", "set", "--to=far", "--name=follower", "--follow", "--interval=1h", "--wait"]).unwrap();
     assert_eq!(Requests { list: 0, ..source.take_requests() }, Requests { get: 1101, ..Requests::default() });
     target.take_requests();

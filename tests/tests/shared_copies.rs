@@ -111,6 +111,7 @@ impl Bed {
             "storage create far --cluster {AGENT} --uri s3://target --option endpoint={to} --option region={region} \
              --option credentials=agent --cloud far --no-check"
         ));
+        bed.federation.api.until_checked("far");
         let has_all = |known: &serde_json::Value| known.as_array().map(Vec::len) == Some(nodes.len() + 1);
         bed.federation.api.wait_until("cluster", AGENT, "/status/nodes", has_all);
         bed

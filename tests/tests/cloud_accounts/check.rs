@@ -46,6 +46,7 @@ fn restricted_storage(api: &Api, minio: &Minio, name: &str, without: &[&str]) {
             &format!(" --option {option}={}", answer.split_once(element).expect(&answer).1.split_once('<').unwrap().0);
     }
     run(api, &line);
+    api.until_checked(name);
 }
 
 /// Whether it passed, and the result of the one cluster.

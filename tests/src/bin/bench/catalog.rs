@@ -206,7 +206,7 @@ impl Catalog<'_> {
             let found =
                 api.succeed(call(Method::GET, &format!("{DATASETS}/{name}"), "application/json", &Value::Null)).await?;
             let found: Value = serde_json::from_slice(&found)?;
-            if found["status"]["conditions"].as_array().is_some_and(|all| !all.is_empty()) {
+            if found["status"]["phase"].is_string() {
                 return Ok(started.elapsed());
             }
             ensure!(started.elapsed() < LIMIT, "no plan within {LIMIT:?}");
