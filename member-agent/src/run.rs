@@ -552,6 +552,7 @@ impl Profile {
         AgentReport {
             platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            control_plane: self.kubernetes.as_ref().and_then(Kubernetes::control_plane),
             features: fluvial_model::features::supported(),
             instance: self.agent.instance.clone(),
             process: self.process.clone(),

@@ -481,6 +481,8 @@ pub struct AgentReport {
     /// `host` or `kubernetes`.
     pub platform: String,
     pub version: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub control_plane: Option<crate::kinds::cluster::ControlPlane>,
     /// See [`crate::features`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,

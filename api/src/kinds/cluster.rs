@@ -117,6 +117,17 @@ impl ClusterState {
     }
 }
 
+/// The Kubernetes API server of a cluster, as its agent last found it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ControlPlane {
+    /// Such as `v1.34.3`; empty if it has never answered.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
+    /// Whether its `/readyz` succeeded.
+    pub healthy: bool,
+}
+
 /// What the cluster's agent reports.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -133,6 +144,9 @@ pub struct ClusterStatus {
     pub last_seen: Option<Timestamp>,
     pub platform: String,
     pub agent_version: String,
+    /// Absent for hosts, and from older agents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub control_plane: Option<ControlPlane>,
     /// The optional features that the agent supports. Work that needs another one waits for an upgrade.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,

@@ -8,6 +8,7 @@ mod engines;
 mod fluid;
 pub mod gate;
 pub mod installation;
+mod probe;
 mod process;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -19,6 +20,7 @@ use async_trait::async_trait;
 use fluvial_model::causes::chain;
 use fluvial_model::desired::{Endpoint, MigrateWork, Work};
 use fluvial_model::engines::EngineWork;
+use fluvial_model::kinds::cluster::ControlPlane;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
 use fluvial_model::migration::external;
 use fluvial_model::registration::DatasetRegistration;
@@ -176,6 +178,7 @@ pub struct Kubernetes {
     leaving: CancellationToken,
     /// Whether all objects created in the cluster have been removed.
     clear: watch::Sender<bool>,
+    control_plane: watch::Sender<Option<ControlPlane>>,
 }
 
 impl Kubernetes {
@@ -225,7 +228,14 @@ impl Kubernetes {
             adopted,
             leaving,
             clear,
+            control_plane: watch::Sender::default(),
         })
+    }
+
+    /// The result of the last probe of the API server.
+    #[must_use]
+    pub fn control_plane(&self) -> Option<ControlPlane> {
+        self.control_plane.borrow().clone()
     }
 
     /// The service by which the cluster's machines join, if the agent runs in the cluster.
@@ -251,6 +261,7 @@ impl Kubernetes {
             () = self.leaving.cancelled() => {}
             () = self.run_operator() => {}
             () = keep => {}
+            () = Box::pin(probe::run(&self.client, &self.control_plane)) => {}
             () = self.sweep_engine_pods() => {}
         }
         self.clean_up().await;

@@ -112,6 +112,7 @@ fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatu
     };
     status.platform.clone_from(&report.platform);
     status.agent_version.clone_from(&report.version);
+    status.control_plane.clone_from(&report.control_plane);
     status.features.clone_from(&report.features);
     status.engines.clone_from(&report.engines);
     status.nodes.clone_from(&report.nodes);
@@ -136,6 +137,7 @@ mod tests {
         let report = AgentReport {
             platform: "host".into(),
             version: "1".into(),
+            control_plane: None,
             features: vec!["sync".into()],
             instance: "i".into(),
             machine: String::new(),

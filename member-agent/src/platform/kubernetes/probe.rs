@@ -1,0 +1,25 @@
+//! ⑦ Probes the cluster's API server for its version and health, which the agent reports to the hub.
+
+use std::time::Duration;
+
+use fluvial_model::kinds::cluster::ControlPlane;
+use kube::Client;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+const INTERVAL: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Keeps `found` up to date. Never returns.
+pub(super) async fn run(client: &Client, found: &watch::Sender<Option<ControlPlane>>) {
+    let mut version = String::new();
+    loop {
+        let probe = async {
+            version = client.apiserver_version().await.ok()?.git_version;
+            client.request_text(http::Request::get("/readyz").body(Vec::new()).ok()?).await.ok()
+        };
+        let healthy = matches!(timeout(TIMEOUT, probe).await, Ok(Some(_)));
+        found.send_replace(Some(ControlPlane { version: version.clone(), healthy }));
+        sleep(INTERVAL).await;
+    }
+}
