@@ -55,6 +55,11 @@ gitops:
     cargo build --locked --workspace --bin fluvial --test gitops-tools
     cargo test --locked --workspace --test gitops-tools
 
+# The admission check and the dispatcher with Kueue's real controller in three clusters. CI leaves out its Go build. Needs root.
+kueue:
+    tests/bed/install kubernetes minio helm cargo-nextest kueue
+    cargo nextest run --workspace --locked --ignore-default-filter kubernetes_kueue::controller::
+
 # Licences, bans, sources and, unlike CI, known vulnerabilities (needs the network).
 deny:
     tests/bed/install cargo-deny

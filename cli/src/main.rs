@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_client::{nouns, signals};
 use fluvial_diagnostics::traces;
-use fluvial_member_commands::{children, member, node};
+use fluvial_member_commands::{children, member, multicluster, node};
 use tracing_subscriber::EnvFilter;
 
 use crate::commands::{demo, hub, schedule, up};
@@ -55,6 +55,8 @@ enum Command {
     /// Explain where jobs should run.
     #[command(subcommand)]
     Schedule(schedule::Command),
+    /// Dispatch MultiKueue's jobs to their data, and exchange ClusterProfiles with a management cluster.
+    Multicluster(multicluster::Arguments),
     #[command(hide = true)]
     ServeMount(children::ServeMount),
     #[command(hide = true)]
@@ -144,6 +146,7 @@ fn main() -> ExitCode {
                 Command::Member(command) => member::run(kubeconfig, command, sbom::build_sbom).await,
                 Command::Node(command) => node::run(kubeconfig, command).await,
                 Command::Schedule(command) => schedule::run(kubeconfig, command).await,
+                Command::Multicluster(arguments) => multicluster::run(kubeconfig, arguments).await,
                 Command::ServeMount(arguments) => children::serve_mount(arguments).await,
                 Command::RunProcess(arguments) => children::supervise(&arguments),
                 Command::Client(command) => command.run(kubeconfig, self::command).await,

@@ -21,6 +21,8 @@ folder: /var/lib/fluvial
 local: /var/lib/fluvial/local
 # Lets an existing Fluid keep serving its Datasets, and registers them with the hub.
 adopt: false
+# Lets the agent act as an admission check of Kueue, which holds jobs until their datasets are cached.
+kueue: false
 # Turns on the read-only S3 endpoint: the URL at which clients reach port 7464 of the Service `fluvial-member`, such as
 # http://fluvial-member.fluvial-system.svc:7464.
 s3Url: ""

@@ -6,7 +6,7 @@
 //! Deliberately absent: CPU and memory, whose availability only the cluster knows ([`ClusterChoice`] restricts the
 //! candidates).
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -80,15 +80,18 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
         evaluate(inputs, &sources, refused(name), known)
     };
     let mut all: Vec<Candidate> = inputs.clusters.iter().map(candidate).collect();
-    all.sort_by(|a, b| {
-        let key = |of: &Candidate| (!of.fits, of.room_bytes < of.missing_bytes);
-        let figure = |of: Option<f64>| of.unwrap_or(0.0);
-        let by_cost = figure(a.cost).total_cmp(&figure(b.cost));
-        let by_time = figure(a.seconds).total_cmp(&figure(b.seconds));
-        let rest = |of: &Candidate| (of.missing_bytes, Reverse(of.room_bytes));
-        key(a).cmp(&key(b)).then(by_cost).then(by_time).then(rest(a).cmp(&rest(b))).then(a.cluster.cmp(&b.cluster))
-    });
+    all.sort_by(best_first);
     all
+}
+
+/// The order of the ranking.
+pub(crate) fn best_first(a: &Candidate, b: &Candidate) -> Ordering {
+    let key = |of: &Candidate| (!of.fits, of.room_bytes < of.missing_bytes);
+    let figure = |of: Option<f64>| of.unwrap_or(0.0);
+    let by_cost = figure(a.cost).total_cmp(&figure(b.cost));
+    let by_time = figure(a.seconds).total_cmp(&figure(b.seconds));
+    let rest = |of: &Candidate| (of.missing_bytes, Reverse(of.room_bytes));
+    key(a).cmp(&key(b)).then(by_cost).then(by_time).then(rest(a).cmp(&rest(b))).then(a.cluster.cmp(&b.cluster))
 }
 
 /// Evaluates whether and how a cluster can fetch the missing data.

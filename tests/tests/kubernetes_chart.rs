@@ -80,3 +80,15 @@ fn workload_identity_reaches_both_service_accounts_and_their_pods() {
         assert_eq!(ours[&format!("{kind:?} {name:?}")]["spec"]["template"]["metadata"]["labels"]["use"], "true");
     }
 }
+
+#[test]
+fn kueue_permissions_are_rendered_only_when_enabled() {
+    let manifest = ["member", "manifest", "--hub=h", "--token=t", NAMESPACE];
+    assert!(!run(Command::new(fluvial_bin()).args(manifest)).contains("fluvial-kueue"));
+    let ours = objects(&run(Command::new(fluvial_bin()).args(manifest).arg("--kueue")));
+    let template = ["template", &deployed("chart"), NAMESPACE, "--set=hub=h,token=t,kueue=true"];
+    let by_helm = objects(&run(Command::new(bed_bin("helm")).args(template)));
+    for name in [r#""ClusterRole" "fluvial-kueue""#, r#""ClusterRoleBinding" "fluvial-kueue""#] {
+        assert_eq!(by_helm[name], ours[name]);
+    }
+}

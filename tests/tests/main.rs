@@ -38,6 +38,7 @@ mod kubernetes_engines;
 mod kubernetes_flow;
 mod kubernetes_hubs;
 mod kubernetes_install;
+mod kubernetes_kueue;
 mod kubernetes_member;
 mod lineage;
 mod links;

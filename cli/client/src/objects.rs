@@ -1,5 +1,6 @@
 //! Objects of the model's kinds, typed, over the hub's API.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -45,6 +46,15 @@ pub async fn list<R: Resource>(client: &Client, namespace: &str) -> Result<Vec<R
     let all = client::get(client, &path(&R::INFO, namespace, None), JSON).await?;
     let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
     items.map(R::from_value).collect::<Result<_, _>>().with_context(|| format!("reading the {}", R::INFO.plural))
+}
+
+/// All objects of a cluster-scoped kind, by name.
+///
+/// # Errors
+/// If the API call fails.
+pub async fn by_name<R: Resource>(client: &Client) -> Result<BTreeMap<String, R>> {
+    let all = list::<R>(client, "").await?;
+    Ok(all.into_iter().map(|object| (object.meta().name.clone(), object)).collect())
 }
 
 /// Polls an object until `evaluate` returns a value, for at most `limit`.

@@ -6,4 +6,5 @@ pub mod children;
 pub mod engines;
 mod kubernetes;
 pub mod member;
+pub mod multicluster;
 pub mod node;

@@ -1,6 +1,5 @@
 //! `fluvial schedule`: where jobs should run.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
@@ -10,9 +9,7 @@ use fluvial_client::kinds::in_path;
 use fluvial_client::{client, objects, output};
 use fluvial_model::kinds::{CacheLocation, ClusterChoice, Dataset};
 use fluvial_model::ranking::{self, Candidate, Inputs};
-use fluvial_model::resource::Resource;
 use fluvial_model::selector::LabelSelector;
-use kube::Client;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -56,9 +53,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let all = ranking::rank(&Inputs {
         dataset: &dataset,
         choice: &choice,
-        clusters: &by_name(&client).await?,
-        storages: &by_name(&client).await?,
-        links: &by_name(&client).await?,
+        clusters: &objects::by_name(&client).await?,
+        storages: &objects::by_name(&client).await?,
+        links: &objects::by_name(&client).await?,
         caches: &caches,
     });
     if arguments.output != output::Form::Table {
@@ -66,12 +63,6 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
     let headings = ["CLUSTER", "FITS", "CACHED", "MISSING", "SECONDS", "COST", "ROOM", "WHY"].map(str::to_owned);
     output::print(&output::table(&headings, all.iter().map(line).collect(), &[2, 3, 4, 5, 6]))
-}
-
-/// All objects of a cluster-scoped kind, by name.
-async fn by_name<R: Resource>(client: &Client) -> Result<BTreeMap<String, R>> {
-    let all = objects::list::<R>(client, "").await?;
-    Ok(all.into_iter().map(|object| (object.meta().name.clone(), object)).collect())
 }
 
 fn line(of: &Candidate) -> Vec<String> {

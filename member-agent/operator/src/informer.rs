@@ -89,7 +89,7 @@ where
 }
 
 /// Watches a kind, applying `strip` to each object before caching it.
-fn follow_part<K>(
+pub(crate) fn follow_part<K>(
     api: Api<K>,
     kind: K::DynamicType,
     config: watcher::Config,

@@ -9,6 +9,7 @@
 //! [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner references,
 //! `events` records Events, and [`leave()`] cleans up when the cluster is removed.
 //! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods.
+//! [`kueue`] holds Kueue's Workloads until their datasets are cached.
 //!
 //! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 
@@ -27,6 +28,7 @@ mod hub_operations;
 mod informer;
 mod inventory;
 pub mod jobs;
+pub mod kueue;
 mod leave;
 mod machines;
 mod node_selector;
@@ -199,6 +201,7 @@ async fn run_controllers(
                 tokio::join!(
                     machines::follow(context.clone(), nodes.clone(), of_nodes),
                     version_claims::keep(context.clone()),
+                    kueue::check::run(context.clone()).boxed(),
                     owners::report_unused_runtimes(context.clone()),
                     place_pods(context, nodes, webhook)
                 );

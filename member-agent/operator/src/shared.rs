@@ -57,7 +57,7 @@ pub fn refers_to(dataset: &Dataset) -> Option<Result<NamespacedName, Refused>> {
 }
 
 /// What follows the `@` in a reference.
-fn version_of(dataset: &Dataset) -> Option<&str> {
+pub(crate) fn version_of(dataset: &Dataset) -> Option<&str> {
     split_reference(dataset.spec.mounts.first()?.mount_point.trim_end_matches('/')).1
 }
 

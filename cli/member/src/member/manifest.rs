@@ -20,6 +20,9 @@ const TEMPLATES: [&str; 4] = [
 /// The start and end of what a template has only if engines are enabled.
 const IF_ENGINES: &str = "\n{{- if .Values.engines }}";
 const END: &str = "\n{{- end }}";
+/// The template with the admission check's permissions, and its condition.
+const KUEUE: (&str, &str) =
+    (include_str!("../../../../deploy/chart/templates/kueue.yaml"), "\n{{- if .Values.kueue }}");
 /// The loop over the pods' further labels.
 const POD_LABELS: &str = "
         {{- range $key, $value := .Values.podLabels }}
@@ -66,6 +69,9 @@ pub struct Options {
     /// Kubernetes only: let an existing Fluid keep serving its Datasets, and register them with the hub.
     #[arg(long)]
     pub(super) adopt: bool,
+    /// Kubernetes only: let the agent act as an admission check of Kueue, which holds jobs until their datasets are cached.
+    #[arg(long, conflicts_with = "adopt")]
+    kueue: bool,
     /// Kubernetes only: serve datasets as a read-only S3 endpoint, which clients reach at this URL, such as
     /// `http://fluvial-member.fluvial-system.svc:7464`.
     #[arg(long, value_name = "URL", value_parser = super::s3::endpoint_url)]
@@ -133,6 +139,9 @@ impl Options {
                 self.select(template).split(POD_LABELS).map(|part| self.fill_in(part)).collect::<Result<Vec<_>>>()?;
             documents.push(parts.join(&labels));
         }
+        if self.kueue {
+            documents.push(self.fill_in(&KUEUE.0.replace(KUEUE.1, "").replace(END, ""))?);
+        }
         Ok(documents.join("---\n"))
     }
 
@@ -176,6 +185,7 @@ impl Options {
             ".Values.local" => self.local.clone(),
             ".Values.s3Url" => self.s3_url.clone().unwrap_or_default(),
             ".Values.adopt" => self.adopt.to_string(),
+            ".Values.kueue" => self.kueue.to_string(),
             ".Values.priorityClass" => self.priority_class.clone(),
             ".Values.cpuRequest" => self.cpu_request.clone(),
             ".Values.memoryRequest" => self.memory_request.clone(),
@@ -228,6 +238,7 @@ mod tests {
             image: IMAGE.to_owned(),
             namespace: "fluvial-system".to_owned(),
             adopt: false,
+            kueue: false,
             engine_image: Vec::new(),
             engine_profiles: false,
             kubelet: "/var/lib/kubelet".to_owned(),

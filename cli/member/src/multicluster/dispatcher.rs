@@ -1,0 +1,271 @@
+//! MultiKueue's external dispatcher: gathers the inputs of [`fluvial_model::kueue::dispatch`], and writes each waiting
+//! Workload's `status.nominatedClusterNames`.
+//!
+//! Invariant: a nomination changes only on complete answers from both the hub and the management cluster.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use clap::Args;
+use fluvial_client::args::duration;
+use fluvial_client::client::{self, JSON};
+use fluvial_client::objects;
+use fluvial_model::kinds::{CacheLocation, Cluster, Dataset, Link, Placement, Storage};
+use fluvial_model::kueue::dispatch::{self, Inputs, Worker};
+use fluvial_model::registration::CLUSTER_LABEL;
+use fluvial_model::resource::Resource;
+use fluvial_operator::dataset::{MANAGED_BY, MANAGER};
+use fluvial_operator::kueue::{Waiting, Workloads, is_active, kind};
+use http::Method;
+use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
+use kube::runtime::events::EventType;
+use kube::{Client, ResourceExt as _};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+/// The `controllerName` of MultiKueue's AdmissionChecks.
+const MULTIKUEUE: &str = "kueue.x-k8s.io/multikueue";
+/// Kueue's own field manager. Kueue clears a nomination by leaving it out of a server-side apply, which works only if no
+/// other manager owns it.
+const KUEUE_MANAGER: &str = "kueue-admission";
+const PASS_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(super) struct Options {
+    /// Nominate MultiKueue's worker clusters for each job, as `schedule explain` ranks them.
+    #[arg(long)]
+    dispatch: bool,
+    /// How long a job waits for its nominated clusters before the next best one is added.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration, requires = "dispatch")]
+    widen_after: Duration,
+    /// Also nominate clusters that do not have a job's datasets yet, and create Placements for them.
+    #[arg(long, requires = "dispatch")]
+    place: bool,
+}
+
+/// What is remembered of one wait.
+struct Wait {
+    /// When to look at it again.
+    due: Instant,
+    /// When a cluster was last added.
+    widened: Instant,
+    /// The last problem that became an event.
+    problem: String,
+}
+
+/// What a pass has read from the hub.
+struct Fleet {
+    hub: Client,
+    clusters: BTreeMap<String, Cluster>,
+    storages: BTreeMap<String, Storage>,
+    links: BTreeMap<String, Link>,
+    /// By namespace.
+    caches: HashMap<String, Vec<CacheLocation>>,
+    datasets: HashMap<(String, String), Option<Dataset>>,
+}
+
+impl Fleet {
+    async fn read(kubeconfig: &Path) -> Result<Self> {
+        let hub = client::connect(Some(kubeconfig.to_owned())).await?;
+        let (clusters, storages, links) =
+            (objects::by_name(&hub).await?, objects::by_name(&hub).await?, objects::by_name(&hub).await?);
+        Ok(Self { hub, clusters, storages, links, caches: HashMap::new(), datasets: HashMap::new() })
+    }
+
+    async fn rank(
+        &mut self,
+        waiting: &Waiting,
+        workers: &BTreeMap<String, String>,
+        may_place: bool,
+    ) -> Result<Option<Vec<Worker>>> {
+        let (namespace, workload) = (waiting.namespace(), &waiting.workload);
+        if !self.caches.contains_key(namespace) {
+            self.caches.insert(namespace.to_owned(), objects::list(&self.hub, namespace).await?);
+        }
+        let (caches, mut datasets) = (&self.caches[namespace], BTreeMap::new());
+        let is_valid = |name: &String| Dataset::INFO.name_rule.problem(name).is_none();
+        for name in dispatch::dataset_names(workload, caches).into_iter().filter(is_valid) {
+            let key = (namespace.to_owned(), name.clone());
+            if !self.datasets.contains_key(&key) {
+                self.datasets.insert(key.clone(), objects::get(&self.hub, namespace, &name).await?);
+            }
+            datasets.extend(self.datasets[&key].clone().map(|dataset| (name, dataset)));
+        }
+        let (clusters, storages, links) = (&self.clusters, &self.storages, &self.links);
+        let inputs = Inputs { workload, workers, datasets: &datasets, caches, clusters, storages, links, may_place };
+        dispatch::rank(&inputs).map_err(anyhow::Error::msg)
+    }
+
+    /// Creates a Placement, in place of an expired one of its name.
+    async fn place(&self, placement: &Placement) -> Result<()> {
+        let (namespace, name) = (&placement.metadata.namespace, &placement.metadata.name);
+        match objects::get::<Placement>(&self.hub, namespace, name).await? {
+            Some(existing) if !existing.is_expired() => return Ok(()),
+            Some(_) => {
+                let path = objects::path(&Placement::INFO, namespace, Some(name));
+                client::write(&self.hub, Method::DELETE, &path, None).await?;
+            }
+            None => {}
+        }
+        let mut placement = placement.clone();
+        placement.metadata.labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
+        let (path, placement) = (objects::path(&Placement::INFO, namespace, None), placement.to_value()?);
+        client::write(&self.hub, Method::POST, &path, Some((JSON, &placement))).await?;
+        Ok(())
+    }
+}
+
+/// One pass over the Workloads that are due.
+struct Pass<'a> {
+    options: &'a Options,
+    hub: &'a Path,
+    workloads: &'a Workloads,
+    /// See [`active_workers`].
+    workers: HashMap<String, BTreeMap<String, String>>,
+    /// Read when the first Workload has a claim, so that others are dispatched without the hub.
+    fleet: Option<Result<Fleet>>,
+}
+
+/// For each MultiKueueConfig, its active workers with the names of their Clusters.
+async fn active_workers(cluster: &Client) -> Result<HashMap<String, BTreeMap<String, String>>> {
+    let list = async |name: &str| {
+        let listed = Api::<DynamicObject>::all_with(cluster.clone(), &kind(name)).list(&ListParams::default()).await;
+        listed.with_context(|| format!("listing the {name}s"))
+    };
+    let (configs, mut workers) = (list("MultiKueueConfig").await?, list("MultiKueueCluster").await?.items);
+    workers.retain(is_active);
+    let of_config = |config: &DynamicObject| {
+        let names = config.data["spec"]["clusters"].as_array().cloned().unwrap_or_default();
+        let members = workers.iter().filter(|worker| names.contains(&worker.name_any().into()));
+        let on_hub =
+            |worker: &DynamicObject| worker.labels().get(CLUSTER_LABEL).cloned().unwrap_or_else(|| worker.name_any());
+        (config.name_any(), members.map(|worker| (worker.name_any(), on_hub(worker))).collect())
+    };
+    Ok(configs.iter().map(of_config).collect())
+}
+
+fn explain<'a>(workers: impl Iterator<Item = &'a Worker>) -> String {
+    workers
+        .map(|worker| format!("{} ({})", worker.name, worker.total.reasons.join("; ")))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+impl Pass<'_> {
+    /// The workers to nominate, and a message: why the new ones were chosen, or why there are none.
+    async fn choose(&mut self, waiting: &Waiting, widen: bool) -> Result<(Vec<String>, String)> {
+        let (config, nominated) = (&waiting.parameters, &waiting.workload.nominated);
+        let workers = self.workers.get(config).filter(|workers| !workers.is_empty());
+        let workers = workers.with_context(|| format!("MultiKueueConfig \"{config}\" has no active cluster"))?;
+        if !waiting.workload.claims.is_empty() {
+            let fleet = match self.fleet.take() {
+                Some(fleet) => fleet,
+                None => Fleet::read(self.hub).await,
+            };
+            let fleet = self.fleet.insert(fleet).as_mut().map_err(|error| anyhow!("{error:#}"))?;
+            if let Some(ranked) = fleet.rank(waiting, workers, self.options.place).await? {
+                let chosen = dispatch::nominate(&ranked, nominated, widen);
+                if chosen.is_empty() {
+                    return Ok((Vec::new(), format!("no cluster fits: {}", explain(ranked.iter()))));
+                }
+                for placement in chosen.iter().flat_map(|worker| &worker.placements) {
+                    fleet.place(placement).await.context("creating a Placement")?;
+                }
+                let message = explain(chosen.iter().copied().filter(|worker| !nominated.contains(&worker.name)));
+                return Ok((chosen.iter().map(|worker| worker.name.clone()).collect(), message));
+            }
+        }
+        let all = dispatch::nominate_all(workers, &waiting.object.uid().unwrap_or_default());
+        let message = format!("{} (its pods mount no dataset of the hub)", all.join(", "));
+        Ok((all, message))
+    }
+
+    async fn dispatch(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<()> {
+        let (chosen, message) = self.choose(waiting, wait.widened.elapsed() >= self.options.widen_after).await?;
+        let nominated = &waiting.workload.nominated;
+        if chosen != *nominated {
+            // An apply deletes what its manager owned and it leaves out, so it has the whole status.
+            let (kind, mut status) = (kind("Workload"), waiting.object.data["status"].clone());
+            status["nominatedClusterNames"] = json!(chosen);
+            let metadata = json!({ "resourceVersion": waiting.object.resource_version() });
+            let patch =
+                json!({ "apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata, "status": status });
+            let options = PatchParams::apply(KUEUE_MANAGER).force();
+            if !self
+                .workloads
+                .patch_status(waiting, &options, &Patch::Apply(patch))
+                .await
+                .context("nominating clusters")?
+            {
+                wait.due = Instant::now();
+                return Ok(());
+            }
+            if chosen.iter().any(|name| !nominated.contains(name)) {
+                wait.widened = Instant::now();
+                self.workloads.record(waiting, EventType::Normal, "Nominated", &message).await;
+            }
+        }
+        ensure!(!chosen.is_empty(), message);
+        wait.problem.clear();
+        Ok(())
+    }
+}
+
+/// Runs the dispatcher, if it is enabled.
+pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interval: Duration) {
+    if !options.dispatch {
+        return;
+    }
+    let (workloads, fill) = Workloads::watch(cluster, MULTIKUEUE);
+    let passes = async {
+        let mut waits = HashMap::<String, Wait>::new();
+        loop {
+            sleep(PASS_INTERVAL).await;
+            let (now, mut before, mut due) = (Instant::now(), std::mem::take(&mut waits), Vec::new());
+            for waiting in workloads.waiting() {
+                // Until the other checks pass, MultiKueue sends the Workload nowhere.
+                let mut others = waiting.workload.checks.iter().filter(|check| **check != waiting.check);
+                if waiting.workload.is_assigned || others.any(|check| check.state != "Ready") {
+                    continue;
+                }
+                let key = waiting.key();
+                let wait = before.remove(&key).unwrap_or(Wait { due: now, widened: now, problem: String::new() });
+                due.extend((wait.due <= now).then_some(waiting));
+                waits.insert(key, wait);
+            }
+            if due.is_empty() {
+                continue;
+            }
+            let mut pass = match active_workers(cluster).await {
+                Ok(workers) => Pass { options, hub, workloads: &workloads, workers, fleet: None },
+                Err(error) => {
+                    tracing::warn!("cannot dispatch; retrying: {error:#}");
+                    sleep(interval).await;
+                    continue;
+                }
+            };
+            for waiting in due {
+                let Some(wait) = waits.get_mut(&waiting.key()) else { continue };
+                wait.due = now + interval;
+                let Err(error) = pass.dispatch(&waiting, wait).await else { continue };
+                let problem = format!("{error:#}");
+                if problem != wait.problem {
+                    tracing::warn!(
+                        namespace = waiting.namespace(),
+                        name = waiting.object.name_any(),
+                        "not dispatched: {problem}"
+                    );
+                    workloads.record(&waiting, EventType::Warning, "NotNominated", &problem).await;
+                    wait.problem = problem;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = fill => {}
+        () = passes => {}
+    }
+}

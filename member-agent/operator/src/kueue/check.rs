@@ -1,0 +1,197 @@
+//! ⑤ The controller of the AdmissionChecks with `controllerName: fluvial.io/datasets`.
+//!
+//! One loop passes over all waiting Workloads, since they share loads. It decides in
+//! [`fluvial_model::kueue::admission`]. Its memory may be lost: a new agent joins the running loads, or starts new ones.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::causes::chain;
+use fluvial_model::kueue::admission::{self, Finding, State, Waited};
+use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
+use kube::api::{Api, DynamicObject, Patch, PatchParams, PostParams};
+use kube::runtime::events::EventType;
+use kube::{Client, ResourceExt as _};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::claims::{Claims, Need};
+use super::loads::{Joined, Loads};
+use super::workloads::{Waiting, Workloads, is_active, kind};
+use crate::context::{Context, RETRY, apply_params, now};
+use crate::dataset::MANAGER;
+use crate::error::Error;
+
+const CONTROLLER: &str = "fluvial.io/datasets";
+const PASS_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a cluster without Kueue, or without the chart's value `kueue`, is checked again.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+/// The least time between two messages that only show progress.
+const MESSAGE_INTERVAL: Duration = Duration::from_secs(3);
+/// Kueue's limit for a check's message.
+const MESSAGE_BYTES: usize = 32_768;
+
+/// What is remembered of one wait.
+struct Wait {
+    since: Instant,
+    /// See [`admission::progress`], and when it last changed.
+    progress: (u64, Instant),
+    joined: Joined,
+    written: Option<Instant>,
+    /// The end of the pause after an error.
+    resume: Instant,
+}
+
+struct Controller {
+    context: Arc<Context>,
+    workloads: Workloads,
+    claims: Claims,
+    loads: Loads,
+}
+
+/// Whether the cluster has Kueue, and the agent may take part.
+async fn is_enabled(client: &Client) -> Result<bool, Error> {
+    let kind = kind("Workload");
+    match client.list_api_group_resources(&kind.api_version).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(false),
+        found => found.map_err(Error::api("look for Kueue"))?,
+    };
+    let request = json!({ "group": kind.group, "resource": kind.plural, "subresource": "status", "verb": "patch" });
+    let review: SelfSubjectAccessReview = serde_json::from_value(json!({ "spec": { "resourceAttributes": request } }))?;
+    let reviews = Api::<SelfSubjectAccessReview>::all(client.clone());
+    let review =
+        reviews.create(&PostParams::default(), &review).await.map_err(Error::api("review the agent's rights"))?;
+    Ok(review.status.is_some_and(|status| status.allowed))
+}
+
+/// Runs the controller, once it is enabled.
+pub(crate) async fn run(context: Arc<Context>) {
+    loop {
+        match is_enabled(&context.client).await {
+            Ok(true) => break,
+            Ok(false) => {}
+            Err(error) => tracing::warn!(error = chain(&error), "cannot tell whether to run Kueue's admission check"),
+        }
+        sleep(DISCOVERY_INTERVAL).await;
+    }
+    let (workloads, fill) = Workloads::watch(&context.client, CONTROLLER);
+    let controller = Controller { context, workloads, claims: Claims::default(), loads: Loads::default() };
+    tokio::join!(fill, controller.run());
+}
+
+impl Controller {
+    async fn run(mut self) {
+        let mut waits = HashMap::<String, Wait>::new();
+        loop {
+            sleep(PASS_INTERVAL).await;
+            if !self.context.datasets.is_synced() || !self.loads.refresh(&self.context) {
+                continue;
+            }
+            self.claims.expire();
+            let mut before = std::mem::take(&mut waits);
+            for waiting in self.workloads.waiting() {
+                let (key, now) = (waiting.key(), Instant::now());
+                let new = || Wait { since: now, progress: (0, now), joined: Joined::new(), written: None, resume: now };
+                let mut wait = before.remove(&key).unwrap_or_else(new);
+                if wait.resume <= now
+                    && let Err(error) = self.reconcile(&waiting, &mut wait).await
+                {
+                    let (namespace, name) = (waiting.namespace(), waiting.object.name_any());
+                    tracing::warn!(namespace, name, error = chain(&error), "cannot update a Workload; retrying");
+                    wait.resume = Instant::now() + RETRY;
+                }
+                waits.insert(key, wait);
+            }
+            if let Err(error) = self.activate().await {
+                tracing::warn!(error = chain(&error), "cannot activate an AdmissionCheck; retrying");
+                sleep(RETRY).await;
+            }
+        }
+    }
+
+    /// Sets the condition without which Kueue stops the queues that use a check.
+    async fn activate(&self) -> Result<(), Error> {
+        let kind = kind("AdmissionCheck");
+        let checks = Api::<DynamicObject>::all_with(self.context.client.clone(), &kind);
+        for check in self.workloads.checks() {
+            if is_active(&check) {
+                continue;
+            }
+            let active = json!({
+                "type": "Active", "status": "True", "reason": "Active", "lastTransitionTime": now(),
+                "message": "Fluvial's agent holds Workloads until their datasets are cached",
+                "observedGeneration": check.metadata.generation,
+            });
+            let patch =
+                json!({ "apiVersion": kind.api_version, "kind": kind.kind, "status": { "conditions": [active] } });
+            let patched = checks.patch_status(&check.name_any(), &apply_params(), &Patch::Apply(patch)).await;
+            Error::unless_stale(patched, "write its status")?;
+        }
+        Ok(())
+    }
+
+    async fn reconcile(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<(), Error> {
+        let (claims, mut findings) = (Vec::from_iter(waiting.workload.claims_to_load()), Vec::new());
+        for (name, claim) in claims {
+            let found =
+                match self.claims.need(&self.context, (waiting.namespace().to_owned(), name.clone()), claim).await {
+                    Ok(Need::Nothing) => continue,
+                    Ok(Need::Known(finding)) => Ok(finding),
+                    Ok(Need::Load(spec)) => self.loads.follow(&self.context, *spec, &mut wait.joined).await,
+                    Err(error) => Err(error),
+                };
+            let finding = found.unwrap_or_else(|error| {
+                wait.resume = Instant::now() + RETRY;
+                error
+                    .refusal()
+                    .map_or_else(|| Finding::Waiting(format!("cannot {}", chain(&error)), 0), Finding::Missing)
+            });
+            findings.push((name.as_str(), finding));
+        }
+        let progress = admission::progress(&findings);
+        if progress != wait.progress.0 {
+            wait.progress = (progress, Instant::now());
+        }
+        let (in_all, without_progress) = (wait.since.elapsed(), wait.progress.1.elapsed());
+        let (state, mut message) =
+            admission::decide(&findings, Waited { in_all, without_progress, retries: waiting.check.retries });
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES));
+        let is_recent = wait.written.is_some_and(|at| at.elapsed() < MESSAGE_INTERVAL);
+        if state == State::Pending && (message == waiting.check.message || is_recent) {
+            return Ok(());
+        }
+        if !self.write(waiting, state, &message).await? {
+            return Ok(());
+        }
+        wait.written = Some(Instant::now());
+        // Kueue replaces the message when it evicts the Workload.
+        if matches!(state, State::Retry(_) | State::Rejected) {
+            self.workloads.record(waiting, EventType::Warning, "DatasetsNotCached", &message).await;
+        }
+        Ok(())
+    }
+
+    /// Sets the state of a Workload's check. False if the Workload has changed since it was read.
+    async fn write(&self, waiting: &Waiting, state: State, message: &str) -> Result<bool, Error> {
+        let mut checks = waiting.object.data["status"]["admissionChecks"].as_array().cloned().unwrap_or_default();
+        let ours = checks.iter_mut().filter(|check| check["name"] == waiting.check.name);
+        for check in ours.filter_map(|check| check.as_object_mut()) {
+            check.insert("state".to_owned(), state.as_str().into());
+            check.insert("message".to_owned(), message.into());
+            if state != State::Pending {
+                check.insert("lastTransitionTime".to_owned(), json!(now()));
+            }
+            match state {
+                State::Retry(seconds) => check.insert("requeueAfterSeconds".to_owned(), seconds.into()),
+                _ => check.remove("requeueAfterSeconds"),
+            };
+        }
+        let patch = json!({
+            "metadata": { "resourceVersion": waiting.object.resource_version() }, "status": { "admissionChecks": checks },
+        });
+        let options = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+        let patched = self.workloads.patch_status(waiting, &options, &Patch::Merge(patch)).await;
+        patched.map_err(|source| Error::Api { op: "write its status", source })
+    }
+}

@@ -1,0 +1,178 @@
+//! ⑤ Finds the dataset behind a Workload's claim, and what has to be loaded of it.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use fluvial_model::dataset_controller::writes::{self, WriteAccess};
+use fluvial_model::engines::holds_objects;
+use fluvial_model::kinds::datamigrate::DatasetRef;
+use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::kinds::{DataLoadSpec, Dataset, DatasetPhase};
+use fluvial_model::kueue::admission::{self, Finding};
+use fluvial_model::kueue::workload::Claim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::api::Api;
+use tokio::time::Instant;
+
+use crate::agent::NamespacedName;
+use crate::context::{Context, read};
+use crate::dataset::{self, SOURCE_UNREADABLE};
+use crate::error::Error;
+use crate::informer::reference;
+use crate::shared::{refers_to, version_of};
+
+/// How long the API server's answer about a claim is reused.
+const LOOKUP_TTL: Duration = Duration::from_secs(5);
+/// The reasons of a Dataset that is not Bound until someone creates or changes another object.
+const NEEDS_USER: [&str; 3] = ["NoRuntime", "NotShared", "VersionNotPlaced"];
+
+/// What a claim needs before its pods start.
+pub(super) enum Need {
+    /// It is no dataset's claim.
+    Nothing,
+    /// No load would help, or none is necessary.
+    Known(Finding),
+    Load(Box<DataLoadSpec>),
+}
+
+/// What a claim is bound to.
+#[derive(Clone)]
+enum Volume {
+    NoClaim,
+    Other,
+    /// A volume of our driver: its handle and access modes.
+    Dataset(String, Vec<String>),
+}
+
+/// The recent lookups of claims that no Dataset owns.
+#[derive(Default)]
+pub(super) struct Claims(HashMap<NamespacedName, (Volume, Instant)>);
+
+fn local_dataset(context: &Context, (namespace, name): &NamespacedName) -> Result<Option<Dataset>, Error> {
+    context.datasets.get(&reference(&context.kind, namespace, name)).map(|object| read(&object)).transpose()
+}
+
+/// Why pods cannot read a Dataset through its claim, if so.
+fn obstacle(dataset: &Dataset) -> Option<Finding> {
+    let status = dataset.status.clone().unwrap_or_default();
+    let reason = dataset::reason(&status);
+    if status.phase == DatasetPhase::Bound || (reason == SOURCE_UNREADABLE && dataset::has_cache(&status)) {
+        return None;
+    }
+    let Some(ready) = status.conditions.iter().find(|condition| condition.reason == reason) else {
+        return Some(Finding::Waiting("the Dataset is not Bound yet".to_owned(), 0));
+    };
+    let message = format!("the Dataset is not Bound: {reason}: {}", ready.message);
+    let needs_user = status.phase == DatasetPhase::Failed || NEEDS_USER.contains(&reason);
+    Some(if needs_user { Finding::Missing(message) } else { Finding::Waiting(message, 0) })
+}
+
+/// What a claim with these access modes needs of the Dataset `source`, or of one of its versions.
+fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, claim: &Claim, modes: &[String]) -> Need {
+    let (namespace, name) = source;
+    let states = context.dataset_states();
+    let on_hub = context.hub_name_of(&namespace, &name).map(|known_as| (namespace.clone(), known_as));
+    let assigned = on_hub.as_ref().and_then(|on_hub| {
+        let state = states.get(on_hub)?;
+        Some((on_hub, state, state.cache.as_ref()?))
+    });
+    let Some((on_hub, state, cache)) = assigned else {
+        return Need::Known(Finding::Waiting("the hub has not assigned its cache yet".to_owned(), 0));
+    };
+    let version = match version.map(|version| context.placed_version(on_hub, version)).transpose() {
+        Ok(version) => version,
+        Err((_, message)) => return Need::Known(Finding::Missing(message)),
+    };
+    let done = |why: &str| Need::Known(Finding::Done(why.to_owned()));
+    let is_writable =
+        writes::access(modes) != WriteAccess::None && !cache.write_targets.is_empty() && version.is_none();
+    let paths = if is_writable { &claim.read_only_paths } else { &claim.paths };
+    if paths.is_empty() {
+        return done("mounted for writing, which bypasses the cache");
+    }
+    if cache.external.as_ref().is_some_and(|external| holds_objects(&external.engine)) {
+        return done("its engine has no files to load");
+    }
+    if state
+        .cache_report
+        .as_ref()
+        .is_some_and(|report| admission::is_cached(cache, version.as_ref(), report, state.workers))
+    {
+        return done("cached");
+    }
+    Need::Load(Box::new(DataLoadSpec {
+        dataset: DatasetRef { name, namespace, ..DatasetRef::default() },
+        version: version.map(|version| version.number.to_string()).unwrap_or_default(),
+        target: admission::targets(paths),
+        ..DataLoadSpec::default()
+    }))
+}
+
+async fn look_up(context: &Context, (namespace, name): &NamespacedName) -> Result<Volume, Error> {
+    let claims = Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), namespace);
+    let Some(claim) = claims.get_opt(name).await.map_err(Error::api("look up the claim"))? else {
+        return Ok(Volume::NoClaim);
+    };
+    let Some(volume) = claim.spec.and_then(|spec| spec.volume_name).filter(|name| !name.is_empty()) else {
+        return Ok(Volume::Other);
+    };
+    let volumes = Api::<PersistentVolume>::all(context.client.clone());
+    let volume = volumes.get_opt(&volume).await.map_err(Error::api("look up the claim's volume"))?;
+    let spec = volume.and_then(|volume| volume.spec).unwrap_or_default();
+    let ours = spec.csi.filter(|csi| csi.driver == context.driver);
+    Ok(ours.map_or(Volume::Other, |csi| Volume::Dataset(csi.volume_handle, spec.access_modes.unwrap_or_default())))
+}
+
+impl Claims {
+    pub(super) fn expire(&mut self) {
+        self.0.retain(|_, (_, at)| at.elapsed() < LOOKUP_TTL);
+    }
+
+    async fn volume(&mut self, context: &Context, name: &NamespacedName) -> Result<Volume, Error> {
+        if let Some((volume, _)) = self.0.get(name) {
+            return Ok(volume.clone());
+        }
+        let volume = look_up(context, name).await?;
+        self.0.insert(name.clone(), (volume.clone(), Instant::now()));
+        Ok(volume)
+    }
+
+    pub(super) async fn need(&mut self, context: &Context, name: NamespacedName, claim: &Claim) -> Result<Need, Error> {
+        let missing = |message: String| Ok(Need::Known(Finding::Missing(message)));
+        let own = local_dataset(context, &name)?;
+        if !context.has_claim(&name.0, &name.1) {
+            match self.volume(context, &name).await? {
+                Volume::Other => return Ok(Need::Nothing),
+                Volume::Dataset(handle, modes) if own.is_none() => {
+                    let dataset = handle.split('#').next().unwrap_or_default();
+                    let (dataset, version) = split_reference(dataset);
+                    let (namespace, known_as) = dataset.split_once('/').unwrap_or_default();
+                    let on_hub = (namespace.to_owned(), known_as.to_owned());
+                    let source = context.called().remove(&on_hub).unwrap_or(on_hub);
+                    if local_dataset(context, &source)?.is_none() {
+                        return missing(format!(
+                            "its volume names the dataset {dataset}, which has no Dataset in this cluster"
+                        ));
+                    }
+                    return Ok(need_of(context, source, version, claim, &modes));
+                }
+                Volume::Dataset(..) | Volume::NoClaim => {}
+            }
+        }
+        let Some(own) = own else {
+            return missing(
+                "there is no Dataset or claim of this name: create one, or a Placement on the hub".to_owned(),
+            );
+        };
+        Ok(match (obstacle(&own), refers_to(&own)) {
+            (Some(obstacle), _) => Need::Known(obstacle),
+            (None, Some(Err((_, message)))) => Need::Known(Finding::Missing(message)),
+            (None, Some(Ok(source))) if context.source_of(&name.0, &name.1).as_ref() == Some(&source) => {
+                need_of(context, source, version_of(&own), claim, &own.spec.access_modes)
+            }
+            // Its status may describe an earlier spec, so nothing says yet that the source is shared with it.
+            (None, Some(Ok(_))) => Need::Known(Finding::Waiting("the Dataset is being reconciled".to_owned(), 0)),
+            (None, None) => need_of(context, name, None, claim, &own.spec.access_modes),
+        })
+    }
+}

@@ -1,0 +1,104 @@
+//! ⑤ The admission check's DataLoads. Workloads that need the same files share one.
+//!
+//! Invariant: a load's outcome counts only for Workloads that saw it unfinished, because what an earlier one fetched may
+//! have been evicted. That needs no comparison of clocks.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use fluvial_model::kinds::{DataLoad, DataLoadSpec, OperationKind, OperationStatus};
+use fluvial_model::kueue::admission::Finding;
+use fluvial_model::manifest::short_hash;
+use fluvial_model::resource::Resource as _;
+use kube::ResourceExt as _;
+use kube::api::{Api, DynamicObject, PostParams};
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::context::Context;
+use crate::dataset::{MANAGED_BY, MANAGER};
+use crate::error::Error;
+use crate::informer::resource;
+
+/// The label with a digest of a load's spec.
+const DIGEST: &str = "fluvial.io/kueue-load";
+/// How long a finished load is kept.
+const TTL_SECONDS: i64 = 600;
+/// How long the informer cache may take to show a new load.
+const INFORMER_LAG: Duration = Duration::from_secs(30);
+
+/// The load that one Workload has joined for each digest: its name, and what it last showed.
+pub(super) type Joined = HashMap<String, (String, Finding)>;
+
+struct Load {
+    name: String,
+    status: OperationStatus,
+    /// When we created it, until the informer cache shows it.
+    created: Option<Instant>,
+}
+
+/// The existing loads, by namespace and digest.
+#[derive(Default)]
+pub(super) struct Loads(HashMap<(String, String), Vec<Load>>);
+
+impl Loads {
+    /// Takes over the state of the informer cache. False if that has not synced yet.
+    pub(super) fn refresh(&mut self, context: &Context) -> bool {
+        let Some(informer) = context.operations.of(OperationKind::DataLoad).filter(|it| it.is_synced()) else {
+            return false;
+        };
+        for loads in self.0.values_mut() {
+            loads.retain(|load| load.created.is_some_and(|at| at.elapsed() < INFORMER_LAG));
+        }
+        for object in informer.state().iter().filter(|object| object.metadata.deletion_timestamp.is_none()) {
+            let Some(digest) = object.labels().get(DIGEST) else { continue };
+            let (name, status) = (object.name_any(), serde_json::from_value(object.data["status"].clone()));
+            let loads = self.0.entry((object.namespace().unwrap_or_default(), digest.clone())).or_default();
+            loads.retain(|load| load.name != name);
+            loads.push(Load { name, status: status.unwrap_or_default(), created: None });
+        }
+        self.0.retain(|_, loads| !loads.is_empty());
+        true
+    }
+
+    /// The state of a Workload's load of `spec`. It joins an unfinished one, or else starts one.
+    pub(super) async fn follow(
+        &mut self,
+        context: &Context,
+        spec: DataLoadSpec,
+        joined: &mut Joined,
+    ) -> Result<Finding, Error> {
+        let (namespace, digest) = (spec.dataset.namespace.clone(), short_hash(&serde_json::to_string(&spec)?, 32));
+        let own = joined.get(&digest);
+        // The load may expire while the Workload waits for another one.
+        if let Some((_, done @ Finding::Done(_))) = own {
+            return Ok(done.clone());
+        }
+        let loads = self.0.entry((namespace, digest.clone())).or_default();
+        let own = loads.iter().position(|load| own.is_some_and(|(name, _)| *name == load.name));
+        let position = match own.or_else(|| loads.iter().position(|load| !load.status.phase.is_final())) {
+            Some(position) => position,
+            None => {
+                let name = create(context, spec, &digest).await?;
+                loads.push(Load { name, status: OperationStatus::default(), created: Some(Instant::now()) });
+                loads.len() - 1
+            }
+        };
+        let Load { name, status, .. } = &loads[position];
+        let finding = Finding::of_load(name, status);
+        joined.insert(digest, (name.clone(), finding.clone()));
+        Ok(finding)
+    }
+}
+
+/// Creates a load beside its Dataset, and returns its name.
+async fn create(context: &Context, spec: DataLoadSpec, digest: &str) -> Result<String, Error> {
+    let kind = resource(&DataLoad::INFO);
+    let loads = Api::<DynamicObject>::namespaced_with(context.client.clone(), &spec.dataset.namespace, &kind);
+    let spec = DataLoadSpec { ttl_seconds_after_finished: Some(TTL_SECONDS), ..spec };
+    let load: DynamicObject = serde_json::from_value(json!({
+        "apiVersion": kind.api_version, "kind": kind.kind, "spec": spec,
+        "metadata": { "generateName": "kueue-", "labels": { MANAGED_BY: MANAGER, DIGEST: digest } },
+    }))?;
+    Ok(loads.create(&PostParams::default(), &load).await.map_err(Error::api("create a DataLoad"))?.name_any())
+}

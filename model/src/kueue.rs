@@ -1,0 +1,5 @@
+//! ③ Decisions about Kueue's Workloads: when one may start ([`admission`]), and in which clusters ([`dispatch`]).
+
+pub mod admission;
+pub mod dispatch;
+pub mod workload;

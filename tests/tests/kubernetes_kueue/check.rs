@@ -1,0 +1,157 @@
+//! The admission check of the member `k`.
+
+use std::path::Path;
+
+use fluvial_tests::federation::Api;
+use fluvial_tests::promise::promised;
+use fluvial_tests::tree;
+use serde_json::{Value, json};
+
+use super::common::{
+    Bed, KUEUE, create, kueue, loads, object, reserved, set_status, until, until_check, until_event, workload,
+    workload_path,
+};
+
+fn until_cached(cluster: &Api, dataset: &str, part: &str) {
+    cluster.wait_until("dataset", dataset, "/status/cacheStates/cachedPercentage", |now| now == part);
+}
+
+/// A claim, and a volume for it with this source.
+fn claim(name: &str, source: (&str, Value)) -> [Value; 2] {
+    let (modes, size) = (["ReadOnlyMany"], json!({ "storage": "1Gi" }));
+    let volume = json!({ "accessModes": modes, "capacity": size, source.0: source.1 });
+    let claim = json!({ "accessModes": modes, "resources": { "requests": size }, "volumeName": name });
+    [("PersistentVolume", volume), ("PersistentVolumeClaim", claim)]
+        .map(|(kind, spec)| json!({ "apiVersion": "v1", "kind": kind, "metadata": { "name": name }, "spec": spec }))
+}
+
+/// The cluster's own Dataset `team/own`, and the reference `view` to it.
+fn own_and_reference(folder: &Path) -> [Value; 4] {
+    tree::make(folder, 1, 3, 1000);
+    let fluids = |kind: &str, namespace: &str, name: &str, spec: Value| {
+        let metadata = json!({ "namespace": namespace, "name": name });
+        json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec })
+    };
+    let mounting = |point: &str| json!({ "mounts": [{ "mountPoint": point, "name": "all" }] });
+    [
+        json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "team" } }),
+        fluids("Dataset", "team", "own", mounting(&format!("local://{}", folder.display()))),
+        fluids("AlluxioRuntime", "team", "own", json!({ "replicas": 1 })),
+        fluids("Dataset", "default", "view", mounting("dataset://team/own")),
+    ]
+}
+
+/// A reference loads its source only if that is shared, and a writable mount loads nothing.
+fn references_and_outputs(cluster: &Api) {
+    let loads_of_team = || object(cluster, "/apis/data.fluid.io/v1alpha1/namespaces/team/dataloads")["items"].clone();
+    until_check(cluster, "guest", "Retry", "view: the Dataset is not Bound: NotShared");
+    assert_eq!(loads_of_team(), json!([]));
+    cluster.kubectl(&["annotate", "dataset", "own", "--namespace=team", "fluvial.io/shared-with=default"]).unwrap();
+    for dataset in ["view", "outputs"] {
+        cluster.wait_until("dataset", dataset, "/status/phase", |phase| phase == "Bound");
+    }
+    set_status(cluster, &["guest", "writer"], &reserved("data", 1));
+    until_check(cluster, "guest", "Ready", "view: ");
+    assert_eq!(loads_of_team()[0]["spec"]["dataset"]["name"], "own");
+    until_check(cluster, "writer", "Ready", "outputs: mounted for writing");
+}
+
+pub fn run(bed: &mut Bed) {
+    let (cluster, hub, none) = (&Api::clone(&bed.cluster), &bed.federation.api.clone(), &json!({}));
+    let writable = r#"--patch={"spec":{"accessModes":["ReadWriteMany"]}}"#;
+    hub.kubectl(&["patch", "dataset", "outputs", "--type=merge", writable]).unwrap();
+    create(cluster, &own_and_reference(&bed.federation.folder().join("own")));
+    hub.fluvial(&[
+        "placement",
+        "create",
+        "k",
+        "--dataset=images",
+        "--dataset=texts",
+        "--dataset=outputs",
+        "--cluster=k",
+        "--on-demand",
+    ])
+    .unwrap();
+    create(cluster, &claim("scratch", ("hostPath", json!({ "path": "/scratch" }))));
+    create(cluster, &claim("alias", ("csi", json!({ "driver": "csi.fluvial.io", "volumeHandle": "default/images" }))));
+    let objects = [
+        kueue("AdmissionCheck", "data", &json!({ "controllerName": "fluvial.io/datasets" })),
+        kueue("AdmissionCheck", "foreign", &json!({ "controllerName": "example.com/other" })),
+        workload("no-quota", &["texts"], none),
+        workload("foreign", &["texts"], none),
+        workload("missing", &["absent"], none),
+        workload("hopeless", &["absent"], none),
+        workload("plain", &["scratch", "texts"], &json!({ "fluvial.io/skip-load": "texts" })),
+        workload("one", &["images/train", "scratch"], none),
+        workload("two", &["alias/train"], none),
+        workload("typo", &["images/tarin"], none),
+        workload("whole", &["images"], none),
+        workload("again", &["images"], none),
+        workload("guest", &["view"], none),
+        workload("writer", &["outputs"], none),
+        workload("pinned", &["texts.v1"], none),
+    ];
+    create(cluster, &objects);
+    until(cluster, &format!("/apis/{KUEUE}/admissionchecks/data"), |check| {
+        check["status"]["conditions"][0]["status"] == "True"
+    });
+    set_status(cluster, &["no-quota"], &json!({ "admissionChecks": reserved("data", 0)["admissionChecks"] }));
+    set_status(cluster, &["foreign"], &reserved("foreign", 0));
+    set_status(cluster, &["missing", "plain", "guest"], &reserved("data", 0));
+    set_status(cluster, &["hopeless"], &reserved("data", 10));
+    until_check(cluster, "plain", "Ready", "no dataset to load");
+    for dataset in ["images", "texts"] {
+        cluster.wait_until("dataset", dataset, "/status/phase", |phase| phase == "Bound");
+    }
+
+    // Without the hub no load runs, so both Workloads are seen to wait for the same one.
+    promised("kueue/shared-loads");
+    bed.federation.kill_hub(1);
+    set_status(cluster, &["one", "two"], &reserved("data", 0));
+    until_check(cluster, "one", "Pending", "images: DataLoad kueue-");
+    until_check(cluster, "two", "Pending", "the hub does not answer");
+    let [load] = &loads(cluster)[..] else { panic!("{:?}", loads(cluster)) };
+    assert_eq!(load["spec"]["target"], json!([{ "path": "/train" }]));
+    let name = load["metadata"]["name"].as_str().unwrap();
+    cluster.kubectl(&["patch", "dataload", name, "--type=merge", r#"--patch={"spec":{"cancel":true}}"#]).unwrap();
+    bed.federation.run_hub(1);
+
+    promised("kueue/retry");
+    for name in ["one", "two"] {
+        assert_eq!(until_check(cluster, name, "Retry", "was cancelled")["requeueAfterSeconds"], 15);
+    }
+    until_event(cluster, "one", "DatasetsNotCached", "was cancelled");
+    until_check(cluster, "missing", "Retry", "absent: there is no Dataset or claim");
+
+    promised("kueue/ready");
+    set_status(cluster, &["one"], &reserved("data", 1));
+    assert_eq!(until_check(cluster, "one", "Ready", "images: loaded by")["requeueAfterSeconds"], Value::Null);
+    until_cached(cluster, "images", "50.0%");
+
+    promised("kueue/rejected");
+    set_status(cluster, &["typo"], &reserved("data", 0));
+    until_check(cluster, "typo", "Rejected", "TargetNotFound");
+    until_check(cluster, "hopeless", "Rejected", "after 10 retries");
+
+    set_status(cluster, &["whole"], &reserved("data", 0));
+    until_check(cluster, "whole", "Ready", "images: ");
+    until_cached(cluster, "images", "100.0%");
+    let before = loads(cluster).len();
+    set_status(cluster, &["again"], &reserved("data", 0));
+    until_check(cluster, "again", "Ready", "images: cached");
+    assert_eq!(loads(cluster).len(), before);
+
+    references_and_outputs(cluster);
+
+    for name in ["no-quota", "foreign"] {
+        assert_eq!(object(cluster, &workload_path(name))["status"]["admissionChecks"][0]["message"], "", "{name}");
+    }
+    until_cached(cluster, "texts", "0.0%");
+    hub.fluvial(&["dataset", "tag", "texts", "v1"]).unwrap();
+    hub.fluvial(&["placement", "create", "v1", "--dataset=texts@v1", "--cluster=k", "--on-demand"]).unwrap();
+    cluster.wait_until("dataset", "texts.v1", "/status/phase", |phase| phase == "Bound");
+    set_status(cluster, &["pinned"], &reserved("data", 0));
+    until_check(cluster, "pinned", "Ready", "texts.v1: ");
+    until_cached(cluster, "texts.v1", "100.0%");
+    assert!(loads(cluster).iter().any(|load| load["spec"]["version"] == "1"));
+}
