@@ -35,7 +35,9 @@ impl Drop for Bed {
 pub fn apply_server_side(cluster: &Api, yaml: &str, flags: &[&str]) {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), yaml).unwrap();
-    let apply = ["apply", "--server-side", "--force-conflicts", "--filename", file.path().to_str().unwrap()];
+    // The server checks the fields. kubectl would fetch the OpenAPI document for that, which Kueue's CRDs make very large.
+    let path = file.path().to_str().unwrap();
+    let apply = ["apply", "--server-side", "--force-conflicts", "--validate=false", "--filename", path];
     cluster.kubectl(&[&apply[..], flags].concat()).unwrap();
 }
 
@@ -115,7 +117,7 @@ pub fn kueue(kind: &str, name: &str, spec: &Value) -> Value {
 
 #[track_caller]
 pub fn create(api: &Api, objects: &[Value]) {
-    api.create(&json!({ "apiVersion": "v1", "kind": "List", "items": objects }).to_string()).unwrap();
+    apply_server_side(api, &json!({ "apiVersion": "v1", "kind": "List", "items": objects }).to_string(), &[]);
 }
 
 pub fn workload_path(name: &str) -> String {
