@@ -815,6 +815,14 @@ spec:
                       type: integer
                       format: int64
                       maximum: 4294967295
+                    restarts:
+                      description: How often its components on the connected nodes have exited. A replaced pod counts from zero.
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
+                    lastExit:
+                      description: The time of the latest exit, the component and its node, and its last log line.
+                      type: string
                     objects:
                       description: The number of named objects, if it holds objects instead of files.
                       type: integer

@@ -1,5 +1,5 @@
 # Mounts juicefs:///PATH of an existing JuiceFS volume without its own cache, as a source of the native cache.
-# Options of the mount: metaurl (Redis or PostgreSQL, as SCHEME://USER:@HOST/DB); from a Secret, password.
+# Options of the mount: metaurl (Redis, PostgreSQL, MySQL, TiKV or etcd, as SCHEME://USER:@HOST/DB); from a Secret, password.
 apiVersion: data.fluid.io/v1alpha1
 kind: ThinRuntimeProfile
 metadata:
@@ -16,7 +16,10 @@ spec:
         case $MOUNT_OPTION_METAURL in
           *://*:?*@*) echo "put the password of metaurl into the option password" >&2 && exit 1 ;;
           redis://* | rediss://* | postgres://*) ;;
-          *) echo "metaurl must begin with redis://, rediss:// or postgres://" >&2 && exit 1 ;;
+          # Parameters could name files of the node.
+          *\?* | mysql://unix* | *@unix*) echo "this metaurl must name a server, without parameters" >&2 && exit 1 ;;
+          mysql://* | tikv://* | etcd://*) ;;
+          *) echo "metaurl must begin with redis://, rediss://, postgres://, mysql://, tikv:// or etcd://" >&2 && exit 1 ;;
         esac
         export META_PASSWORD="$MOUNT_OPTION_PASSWORD" AWS_EC2_METADATA_DISABLED=true
         exec juicefs --no-agent mount --no-usage-report --no-syslog --prefix-internal --hide-internal --cache-size=0 \

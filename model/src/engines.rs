@@ -30,9 +30,9 @@ use self::runtime::PROPRIETARY;
 pub use self::runtime::{CONDITION, ENGINES, NATIVE, Runtime, definition, holds_objects};
 pub use self::runtime_status::runtime_status;
 pub use self::settings::Settings;
-pub use self::status::{ComponentReport, EngineReport, NodeReport};
+pub use self::status::{ComponentReport, EngineReport, Exits, NodeReport};
 pub use self::support::{Mismatch, fallback, mismatch};
-pub use self::template::contract_env;
+pub use self::template::{contract_env, mounts_at_root};
 pub use self::topology::{Command, Role, Template, Topology};
 pub use self::vineyard::SOCKET;
 pub use self::work::{EngineMount, EngineWork};
@@ -79,10 +79,25 @@ pub fn status(cluster: &str, work: &EngineWork, report: Option<&EngineReport>) -
         ready_workers: report.ready_workers(),
         ready_masters: report.ready(Role::Master),
         ready_clients: report.ready(Role::Client),
+        restarts: Some(report.restarts()).filter(|count| *count > 0),
+        last_exit: report.last_exit(),
         objects: usages().filter_map(|usage| usage.objects).max(),
         settings: work.settings.0.clone(),
         ignored_fields: Vec::new(),
     }
+}
+
+/// The reason of the event for [`new_exit`].
+pub const RESTARTED: &str = "EngineRestarted";
+
+/// The latest exit of a component that `before` did not know of.
+#[must_use]
+pub fn new_exit<'a>(before: &[EngineStatus], after: &'a [EngineStatus]) -> Option<&'a str> {
+    let is_new = |engine: &&EngineStatus| {
+        let known = before.iter().find(|known| known.cluster == engine.cluster);
+        engine.last_exit.as_str() > known.map_or("", |known| known.last_exit.as_str())
+    };
+    after.iter().filter(is_new).map(|engine| engine.last_exit.as_str()).max()
 }
 
 /// The content of the condition [`CONDITION`].

@@ -498,6 +498,9 @@ pub struct AgentReport {
     /// Whether the machine still has the directory of an external engine, which holds secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_engine_data: bool,
+    /// For a node: the uids of the datasets that its pods have mounted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub mounted: BTreeSet<String>,
     pub nodes: Vec<NodeUsage>,
     /// Where other agents reach it, `HOST:PORT`; empty if they do not.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -1,5 +1,6 @@
 //! External engines on hosts, with their real programs: apply, bind, load, read back, kill, scale, edit, remove.
 
+mod failures;
 mod fleet;
 mod passthrough;
 mod proprietary;
@@ -61,8 +62,11 @@ fn juicefs_formats_writes_loads_recovers_and_scales() {
     assert!(!mounted.directory.join(".jfs.control").exists());
     fleet.load("volume", "juicefs", BYTES);
     assert_eq!(tree::difference(&fleet.source, &mounted.directory), "");
+    let socket = format!("/tmp/fuse_fd_comm.{}", fleet.pid("volume", "client").unwrap());
+    assert!(fs::exists(&socket).unwrap());
     fleet.kill("volume", "client");
     fleet.until_identical(&mounted.directory);
+    assert!(!fs::exists(&socket).unwrap());
 
     let client = fleet.pid("volume", "client");
     fleet.federation.kill_member("a");
@@ -228,6 +232,11 @@ fn vineyard_shares_objects_between_processes_and_nodes() {
 
     fleet.kill("objects", "worker");
     fleet.until_cached("objects", "vineyard", 0);
+    let lost = "the worker of vineyard on node a exited and lost its objects";
+    let status = fleet.until("objects", |status| status["engines"][0]["lastExit"].to_string().contains(lost));
+    assert!(status["engines"][0]["restarts"].as_u64().unwrap() >= 2, "{status}");
+    assert!(fleet.api.fluvial(&["describe", "dataset", "objects"]).unwrap().contains("EngineRestarted"));
+    assert!(fleet.federation.log("member-a").contains(lost));
     let tiers = json!([{ "mediumtype": "MEM", "quota": "128Mi" }, { "mediumtype": "SSD", "quota": "1Gi" }]);
     fleet.edit("vineyardruntime", "objects", &json!({ "tieredstore": { "levels": tiers } }), 2, 128 << 20);
     vineyard(&there, &format!("client.drop_name('numbers')\n{PUT}")).unwrap();

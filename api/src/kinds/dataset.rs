@@ -131,6 +131,12 @@ pub struct EngineStatus {
     pub ready_workers: u32,
     pub ready_masters: u32,
     pub ready_clients: u32,
+    /// How often its components on the connected nodes have exited. A replaced pod counts from zero.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u32>,
+    /// The time of the latest exit, the component and its node, and its last log line.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub last_exit: String,
     /// The number of named objects, if it holds objects instead of files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objects: Option<u64>,
@@ -495,7 +501,7 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
             .mount_point
             .split_once(":/")
             .is_some_and(|(host, _)| !host.is_empty() && !is_reserved_scheme(host)) => {}
-        None if is_server_address(&mount.mount_point) => {}
+        None if is_server_address(&mount.mount_point) || is_export(&mount.mount_point) => {}
         _ => validate_uri(&mount.mount_point, &point, errors),
     }
     let tree_path = mount.tree_path();
@@ -516,6 +522,15 @@ fn is_server_address(point: &str) -> bool {
     let is_host = |host: &str| !host.is_empty() && !host.contains('/') && !is_reserved_scheme(host);
     point.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:,/".contains(c))
         && point.split_once(':').is_some_and(|(host, rest)| is_host(host) && !rest.is_empty())
+}
+
+/// Whether it is `HOST/PATH`, as Fluid's NFS add-on takes it. A host of letters alone is more likely a relative path.
+fn is_export(point: &str) -> bool {
+    let host = point.split_once('/').map_or("", |(host, _)| host);
+    host.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && host.contains(|c: char| !c.is_ascii_alphabetic())
+        && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c))
+        && !point.contains(['@', '?', ':'])
 }
 
 fn paths_collide(a: &str, b: &str) -> bool {
@@ -588,6 +603,11 @@ mod tests {
             ("hf://a/b:v1", true),
             ("obs:/export", true),
             ("sftp:2222", true),
+            ("10.0.0.1/export/a", true),
+            ("nfs-server/export", true),
+            ("data/set", false),
+            ("./data", false),
+            ("ann:pw@10.0.0.1/export", false),
             ("://data", false),
         ] {
             let (mut errors, mount) = (FieldErrors::default(), Mount { mount_point: point.into(), ..Mount::default() });

@@ -10,7 +10,7 @@ use fluvial_model::job::NO_DATASET;
 use fluvial_model::kinds::{
     CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement,
 };
-use fluvial_model::meta::Condition;
+use fluvial_model::meta::{Condition, OwnerReference};
 use fluvial_model::placement::Decision;
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 
 use super::apply::Change;
 use super::context::PlannerContext;
+use super::event::{self, Notice};
 use super::failures::Failures;
 use super::gather;
 use super::informer::{DatasetName, InformerCache, NamespacedName, QueueItem, Revisioned};
@@ -105,6 +106,7 @@ async fn plan(
 ) -> Result<bool, ObjectError> {
     let next = decide(context, informer, name, &dataset);
     let mut change = Change::default();
+    record_engine_exit(context, &mut change, &dataset, &next.status)?;
     if next.status != dataset.status.clone().unwrap_or_default() {
         dataset.status = Some(next.status.clone());
         change.put(context, &dataset, Some(revision))?;
@@ -135,6 +137,26 @@ async fn plan(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Adds an Event if a component of an engine has exited since the last status.
+fn record_engine_exit(
+    context: &PlannerContext,
+    change: &mut Change,
+    dataset: &Dataset,
+    next: &DatasetStatus,
+) -> Result<(), ObjectError> {
+    let known = dataset.status.as_ref().map_or(&[][..], |status| &status.engines);
+    let Some(message) = engines::new_exit(known, &next.engines) else { return Ok(()) };
+    let object = OwnerReference {
+        api_version: Dataset::INFO.api_version(),
+        kind: Dataset::INFO.kind.to_owned(),
+        name: dataset.metadata.name.clone(),
+        uid: dataset.metadata.uid.clone(),
+        ..OwnerReference::default()
+    };
+    let notice = Notice { reason: engines::RESTARTED, message, is_warning: true };
+    event::record(context, change, &dataset.metadata.namespace, object, notice)
 }
 
 /// Writes the dataset's CacheLocations. Returns false if more remain.

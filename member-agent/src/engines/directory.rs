@@ -1,6 +1,6 @@
 //! The private directory of one dataset's engine.
 //!
-//! It has `mount/`, `cache/`, `config/`, `secrets/` and `identity.json`, and for each component `ROLE.sh`,
+//! It has `mount/`, `cache/`, `config/`, `secrets/`, `identity.json` and `exits.json`, and for each component `ROLE.sh`,
 //! `ROLE.revision` and, on a host, `ROLE.pid` and `ROLE.log`.
 //!
 //! Invariant: nothing below `mount/` is deleted recursively, because a client may mount the user's data there at any
@@ -14,13 +14,14 @@ use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use fluvial_certs::files;
-use fluvial_model::engines::{MASTER_READY, PORTS, Plan, Role};
+use fluvial_model::engines::{Exits, MASTER_READY, PORTS, Plan, Role};
 use fluvial_mount::device;
 use serde::{Deserialize, Serialize};
 
 /// The ports of engines: Fluid's range, so that firewall rules carry over.
 const PORT_RANGE: std::ops::Range<u16> = 20_000..26_000;
 const IDENTITY: &str = "identity.json";
+const EXITS: &str = "exits.json";
 
 /// What is chosen once for an engine on a node.
 #[derive(Serialize, Deserialize)]
@@ -104,6 +105,15 @@ impl EngineDirectory {
     /// Tells the components that wait for the master whether it serves.
     pub(super) fn set_master_ready(&self, is_ready: bool) -> io::Result<()> {
         if is_ready { self.write(MASTER_READY, "") } else { unless_missing(fs::remove_file(self.0.join(MASTER_READY))) }
+    }
+
+    /// The exits of the components that ran as processes, under this agent or an earlier one.
+    pub(super) fn exits(&self) -> Option<Exits> {
+        serde_json::from_slice(&fs::read(self.0.join(EXITS)).ok()?).ok()
+    }
+
+    pub(super) fn save_exits(&self, exits: &Exits) -> io::Result<()> {
+        self.write(EXITS, &serde_json::to_string(exits)?)
     }
 
     /// The revision of a component that was last installed.

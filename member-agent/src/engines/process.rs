@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::FileTypeExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -74,6 +75,11 @@ pub(super) async fn stop(directory: &EngineDirectory, role: Role) {
             while is_running(directory, role) && Instant::now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
+        }
+        // JuiceFS has no option for this socket's path, and removes it only after a clean exit.
+        let socket = format!("/tmp/fuse_fd_comm.{group}");
+        if fs::symlink_metadata(&socket).is_ok_and(|found| found.file_type().is_socket()) {
+            let _ = fs::remove_file(socket);
         }
     }
     let _ = fs::remove_file(directory.file(role, "pid"));

@@ -107,6 +107,8 @@ pub struct Engines {
     /// Notified when an engine's directory is created or deleted.
     pub(super) data_changed: watch::Sender<()>,
     instances: Arc<Mutex<HashMap<String, Arc<Instance>>>>,
+    /// The exits that this agent has seen, by engine.
+    restarts: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 impl Engines {
@@ -114,7 +116,20 @@ impl Engines {
     pub fn new(data_dir: &Path, config: Config) -> Self {
         // The mount table has canonical paths.
         let root = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()).join("engines");
-        Self { config: Arc::new(config), root, data_changed: watch::Sender::default(), instances: Arc::default() }
+        let (data_changed, instances, restarts) = Default::default();
+        Self { config: Arc::new(config), root, data_changed, instances, restarts }
+    }
+
+    /// Counts exits of an engine's components. Zero makes its metric appear.
+    pub fn count_restarts(&self, engine: &str, count: u32) {
+        let mut restarts = self.restarts.lock().unwrap_or_else(PoisonError::into_inner);
+        *restarts.entry(engine.to_owned()).or_default() += u64::from(count);
+    }
+
+    /// The exits since this agent started, by engine.
+    #[must_use]
+    pub fn restarts(&self) -> BTreeMap<String, u64> {
+        self.restarts.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The names of the enabled engines.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use fluvial_model::causes::chain;
 use fluvial_model::engines::{
-    self, Component, ComponentReport, Definition, EngineWork, Node, NodeReport, Plan, Role, Usage,
+    self, Component, ComponentReport, Definition, EngineWork, Exits, Node, NodeReport, Plan, Role, Usage,
 };
 use fluvial_mount::device;
 use fluvial_transfer::protected::{self, Protected, real_path};
@@ -34,6 +34,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The length of the log line that a report quotes.
 const MAX_QUOTE_CHARS: usize = 400;
+/// How long a component may be unready before a report quotes its log.
+const QUOTE_AFTER: Duration = Duration::from_secs(5);
 
 /// The restart history of a component.
 struct Restart {
@@ -60,6 +62,7 @@ pub struct Supervisor<'a> {
     prober: Prober,
     plan: Option<Arc<Plan>>,
     restarts: BTreeMap<Role, Restart>,
+    unready_since: BTreeMap<Role, Instant>,
     report: NodeReport,
 }
 
@@ -105,6 +108,7 @@ impl<'a> Supervisor<'a> {
             port: identity.port,
             directory: directory.0.display().to_string(),
             components: Role::ALL.into_iter().filter_map(installed).collect(),
+            exits: directory.exits(),
             ..NodeReport::default()
         };
         // A client that runs here may have readers that attach in a moment, unless it ran only as a worker.
@@ -125,6 +129,7 @@ impl<'a> Supervisor<'a> {
             prober,
             plan: None,
             restarts: BTreeMap::new(),
+            unready_since: BTreeMap::new(),
             report,
         })
     }
@@ -242,6 +247,7 @@ impl<'a> Supervisor<'a> {
         installed.map_err(io::Error::from).flatten().map_err(failed)?;
         (self.report.components, self.report.folders) = (components, plan.folders.clone());
         self.restarts.clear();
+        self.unready_since.clear();
         Ok(self.plan.insert(plan).clone())
     }
 
@@ -263,10 +269,30 @@ impl<'a> Supervisor<'a> {
         if let Some(probe) = component.readiness.as_ref().filter(|_| state.is_ok()) {
             state = self.prober.ask(probe, &self.directory.mount_point()).await.map(drop);
         }
-        state.map_err(|error| match self.restarts.get(&role).and_then(|restart| restart.cause.as_ref()) {
-            Some(cause) => format!("the {} exited and is being restarted; its last log line: {cause}", role.as_str()),
-            None => format!("the {} is not ready: {error}", role.as_str()),
-        })
+        let Err(error) = state else {
+            self.unready_since.remove(&role);
+            return Ok(());
+        };
+        if let Some(cause) = self.restarts.get(&role).and_then(|restart| restart.cause.as_ref()) {
+            return Err(format!("the {} exited and is being restarted; its last log line: {cause}", role.as_str()));
+        }
+        let is_late = self.unready_since.entry(role).or_insert_with(Instant::now).elapsed() > QUOTE_AFTER;
+        let log = is_late.then(|| self.quote_log(role)).flatten().map(|line| format!("; its last log line: {line}"));
+        Err(format!("the {} is not ready: {error}{}", role.as_str(), log.unwrap_or_default()))
+    }
+
+    /// Counts and logs an exit that nobody asked for.
+    fn record_exit(&mut self, role: Role, last_line: &str) {
+        let EngineWork { engine, dataset, .. } = self.work;
+        let count = self.report.exits.as_ref().map_or(0, |exits| exits.count).saturating_add(1);
+        let exits =
+            Exits { count, time: jiff::Timestamp::now(), role, cause: format!("its last log line: {last_line}") };
+        let (dataset, log) = (format!("{}/{}", dataset.namespace, dataset.name), self.directory.file(role, "log"));
+        tracing::warn!(dataset, restarts = count, log = %log.display(), "{}", exits.describe(engine, &self.report.node));
+        self.engines.count_restarts(engine, 1);
+        // A full disk loses only the count, and must not keep the component down.
+        let _ = self.directory.save_exits(&exits);
+        self.report.exits = Some(exits);
     }
 
     async fn keep_running(&mut self, component: &Component) -> io::Result<()> {
@@ -279,13 +305,12 @@ impl<'a> Supervisor<'a> {
         let has_exited = self.directory.file(role, "pid").exists();
         let cause = has_exited.then(|| self.quote_log(role).unwrap_or_else(|| "none".to_owned()));
         self.stop(role).await?;
+        if let Some(cause) = &cause {
+            self.record_exit(role, cause);
+        }
         let first = Restart { at: Instant::now(), backoff: Duration::ZERO, cause: None };
         let restart = self.restarts.entry(role).or_insert(first);
-        if let Some(cause) = cause {
-            let log = self.directory.file(role, "log");
-            tracing::warn!(engine = self.work.engine, log = %log.display(), "the {} exited: {cause}", role.as_str());
-            restart.cause = Some(cause);
-        }
+        restart.cause = cause.or(restart.cause.take());
         if restart.at.elapsed() >= restart.backoff {
             (restart.at, restart.backoff) = (Instant::now(), (restart.backoff * 2).clamp(FIRST_BACKOFF, MAX_BACKOFF));
             process::start(&self.directory, component)?;

@@ -46,7 +46,14 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             }
         }
         if !has_primary {
-            fallbacks.push(engines::fallback(dataset, &refusal.unwrap_or_else(|| runtime.not_enabled())));
+            let mut fallback = engines::fallback(dataset, &refusal.unwrap_or_else(|| runtime.not_enabled()));
+            if definition.access == Access::Cached
+                && dataset.spec.unsupported_mount().is_none()
+                && engines::mounts_at_root(dataset)
+            {
+                fallback += "; the profile will show the files without the mount's name, as `path: /` does now";
+            }
+            fallbacks.push(fallback);
         }
     }
     // An engine may arrange the mounts differently, so the tree is listed again when one is added or removed.

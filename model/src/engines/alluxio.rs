@@ -86,8 +86,13 @@ const KEYS: [(&str, &str); 3] = [
     ("secret_access_key", "AWS_SECRET_ACCESS_KEY"),
     ("session_token", "AWS_SESSION_TOKEN"),
 ];
-/// In any other locale, Java leaves out files whose names are not ASCII.
-const LOCALE: (&str, &str) = ("LC_ALL", "C.UTF-8");
+/// Chooses a UTF-8 locale that exists. In any other, Java leaves out files whose names are not ASCII.
+const CHOOSE_LOCALE: &str = r#"command -v java >/dev/null || { echo 'java is not in PATH' >&2; exit 1; }
+for LC_ALL in C.UTF-8 en_US.UTF-8 $(locale -a 2>/dev/null | grep -i 'utf-*8') none; do
+  [ "$LC_ALL" != none ] || { echo 'Alluxio needs a UTF-8 locale, such as C.UTF-8, and there is none' >&2; exit 1; }
+  export LC_ALL
+  case $(java -Xmx32m -XshowSettings:properties -version 2>&1) in *'sun.jnu.encoding = UTF-8'*) break ;; esac
+done"#;
 const LOGGING: &str = "log4j.rootLogger=WARN, console\nlog4j.appender.console=org.apache.log4j.ConsoleAppender\n\
     log4j.appender.console.layout=org.apache.log4j.SimpleLayout\n";
 
@@ -245,7 +250,7 @@ impl Renderer<'_> {
     fn client(&self) -> Result<Component, String> {
         let arguments = command(["alluxio.fuse.AlluxioFuse", "-m", &self.node.mount_point(), "-a", "/", "-c", "false"]);
         let code = format!("{} {arguments}", self.java("fuse", &[])?);
-        Ok(Script::inside(self.node).env([LOCALE]).line(&wait_for_master(self.node)).exec(
+        Ok(Script::inside(self.node).line(CHOOSE_LOCALE).line(&wait_for_master(self.node)).exec(
             Role::Client,
             &code,
             Some(Probe::Mounted(1)),
@@ -258,7 +263,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let options = buckets(&work.mounts).next().map(|mount| node.options(mount)).transpose()?.unwrap_or_default();
     let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
     // A dataset must not borrow the machine's cloud identity.
-    let script = Script::inside(node).env(keys).env([LOCALE, ("AWS_EC2_METADATA_DISABLED", "true")]);
+    let script = Script::inside(node).env(keys).env([("AWS_EC2_METADATA_DISABLED", "true")]).line(CHOOSE_LOCALE);
     let renderer = Renderer { work, node, script };
     let mut components = vec![renderer.master()?, renderer.worker()?, renderer.client()?];
     components.retain(|component| node.runs(component.role));

@@ -36,6 +36,9 @@ const MOUNT_OPTIONS: &str = "attr-cache entry-cache dir-entry-cache negative-ent
 /// Options that are passed in the environment.
 const KEYS: [(&str, &str); 3] =
     [("access-key", "ACCESS_KEY"), ("secret-key", "SECRET_KEY"), ("session-token", "SESSION_TOKEN")];
+/// The parameters of a `metaurl` for MySQL, TiKV or etcd. Others name files of the node, or let the server read them.
+const METADATA_PARAMETERS: &str = "tls timeout readTimeout writeTimeout charset table_prefix max_open_conns \
+    max_idle_conns max_idle_time max_life_time gc-interval";
 /// What the cache counts for each block beyond its data.
 const BLOCK_OVERHEAD: u64 = 4096;
 
@@ -90,7 +93,11 @@ impl Metadata {
             _ if rest.contains("password=") => {
                 return Err("write the password in \"metaurl\" as SCHEME://USER:PASSWORD@HOST".to_owned());
             }
-            "redis" | "rediss" | "postgres" => {
+            // Their clients would take a password only from the command line, which every user can read.
+            "tikv" | "etcd" if rest.contains('@') => {
+                return Err(format!("\"metaurl\" cannot have a user or password with {scheme}://"));
+            }
+            "redis" | "rediss" | "postgres" | "mysql" | "tikv" | "etcd" => {
                 if let Some((login, server)) = rest.rsplit_once('@')
                     && let Some((user, password)) = login.split_once(':')
                 {
@@ -98,7 +105,22 @@ impl Metadata {
                     metadata.password = Some(percent_decode_str(password).decode_utf8_lossy().into_owned());
                 }
             }
-            _ => return Err("\"metaurl\" must begin with sqlite3://, redis://, rediss:// or postgres://".to_owned()),
+            _ => {
+                let schemes = "redis://, rediss://, postgres://, mysql://, tikv://, etcd:// or sqlite3://";
+                return Err(format!("\"metaurl\" must begin with {schemes}"));
+            }
+        }
+        if ["mysql", "tikv", "etcd"].contains(&scheme) {
+            let (server, query) = metadata.url.split_once('?').unwrap_or((&metadata.url, ""));
+            let mut names = query.split_terminator('&').map(|pair| pair.split('=').next().unwrap_or_default());
+            if !names.all(|name| is_in(METADATA_PARAMETERS, name)) {
+                return Err(format!(
+                    "\"metaurl\" may have only these parameters with {scheme}://: {METADATA_PARAMETERS}"
+                ));
+            }
+            if scheme == "mysql" && (server.contains("@unix") || rest.starts_with("unix")) {
+                return Err("\"metaurl\" must name a server: mysql://USER:PASSWORD@(HOST:PORT)/DATABASE".to_owned());
+            }
         }
         Ok(metadata)
     }

@@ -1,5 +1,6 @@
 //! ⑦ Reports on an engine.
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::definition::Usage;
@@ -40,6 +41,29 @@ pub struct NodeReport {
     /// Why the node does not serve.
     pub problem: Option<String>,
     pub usage: Option<Usage>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exits: Option<Exits>,
+}
+
+/// The exits of a node's components that nobody asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exits {
+    pub count: u32,
+    /// The time, component and cause of the latest.
+    pub time: Timestamp,
+    pub role: Role,
+    pub cause: String,
+}
+
+impl Exits {
+    /// Describes the latest exit. The text begins with its time, so that later ones sort higher.
+    #[must_use]
+    pub fn describe(&self, engine: &str, node: &str) -> String {
+        let Self { time, role, cause, .. } = self;
+        let has_lost = super::runtime::holds_objects(engine) && *role != Role::Master;
+        let loss = if has_lost { " and lost its objects" } else { "" };
+        format!("{time:.0}: the {} of {engine} on node {node} exited{loss}; {cause}", role.as_str())
+    }
 }
 
 /// One component on one node.
@@ -60,6 +84,19 @@ impl EngineReport {
             worker_addresses.insert(node.node.clone(), address(&node.host, port));
         }
         worker_addresses.retain(|node, _| self.engine == super::runtime::EFC && workers.contains(node));
+    }
+
+    /// How often the components of all nodes have exited.
+    #[must_use]
+    pub fn restarts(&self) -> u32 {
+        self.nodes.iter().filter_map(|node| Some(node.exits.as_ref()?.count)).fold(0, u32::saturating_add)
+    }
+
+    /// Describes the latest exit on any node; empty if there was none.
+    #[must_use]
+    pub fn last_exit(&self) -> String {
+        let exits = self.nodes.iter().filter_map(|node| Some(node.exits.as_ref()?.describe(&self.engine, &node.node)));
+        exits.max().unwrap_or_default()
     }
 
     /// The number of ready components with this role.

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::definition::{Access, Definition, Sources, Usage};
-use super::plan::{Component, Node, Plan, Probe};
-use super::script::{Script, command, quote};
+use super::plan::{Component, Node, Plan, Probe, address};
+use super::script::{Script, command, quote, wait_for_master};
 use super::settings::{Settings, bytes};
 use super::topology::{Command, Role, Template};
 use super::work::{EngineMount, EngineWork};
+use crate::kinds::Dataset;
 
 pub(super) const THIN: Definition = Definition {
     name: "thin",
@@ -75,6 +76,11 @@ impl Template {
                 let entries = &object["topology"]["master"]["executionEntries"];
                 template.mount_sources = strings(&entries["mountUFS"]["command"]);
                 template.report_summary = strings(&entries["reportSummary"]["command"]);
+                if !template.mount_sources.is_empty() {
+                    let master = &object["topology"]["master"]["template"]["spec"]["containers"][0];
+                    template.master_port = probed_port(master);
+                    template.master_check = strings(&master["readinessProbe"]["exec"]["command"]);
+                }
                 CACHE.name
             }
             _ => return None,
@@ -85,6 +91,20 @@ impl Template {
 
 fn strings(list: &Value) -> Vec<String> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+/// The port of a container's readiness probe, which may give it by name.
+fn probed_port(container: &Value) -> Option<u16> {
+    let port = ["tcpSocket", "httpGet"].iter().find_map(|kind| container["readinessProbe"][kind].get("port"))?;
+    let named = container["ports"].as_array().into_iter().flatten().find(|known| known["name"] == *port);
+    named.map_or(port, |named| &named["containerPort"]).as_u64()?.try_into().ok()
+}
+
+/// Whether a mount program would show the dataset's only source at the root, and the native cache below its name.
+#[must_use]
+pub fn mounts_at_root(dataset: &Dataset) -> bool {
+    matches!(&dataset.spec.mounts[..], [only] if only.path.is_empty() && !only.tree_path().is_empty())
+        && THIN.check_dataset(dataset).is_ok()
 }
 
 fn read_command(container: &Value, options: &Value) -> Command {
@@ -208,6 +228,29 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
     expanded + rest
 }
 
+/// Shell code that repeats `mountUFS` in the background, once the master is ready. If the command prints Fluid's list
+/// `mounted`, that must have every path: Fluid's own sample succeeds after a failed mount.
+fn mount_sources(work: &EngineWork, node: &Node<'_>, template: &Template) -> String {
+    let (mount, done) = (command(&template.mount_sources), quote(&format!("{}/mounted", node.cache(work))));
+    let paths = command(work.mounts.iter().map(|mount| json!(format!("/{}", mount.endpoint.path)).to_string()));
+    let wait = match (template.master_port, &template.master_check[..]) {
+        (Some(_), _) => wait_for_master(node),
+        (None, []) => "sleep 1;".to_owned(),
+        (None, check) => format!("until {} >/dev/null 2>&1; do sleep 1; done;", command(check)),
+    };
+    format!(
+        r#"mount_sources() {{
+  answer=$({mount}) || {{ echo "$answer"; return 1; }}
+  case $answer in *'"mounted"'*) ;; *) return 0 ;; esac
+  for path in {paths}; do
+    case ${{answer##*'"mounted"'}} in *"$path"*) ;; *) echo "mountUFS has not mounted $path"; return 1 ;; esac
+  done
+}}
+rm -f {done}
+( {wait} until mount_sources; do sleep 2; done; : >{done} ) &"#
+    )
+}
+
 fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role) -> Result<Component, String> {
     let mut env = contract_env(work, template, role, node.directory);
     for (name, value) in &template.components[&role].env {
@@ -236,8 +279,7 @@ fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role
         script = script.env([("MOUNT_SOURCE", &mount.mount_point)]).env(options);
     }
     if role == Role::Master && !template.mount_sources.is_empty() {
-        let (mount, done) = (command(&template.mount_sources), quote(&format!("{}/mounted", node.cache(work))));
-        script = script.line(&format!("( until {mount}; do sleep 2; done; : >{done} ) &"));
+        script = script.line(&mount_sources(work, node, template));
     }
     if role == Role::Master && !template.report_summary.is_empty() {
         let (report, file) = (command(&template.report_summary), quote(&format!("{}/summary", node.cache(work))));
@@ -259,6 +301,10 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     Ok(Plan {
         components: roles.map(|role| component(work, node, template, role)).collect::<Result<_, _>>()?,
         files: files(work, node, template)?,
+        master: template
+            .master_port
+            .filter(|_| is_here(&Role::Master))
+            .map(|port| Probe::Connect(address(node.host, port))),
         startup: output(&template.mount_sources, "mounted").into_iter().map(|probe| (probe, String::new())).collect(),
         usage: output(&template.report_summary, "summary").into_iter().collect(),
         ..Plan::default()

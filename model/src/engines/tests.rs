@@ -65,12 +65,47 @@ fn juicefs_refuses_what_would_not_work() {
         (json!({ "metaurl": "sqlite3://meta.db" }), "first", "absolute path"),
         (json!({ "metaurl": "sqlite3:///data/meta.db" }), "second", "serves one node"),
         (json!({ "metaurl": "postgres://db/x?password=p" }), "first", "USER:PASSWORD@HOST"),
+        (json!({ "metaurl": "mysql://u:p@(db)/x?allowAllFiles=true" }), "first", "only these parameters"),
+        (json!({ "metaurl": "mysql://u:p@unix(/run/db)/x" }), "first", "must name a server"),
+        (json!({ "metaurl": "etcd://db/x?key=/etc/key" }), "first", "only these parameters"),
+        (json!({ "metaurl": "etcd://u:p@db/x" }), "first", "cannot have a user"),
+        (json!({ "metaurl": "badger:///x" }), "first", "must begin with"),
         (json!({ "metaurl": "redis://r", "bucket": "http://store/b" }), "first", "absolute directory"),
     ] {
         let work = work("JuiceFSRuntime", &json!({}), &json!({ "mountPoint": "juicefs:///", "options": options }));
         let refusal = render(&work, node, None).err().unwrap();
         assert!(refusal.contains(expected), "{refusal}");
     }
+}
+
+#[test]
+fn juicefs_takes_mysql_tikv_and_etcd() {
+    for (given, argument) in [
+        ("mysql://ann:p%40ss@(db:3306)/x?tls=true", "mysql://ann:@(db:3306)/x?tls=true"),
+        ("tikv://a:2379,b:2379/x", "tikv://a:2379,b:2379/x"),
+        ("etcd://a/x", "etcd://a/x"),
+    ] {
+        let mount = json!({ "mountPoint": "juicefs:///", "options": { "metaurl": given } });
+        let script =
+            render(&work("JuiceFSRuntime", &json!({}), &mount), "second", None).unwrap().components.remove(0).script;
+        assert!(script.contains(&format!("'{argument}' '/e/mount'")), "{script}");
+        assert_eq!(script.contains("META_PASSWORD='p@ss'"), given.contains('@'));
+    }
+}
+
+#[test]
+fn only_a_later_exit_is_new() {
+    let work = EngineWork { engine: "vineyard".into(), ..EngineWork::default() };
+    let after = |second: i64| {
+        let time = jiff::Timestamp::from_second(second).unwrap();
+        let exits = Some(Exits { count: 2, time, role: Role::Worker, cause: "killed".into() });
+        let nodes = vec![NodeReport { node: "n".into(), exits, ..NodeReport::default() }];
+        [status("a", &work, Some(&EngineReport { engine: work.engine.clone(), nodes, ..EngineReport::default() }))]
+    };
+    let (first, second) = (after(9), after(10));
+    let text = "1970-01-01T00:00:10Z: the worker of vineyard on node n exited and lost its objects; killed";
+    assert_eq!((new_exit(&first, &second), second[0].restarts), (Some(text), Some(2)));
+    assert_eq!([new_exit(&second, &second), new_exit(&second, &first)], [None; 2]);
 }
 
 #[test]

@@ -93,4 +93,6 @@ families! {
         "Assigned work, such as cache, mount or migrate."
     FAILING: Gauge "fluvial_agent_failing_assignments" ["kind"]
         "Assignments whose last report names a problem."
+    ENGINE_RESTARTS: Counter "fluvial_agent_engine_restarts_total" ["engine"]
+        "Exits of an external engine's components: of this machine's processes, or of the cluster's pods."
 }

@@ -7,6 +7,15 @@ fileSystemType: fuse.rclone
 topology:
   master:
     executionEntries:
+      # Like Fluid's sample, it always succeeds. With the option `gate`, it has mounted nothing until that file exists.
+      mountUFS:
+        command:
+          - sh
+          - -c
+          - >-
+            gate=${ENGINE_OPTIONS#gate=};
+            if [ -z "$gate" ] || [ -e "$gate" ]; then echo '{"mounted": ["/"]}';
+            else echo >>"$gate.calls"; echo '{"mounted": []}'; fi
       reportSummary:
         command:
           - sh

@@ -359,7 +359,10 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
             DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
             phase => {
                 let lasted = waiting.update(&last);
-                if phase == DatasetMountPhase::Mounting && !last.is_empty() && lasted > GIVE_UP_AFTER {
+                // An engine can take minutes to start, and has failed only once a component exits.
+                let is_starting =
+                    last.is_empty() || (last.starts_with("EngineNotReady: ") && !last.contains(" exited"));
+                if phase == DatasetMountPhase::Mounting && !is_starting && lasted > GIVE_UP_AFTER {
                     bail!("it has been failing for {GIVE_UP_AFTER:?}");
                 }
                 Ok(None)

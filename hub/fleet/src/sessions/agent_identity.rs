@@ -145,6 +145,7 @@ mod tests {
             claims: Default::default(),
             process: "p".into(),
             has_engine_data: false,
+            mounted: Default::default(),
             engines: vec!["nodecache".into()],
             nodes: vec![node(vec![medium(1, 10), medium(2, 20)]), node(vec![medium(4, u64::MAX)])],
         };
