@@ -11,6 +11,11 @@ hubPin: ""
 clusterName: ""
 # The image with the program `fluvial` as its entrypoint.
 image: fluvial:0.1.0
+# Secrets in the agent's namespace for pulling the images of the agent and the engines, such as [{ name: registry }].
+imagePullSecrets: []
+# Whether the agent may read the Secrets and pod logs of all namespaces, or only those that `fluvial member grants` names.
+# `auto` is false, except in an installation that already may. Tools that only render the chart, such as Argo CD, cannot tell.
+readAllSecrets: auto
 # The kubelet's root directory.
 kubelet: /var/lib/kubelet
 # Each node's cache tier: MEDIUM=DIR or MEDIUM=DIR:BYTES, with DIR below `folder`.
@@ -27,14 +32,14 @@ kueue: false
 # http://fluvial-member.fluvial-system.svc:7464.
 s3Url: ""
 # The external cache engines that runtimes may start. Any entry lets the agent create privileged pods in its namespace.
-#   juicefs: { image: IMAGE }
-#   alluxio: { image: IMAGE }
-#   vineyard: { image: IMAGE, masterImage: ETCD-IMAGE }
+#   juicefs: { image: "juicedata/mount:ce-v1.3.0" }
+#   alluxio: { image: "alluxio/alluxio-dev:2.9.0" }
+#   vineyard: { image: IMAGE }    # built from deploy/engines/images/vineyard
 #   profiles: true    # ThinRuntimeProfiles and CacheRuntimeClasses
 engines: {}
-# The priority class of all pods. Only this one makes the kubelet shield them, and their mount processes, from the OOM killer.
+# The priority class of the agent's and engines' pods. Only this one makes the kubelet shield them, and their mount processes, from the OOM killer.
 priorityClass: system-node-critical
-# The resource requests of each pod.
+# The resource requests of each of the agent's pods.
 cpuRequest: 100m
 memoryRequest: 256Mi
 # The limits of each pod, such as {cpu: "2", memory: 1Gi}. An agent plans for 640Mi; mount processes are not counted.

@@ -14,6 +14,7 @@ use fluvial_model::report::Report;
 use jiff::Timestamp;
 use tokio::sync::watch;
 
+use crate::engines::Engines;
 use crate::identity;
 use crate::ledger::Ledger;
 use crate::reads::Files;
@@ -28,6 +29,7 @@ pub(crate) struct Sources {
     pub state: watch::Receiver<UplinkState>,
     pub ledger: Ledger,
     pub engine: Arc<NodeCache>,
+    pub engines: Engines,
     pub files: Arc<Files>,
 }
 
@@ -41,6 +43,9 @@ impl Sources {
         self.assignments(&mut scrape);
         self.cache(&mut scrape).await;
         self.reads(&mut scrape);
+        for (engine, count) in self.engines.restarts() {
+            scrape.sample(&families::ENGINE_RESTARTS, &[&engine], count);
+        }
         scrape.into_text()
     }
 

@@ -241,6 +241,12 @@ impl Nodes {
         self.table().nodes.values().any(|node| node.report.has_engine_data)
     }
 
+    /// A dataset's uid for each connected node whose pods have mounted it.
+    #[must_use]
+    pub fn mounted(&self) -> Vec<String> {
+        self.table().nodes.values().flat_map(|node| node.report.mounted.iter().cloned()).collect()
+    }
+
     /// Whether a node has a session.
     #[must_use]
     pub fn is_connected(&self, node: &str) -> bool {

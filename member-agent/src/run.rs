@@ -359,6 +359,7 @@ impl Agent {
                 address: port.as_ref().map(|port| port.address.clone()).unwrap_or_default(),
                 engine: engine.clone(),
                 engines: engines.clone(),
+                volumes: volumes.clone(),
                 caches,
                 claims: pvcs.unwrap_or_default(),
             };
@@ -387,6 +388,7 @@ impl Agent {
                     state: state.clone(),
                     ledger: ledger.clone(),
                     engine: cache,
+                    engines: engines.clone(),
                     files: files.clone(),
                 };
                 let endpoint = endpoint::Endpoint::open(config, sources).await.map_err(StartError::Metrics)?;
@@ -524,6 +526,7 @@ struct Profile {
     workers: Arc<Workers>,
     engine: Arc<dyn Engine>,
     engines: Engines,
+    volumes: Volumes,
     /// Whether this machine caches data.
     caches: bool,
     claims: BTreeSet<String>,
@@ -548,6 +551,10 @@ impl Profile {
             nodes.clear();
         }
         nodes.extend(self.nodes.usage());
+        let mut mounted: BTreeSet<String> = self.volumes.datasets().into_iter().map(|dataset| dataset.uid).collect();
+        if self.agent.node.is_none() {
+            self.workers.set_mounts(std::mem::take(&mut mounted).into_iter().chain(self.nodes.mounted()));
+        }
         let in_pods = self.kubernetes.iter().filter_map(Kubernetes::engine_pods).flat_map(|pods| pods.enabled());
         AgentReport {
             platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
@@ -559,6 +566,7 @@ impl Profile {
             machine: fluvial_mount::machine::id(),
             engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).chain(in_pods).collect(),
             has_engine_data: self.engines.has_data(),
+            mounted,
             nodes,
             address: self.address.clone(),
             claims: self.claims.clone(),
@@ -568,7 +576,7 @@ impl Profile {
     /// Refreshes the report periodically and when nodes change.
     async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
         let (mut changed, mut unmet) = (self.nodes.changed(), self.workers.subscribe_unmet());
-        let mut engine_data = self.engines.watch_data();
+        let (mut engine_data, mut staged) = (self.engines.watch_data(), self.volumes.watch_staged());
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -576,6 +584,7 @@ impl Profile {
                 Ok(()) = changed.changed() => {}
                 Ok(()) = unmet.changed() => {}
                 Ok(()) = engine_data.changed() => {}
+                Ok(()) = staged.changed() => {}
             }
             let now = self.describe().await;
             reported.send_if_modified(|known| {

@@ -163,8 +163,8 @@ struct Shared {
     file: PathBuf,
     /// By directory.
     staged: Mutex<BTreeMap<PathBuf, Staged>>,
-    /// Notified when a volume is removed.
-    gone: watch::Sender<()>,
+    /// Notified when a volume is added or removed.
+    changed: watch::Sender<()>,
     /// A token that changes whenever pods write, by the dataset's cache id.
     written: watch::Sender<BTreeMap<String, String>>,
     holds: watch::Sender<VolumeHolds>,
@@ -195,7 +195,8 @@ impl Volumes {
         } else {
             Vec::new()
         };
-        let (gone, staging_lock, tasks) = (watch::Sender::new(()), tokio::sync::Mutex::default(), TaskTracker::new());
+        let (changed, staging_lock, tasks) =
+            (watch::Sender::new(()), tokio::sync::Mutex::default(), TaskTracker::new());
         let (loads, staged, written) = Default::default();
         let shared = Shared {
             ledger,
@@ -207,7 +208,7 @@ impl Volumes {
             loads,
             file,
             staged,
-            gone,
+            changed,
             written,
             holds: watch::Sender::default(),
             staging_lock,
@@ -367,7 +368,7 @@ impl Volumes {
         if volume.writable {
             self.shared.holds.send_modify(|holds| drop(holds.remove(&volume.dataset.cache_id())));
         }
-        self.shared.gone.send_replace(());
+        self.shared.changed.send_replace(());
         Ok(())
     }
 
@@ -406,6 +407,11 @@ impl Volumes {
         self.shared.staged().values().map(|staged| staged.volume.dataset.clone()).collect()
     }
 
+    /// Watches for changes of [`Self::datasets`].
+    pub(crate) fn watch_staged(&self) -> watch::Receiver<()> {
+        self.shared.changed.subscribe()
+    }
+
     /// Whether the dataset is assigned to this cluster.
     #[must_use]
     pub fn has(&self, dataset: (&str, &str)) -> bool {
@@ -430,10 +436,10 @@ impl Volumes {
 
     /// Waits until no volume uses the dataset with this uid.
     pub async fn until_unused(&self, uid: &str) {
-        let mut gone = self.shared.gone.subscribe();
+        let mut changed = self.watch_staged();
         while self.shared.staged().values().any(|staged| staged.volume.dataset.uid == uid) {
             // Cannot fail: `self` owns the sender.
-            let _ = gone.changed().await;
+            let _ = changed.changed().await;
         }
     }
 
@@ -460,6 +466,7 @@ impl Volumes {
         let ended = cancel.clone();
         let staged = Staged { volume, volume_status: volume_status.clone(), _following: cancel.drop_guard() };
         self.shared.staged().insert(staged.volume.directory.clone(), staged);
+        self.shared.changed.send_replace(());
         self.shared.tasks.spawn(async move { ended.run_until_cancelled(follower.run()).await });
         volume_status
     }

@@ -27,6 +27,8 @@ pub struct Workers {
     unmet: watch::Sender<Unmet>,
     /// The first worker of each external engine, by dataset uid; also maintained by the cluster agent.
     masters: watch::Sender<HashMap<String, String>>,
+    /// The number of nodes whose pods have mounted each dataset, by uid; also maintained by the cluster agent.
+    mounts: watch::Sender<HashMap<String, usize>>,
 }
 
 impl Workers {
@@ -39,7 +41,21 @@ impl Workers {
             by_dataset: watch::Sender::default(),
             unmet: watch::Sender::default(),
             masters: watch::Sender::default(),
+            mounts: watch::Sender::default(),
         }
+    }
+
+    /// Records the mounts of the cluster's pods: a dataset's uid once for each node.
+    pub fn set_mounts(&self, uids: impl Iterator<Item = String>) {
+        let mut counts = HashMap::new();
+        uids.for_each(|uid| *counts.entry(uid).or_default() += 1);
+        self.mounts.send_if_modified(|known| std::mem::replace(known, counts) != *known);
+    }
+
+    /// Watches the number of nodes that have mounted each dataset.
+    #[must_use]
+    pub fn mounts(&self) -> watch::Receiver<HashMap<String, usize>> {
+        self.mounts.subscribe()
     }
 
     /// Records a dataset's placement constraints.

@@ -52,9 +52,12 @@ fn engines_and_their_permissions_are_rendered_only_when_enabled() {
         let common = ["member", "manifest", "--hub=h", "--token=t", NAMESPACE];
         objects(&run(Command::new(fluvial_bin()).args(common).args(options)))
     };
-    let values = "hub=h,token=t,engines.profiles=true,engines.vineyard.image=v,engines.vineyard.masterImage=e";
+    let values = "hub=h,token=t,engines.profiles=true,engines.vineyard.image=v,engines.vineyard.masterImage=e,\
+                  imagePullSecrets[0].name=registry,readAllSecrets=true";
     let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));
-    let enabled = manifest(&["--engine-image=vineyard.master=e", "--engine-image=vineyard=v", "--engine-profiles"]);
+    let engines = ["--engine-image=vineyard.master=e", "--engine-image=vineyard=v", "--engine-profiles"];
+    let enabled = manifest(&[&engines[..], &["--image-pull-secret=registry", "--read-all-secrets"]].concat());
+    assert!(objects(&by_helm).contains_key(r#""ClusterRole" "fluvial-member""#));
     for (name, object) in objects(&by_helm) {
         assert_eq!(object, enabled[&name], "{name}");
     }

@@ -101,6 +101,15 @@ fn restart_agents(bed: &Bed) {
     let juicefs = Case { bed, name: "juicefs", kind: "JuiceFSRuntime" };
     juicefs.kill("client");
     juicefs.read("one");
+    assert_eq!(juicefs.component("client", "/spec/priorityClassName"), "system-node-critical");
+    assert_eq!(juicefs.component("client", "/spec/containers/0/resources/requests/cpu"), "25m");
+    bed.installation.cluster.wait_long(LONG, "dataset", "juicefs", "/status/engines/0/restarts", Value::is_u64);
+    let events = bed.kubectl(&["get", "events", "--field-selector=reason=EngineRestarted,involvedObject.name=juicefs"]);
+    assert!(events.contains("the client of juicefs on node one exited; it had code 137"), "{events}");
+    wait_for(LONG, "the restart to be logged", || {
+        let log = bed.kubectl(&["logs", SYSTEM, "deployment/fluvial-member"]);
+        if log.contains("the client of juicefs on node one exited") { Ok(()) } else { Err(log) }
+    });
 }
 
 fn remove(bed: &Bed) {
@@ -133,7 +142,12 @@ fn explains_what_does_not_serve(bed: &Bed) {
     let has_cause = |message: &Value| message.to_string().contains("its last log line: refused [secret]");
     let dataset = bed.installation.cluster.wait_long(LONG, "dataset", "broken", "/status/conditions/0", has_cause);
     assert_eq!(dataset["status"]["phase"], "NotBound");
-    bed.kubectl(&["delete", "dataset", "jindo", "broken"]);
+
+    let stuck = Case { bed, name: "stuck", kind: "ThinRuntime" };
+    stuck.apply(Some(bed.bucket()), &json!({ "profileName": "stuck" }));
+    let has_cause = |message: &Value| message.to_string().contains(": retrying with [secret]");
+    bed.installation.cluster.wait_long(LONG, "dataset", "stuck", "/status/conditions", has_cause);
+    bed.kubectl(&["delete", "dataset", "jindo", "broken", "stuck"]);
     bed.until_none("fluvial.io/dataset=broken");
 }
 
@@ -169,6 +183,7 @@ impl Bed {
             "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "store" },
             "stringData": { "access_key_id": bed.store.access_key, "secret_access_key": bed.store.secret_key },
         }));
+        bed.installation.grant(&["default", "--secret=store"]);
         for name in ["s3fs", "rclone", "juicefs"] {
             let text = std::fs::read_to_string(deployed(&format!("engines/{name}.yaml"))).unwrap();
             let mut profile: Value = serde_yaml_ng::from_str(&text).unwrap();

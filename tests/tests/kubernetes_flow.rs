@@ -15,6 +15,7 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     bed.node.import("python", &Image::python());
     bed.federation.add_member("onprem");
     bed.join("lab").unwrap();
+    bed.grant(&["default", "--jobs"]);
 
     let store = Minio::start_at(&bed.cluster.network.address(0));
     store.create_bucket("corpus");

@@ -9,6 +9,7 @@ use fluvial_tests::kubernetes::privileges::granted;
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster, Installation};
 use fluvial_tests::minio::Minio;
+use fluvial_tests::promise::promised;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -18,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 /// Timeout for pods to start or stop.
 const LONG: Duration = Duration::from_secs(90);
 const NAMESPACE: &str = "--namespace=fluvial-system";
+const AS_AGENT: &str = "--as=system:serviceaccount:fluvial-system:fluvial-member";
 /// Resources that change on their own.
 const TRANSIENT: [&str; 4] = ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "componentstatuses"];
 
@@ -37,7 +39,7 @@ fn objects(cluster: &Cluster) -> BTreeMap<String, Value> {
 }
 
 /// The agent's permissions that this test does not exercise.
-const UNUSED: [&str; 27] = [
+const UNUSED: [&str; 29] = [
     // Used only alongside Fluid.
     "create dataloads.data.fluid.io",
     // Needed for a server-side apply that creates the object.
@@ -69,6 +71,8 @@ const UNUSED: [&str; 27] = [
     "patch nodecacheruntimes.fluvial.io/status",
     "patch thinruntimes.data.fluid.io",
     "patch thinruntimes.data.fluid.io/status",
+    "patch vineyardruntimes.data.fluid.io",
+    "patch vineyardruntimes.data.fluid.io/status",
 ];
 
 #[test]
@@ -112,6 +116,16 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     store.put_object("data", "large", &content);
     store.put_object("data", "later", &tree::bytes(2, 9 << 20));
     bed.cluster.apply(&dataset("set", &store)).unwrap();
+    promised("kubernetes/grants");
+    let advice = "has not granted the agent its Secret store: in that cluster, run `fluvial member grants default |";
+    bed.cluster.wait_long(LONG, "dataset", "set", "/status/conditions", |all| all.to_string().contains(advice));
+    bed.grant(&["default"]);
+    for (what, namespace) in
+        [("secret/other", "default"), ("secret/store", "kube-system"), ("secret/other", "fluvial-system")]
+    {
+        assert!(!may_do(&bed.cluster, &["get", what, "--namespace", namespace]), "{namespace} {what}");
+    }
+    assert!(!may_do(&bed.cluster, &["delete", "customresourcedefinitions/others.example.com"]));
     wait_for(LONG, "the dataset to be bound", || match bed.cluster.get("dataset", "set") {
         Some(set) if set["status"]["phase"] == "Bound" => Ok(()),
         other => Err(format!("{other:?}")),
@@ -119,6 +133,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let expected = format!("{}  /data/large", hex::encode(Sha256::digest(&content)));
     bed.cluster.reader("reader", "set", "large");
     bed.until_read_again("reader", &expected);
+    bed.cluster.wait_until("alluxioruntime", "set", "/status/fuseNumberReady", |ready| *ready == 1);
 
     // A rotated key reaches the running cache of the node meanwhile.
     store.rotate_key();
@@ -208,6 +223,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     assert!(left["status"]["phase"].is_null() && left["metadata"]["labels"].is_null(), "{left}");
     bed.cluster.kubectl(&["delete", "dataset,alluxioruntime", "set", "claimed"]).unwrap();
     bed.cluster.kubectl(&["delete", "pvc/disk", "pv/disk"]).unwrap();
+    bed.cluster.kubectl(&["delete", "role,rolebinding", "fluvial-secrets", "fluvial-jobs"]).unwrap();
     assert_eq!(bed.cluster.get("dataprocess", "own").unwrap()["status"]["phase"], "Complete", "it must not run again");
     bed.cluster.kubectl(&["delete", "dataprocess", "own"]).unwrap();
     for kind in ["datasets", "alluxioruntimes", "dataprocesses"] {
@@ -222,7 +238,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     });
 
     let asked = bed.cluster.requests_of("fluvial-system");
-    assert_eq!(asked.refused, BTreeSet::new());
+    assert_eq!(Vec::from_iter(&asked.refused), ["get pods/log", "get secrets"], "only what was not granted yet");
     let unused: Vec<&String> = may.iter().filter(|privilege| !asked.needed(privilege)).collect();
     assert_eq!(unused, UNUSED, "all requests made: {:#?}", asked.allowed);
 }
@@ -299,6 +315,9 @@ fn runs_processes(bed: &Installation, expected: &str) {
     let sum = ["--", "sh", "-c", "sha256sum /data/large"];
     let ran = api.fluvial(&[&process[..], &["sums"], &sum].concat());
     ran.unwrap();
+    let refused = api.fluvial(&["op", "logs", "sums"]).unwrap_err();
+    assert!(refused.contains("fluvial member grants default --jobs"), "{refused}");
+    jobs_reach_secrets_only_with_a_grant(bed);
     assert_eq!(api.fluvial(&["op", "logs", "sums"]).unwrap().trim(), expected);
     let failed = api
         .fluvial(&[&process[..], &["fails"], &["--", "sh", "-c", r"printf 'a\377b\n'; exit 7"]].concat())
@@ -374,6 +393,32 @@ fn runs_processes(bed: &Installation, expected: &str) {
     });
 }
 
+fn jobs_reach_secrets_only_with_a_grant(bed: &Installation) {
+    let file = bed.federation.folder().join("job.json");
+    let create = |more: &Value| {
+        let mut pod = json!({ "restartPolicy": "Never", "containers": [{ "name": "main", "image": BUSYBOX }] });
+        pod.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        let spec = json!({ "template": { "spec": pod } });
+        let job = json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": { "name": "job" }, "spec": spec });
+        fs::write(&file, job.to_string()).unwrap();
+        bed.cluster.kubectl(&["create", "--dry-run=server", "--filename", file.to_str().unwrap(), AS_AGENT])
+    };
+    let with_secrets = [
+        json!({ "serviceAccountName": "other" }),
+        json!({ "serviceAccount": "other" }),
+        json!({ "volumes": [{ "name": "keys", "secret": { "secretName": "other" } }] }),
+        json!({ "volumes": [{ "name": "keys", "projected": { "sources": [{ "secret": { "name": "other" } }] } }] }),
+        json!({ "initContainers": [{ "name": "first", "image": BUSYBOX, "envFrom": [{ "secretRef": { "name": "other" } }] }] }),
+    ];
+    for pod in &with_secrets {
+        assert!(create(pod).unwrap_err().contains("fluvial member grants --jobs"), "{pod}");
+    }
+    bed.grant(&["default", "--jobs"]);
+    for pod in &with_secrets {
+        wait_for(DEADLINE, "the grant to take effect", || create(pod));
+    }
+}
+
 /// A dataset can use a PVC in its namespace, which an unprivileged pod exports to the nodes.
 fn reads_a_claim(bed: &Installation) {
     let folder = "/srv/disk";
@@ -406,7 +451,7 @@ fn reads_a_claim(bed: &Installation) {
     );
 
     // The agent's service account cannot run anything else.
-    let agent = "--as=system:serviceaccount:fluvial-system:fluvial-member";
+    let agent = AS_AGENT;
     let other = bed.cluster.kubectl(&["create", "deployment", "other", "--image=other", agent]).unwrap_err();
     assert!(other.contains("the agent may run only its own image"), "{other}");
     bed.cluster.kubectl(&["create", "deployment", "other", "--image=other", "--replicas=0"]).unwrap();
@@ -422,10 +467,14 @@ fn reads_a_claim(bed: &Installation) {
     assert!(other.contains("only volumes of the driver"), "{other}");
 }
 
+fn may_do(cluster: &Cluster, request: &[&str]) -> bool {
+    cluster.kubectl(&[&["auth", "can-i", AS_AGENT], request].concat()).is_ok()
+}
+
 /// All permissions of the installation's pods.
 fn privileges(cluster: &Cluster) -> BTreeSet<String> {
-    let roles = ["clusterrole", "role"].map(|kind| {
-        let role = cluster.kubectl(&["get", kind, "fluvial-member", NAMESPACE, "--output=json"]).unwrap();
+    let roles = ["clusterrole/fluvial-operator", "role/fluvial-member"].map(|role| {
+        let role = cluster.kubectl(&["get", role, NAMESPACE, "--output=json"]).unwrap();
         granted(&serde_json::from_str(&role).unwrap())
     });
     roles.into_iter().flatten().collect()

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use fluvial_tests::engines;
 use fluvial_tests::federation::{DEADLINE, Federation, stdout_of};
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster, Member, SCARCE};
@@ -464,7 +465,8 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
         });
         let object = |kind: &str, spec: Value| json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": kind, "metadata": { "name": name }, "spec": spec });
         cluster.apply(&object("Dataset", json!({ "mounts": [mount] })).to_string()).unwrap();
-        cluster.apply(&object(kind, json!({})).to_string()).unwrap();
+        let runtime = if kind == "ThinRuntime" { json!({ "profileName": "minio" }) } else { json!({}) };
+        cluster.apply(&object(kind, runtime).to_string()).unwrap();
         wait_for(DEADLINE, "the dataset to be bound", || match cluster.get("dataset", name) {
             Some(dataset) if dataset["status"]["phase"] == "Bound" && dataset["status"]["totalBytes"] == 11 => Ok(()),
             other => Err(format!("{other:?}\n{}", federation.log("member-k"))),
@@ -534,6 +536,32 @@ fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
     is_bound();
     wait_for(DEADLINE, "the old runtime to be deleted", || cluster.get("alluxioruntime", "set").map_or(Ok(()), Err));
     until_reason(cluster, "jindoruntime", "alone", "NoDataset");
+
+    // A reference's claim outlives the runtime of its source while a pod uses it.
+    let manifest = |kind: &str, name: &str, spec: &Value| engines::object(kind, name, spec).to_string();
+    cluster
+        .apply(&manifest("Dataset", "view", &json!({ "mounts": [{ "mountPoint": "dataset://default/set" }] })))
+        .unwrap();
+    until_reason(cluster, "dataset", "view", "Served");
+    let claim = cluster.get("pvc", "view").unwrap()["metadata"]["uid"].clone();
+    cluster.create(&with_claim("viewer", "view", "true").to_string()).unwrap();
+    kubectl("delete jindoruntime set");
+    until_reason(cluster, "dataset", "view", "SourceNotBound");
+    cluster.apply(&manifest("AlluxioRuntime", "set", &json!({ "replicas": 2 }))).unwrap();
+    until_reason(cluster, "dataset", "view", "Served");
+    assert_eq!(cluster.get("pvc", "view").unwrap()["metadata"]["uid"], claim);
+
+    cluster.apply(&manifest("Dataset", "objects", &json!({}))).unwrap();
+    cluster.apply(&manifest("VineyardRuntime", "objects", &json!({}))).unwrap();
+    for kind in ["dataset", "vineyardruntime"] {
+        let status = until_reason(cluster, kind, "objects", "EngineNotEnabled");
+        assert!(status.to_string().contains("vineyard is not enabled"), "{status}");
+    }
+
+    // Its profile would show the only source at the root, so the native cache does too.
+    let thin = cluster.get("dataset", "thin").unwrap();
+    assert_eq!(thin["status"]["mounts"][0]["path"], "/", "{thin}");
+    assert_eq!(federation.api.fluvial(&["dataset", "cat", "thin", "poem"]).unwrap(), "Tyger Tyger");
 }
 
 const PODS: usize = 200;
@@ -644,6 +672,12 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     wait_for(DEADLINE, "only the eligible node to cache the dataset", || {
         let rows = api.query("select distinct node from cache_nodes where dataset = 'set' and cached_bytes > 0")?;
         if rows == json!([{ "node": "n2" }]) { Ok(()) } else { Err(rows.to_string()) }
+    });
+
+    cluster.kubectl(&["label", "node/n2", "disk=hdd", "--overwrite"]).unwrap();
+    cluster.wait_until("alluxioruntime", "set", "/status/conditions", |all| {
+        let lacks_nodes = |it: &Value| it["status"] == "False" && it["message"].to_string().contains("no node matches");
+        all.as_array().unwrap().iter().any(|it| it["type"] == "WorkersReady" && lacks_nodes(it))
     });
 
     scale(0);

@@ -37,6 +37,7 @@ mod kubernetes_copies;
 mod kubernetes_engines;
 mod kubernetes_flow;
 mod kubernetes_hubs;
+mod kubernetes_fluid;
 mod kubernetes_install;
 mod kubernetes_kueue;
 mod kubernetes_member;

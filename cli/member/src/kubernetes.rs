@@ -40,12 +40,22 @@ pub struct Options {
     /// The cache engines that may run as pods: the chart's value `engines`.
     #[arg(long, value_name = "JSON", requires = "installed")]
     engine_pods: Option<engines::Config>,
+    /// The priority class of the engines' pods.
+    #[arg(long, value_name = "NAME", requires = "engine_pods")]
+    engine_priority_class: Option<String>,
+    /// The pull secrets of the engines' pods: the chart's value `imagePullSecrets`.
+    #[arg(long, value_name = "JSON", requires = "engine_pods", value_parser = json)]
+    engine_pull_secrets: Option<serde_json::Value>,
     /// Let Fluid keep serving the cluster's Datasets, and only report them to the hub.
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, default_value_t = false, default_missing_value = "true")]
     adopt: bool,
     /// The ConfigMap with Fluid's `pluginsProfile`, which configures data locality.
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = named, default_value = "fluid-system/webhook-plugins")]
     webhook_profile: (String, String),
+}
+
+fn json(text: &str) -> serde_json::Result<serde_json::Value> {
+    serde_json::from_str(text)
 }
 
 fn named(text: &str) -> Result<(String, String), String> {
@@ -90,6 +100,11 @@ impl Options {
         let api_server = self.cluster_kubeconfig.map_or(ApiServer::InCluster, ApiServer::Kubeconfig);
         let service = if self.adopt { Service::Fluids } else { Service::Ours };
         let (installed, sidecar_image) = (self.installed, self.sidecar_image);
-        Ok(Some(Platform { api_server, webhook, installed, sidecar_image, service, engines: self.engine_pods }))
+        let pods = engines::PodSettings {
+            priority_class: self.engine_priority_class.unwrap_or_default(),
+            pull_secrets: self.engine_pull_secrets.and_then(|list| list.as_array().cloned()).unwrap_or_default(),
+        };
+        let engines = self.engine_pods.map(|config| engines::Config { pods, ..config });
+        Ok(Some(Platform { api_server, webhook, installed, sidecar_image, service, engines }))
     }
 }

@@ -1,5 +1,9 @@
-//! `fluvial member`: join a cluster, run its agent, and generate Kubernetes manifests, CRDs and the image.
+//! `fluvial member`: join a cluster, run its agent, take over from Fluid, and generate Kubernetes manifests, CRDs and
+//! the image.
 
+mod adopt;
+mod cluster;
+mod grants;
 mod image;
 mod install;
 mod manifest;
@@ -45,6 +49,10 @@ pub enum Command {
     },
     /// Print the manifest that installs a member into Kubernetes, for `kubectl apply --server-side`.
     Manifest(manifest::Options),
+    /// Print the Roles by which namespaces let the agent read their Secrets and job logs, for `kubectl apply`.
+    Grants(grants::Options),
+    /// Take over the Datasets, claims and finalizers of a Kubernetes cluster from which Fluid was uninstalled.
+    Adopt(adopt::Options),
     /// Write a container image of this program.
     Image(image::Options),
     /// Run the agent of a cluster that has joined, until SIGINT or SIGTERM.
@@ -164,9 +172,6 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
                     "--data-dir applies only to a machine: on Kubernetes, the agent's state is stored in the cluster"
                 );
             }
-            // `FLUVIAL_KUBECONFIG` points at a hub, not at the cluster that joins.
-            let kubeconfig = kubeconfig
-                .filter(|path| std::env::var_os("FLUVIAL_KUBECONFIG").is_none_or(|hub| hub != path.as_os_str()));
             install::join(kubeconfig, manifest, timeout).await
         }
         Command::Join { manifest, data_dir, timeout, .. } => {
@@ -181,6 +186,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             Ok(())
         }
         Command::Manifest(options) => output::print(&options.render()?),
+        Command::Grants(options) => Box::pin(options.print(kubeconfig)).await,
+        Command::Adopt(options) => Box::pin(options.run(kubeconfig)).await,
         Command::Image(options) => options.write(build_sbom),
         Command::Run {
             data_dir,

@@ -1,15 +1,17 @@
 # RBAC for the cluster's agent. Node agents have no API permissions.
+#
+# The agent reads Secrets and pod logs only where a namespace grants that (`fluvial member grants`), or see read-all.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: fluvial-member
+  name: fluvial-operator
   labels: { app.kubernetes.io/part-of: fluvial }
 rules:
   # The cluster's own Datasets, and those that the hub places here.
   - apiGroups: [data.fluid.io]
     resources: [datasets]
     verbs: [create, patch, delete, watch]
-  # Runtimes and operations are patched to make their Dataset their owner.
+  # Runtimes and operations are patched to make their Dataset their owner, and to release Fluid's finalizers.
   - apiGroups: [data.fluid.io]
     resources:
       - alluxioruntimes
@@ -19,6 +21,7 @@ rules:
       - jindoruntimes
       - juicefsruntimes
       - thinruntimes
+      - vineyardruntimes
     verbs: [watch, patch]
   - apiGroups: [fluvial.io]
     resources: [nodecacheruntimes]
@@ -41,9 +44,6 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  - apiGroups: [""]
-    resources: [pods/log]
-    verbs: [get]
   - apiGroups: [data.fluid.io]
     resources:
       - databackups/status
@@ -58,6 +58,7 @@ rules:
       - jindoruntimes/status
       - juicefsruntimes/status
       - thinruntimes/status
+      - vineyardruntimes/status
     verbs: [patch]
   - apiGroups: [fluvial.io]
     resources: [nodecacheruntimes/status]
@@ -65,11 +66,8 @@ rules:
 {{- if .Values.engines }}
   # Kinds that matter only to external engines.
   - apiGroups: [data.fluid.io]
-    resources: [thinruntimeprofiles, cacheruntimeclasses, vineyardruntimes]
+    resources: [thinruntimeprofiles, cacheruntimeclasses]
     verbs: [watch]
-  - apiGroups: [data.fluid.io]
-    resources: [vineyardruntimes, vineyardruntimes/status]
-    verbs: [patch]
 {{- end }}
   # Also to find the Secrets that migrations use and, when uninstalling, the unused CRDs.
   - apiGroups: [data.fluid.io, fluvial.io]
@@ -89,9 +87,9 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumes, persistentvolumeclaims]
     verbs: [get]
-  # Source credentials: the Secrets that Datasets reference.
+  # A dataset from the hub appears only in a namespace that exists.
   - apiGroups: [""]
-    resources: [secrets, namespaces]
+    resources: [namespaces]
     verbs: [get]
   # Data locality: node labels and their configuration.
   - apiGroups: [""]
@@ -120,23 +118,59 @@ rules:
     verbs: [patch]
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterroles, clusterrolebindings]
-    resourceNames: [fluvial-member]
+    resourceNames: [fluvial-operator, fluvial-member]
     verbs: [patch]
   - apiGroups: [""]
     resources: [namespaces]
     resourceNames: [{{ .Release.Namespace | quote }}]
     verbs: [delete]
-  # The agent deletes only CRDs that have the label `app.kubernetes.io/part-of: fluvial` and no objects.
+  # The agent deletes only CRDs without objects. The last policy below also requires that Fluvial installed them.
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
-    verbs: [get, delete]
+    verbs: [get]
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    verbs: [delete]
+    resourceNames:
+      - alluxioruntimes.data.fluid.io
+      - cacheruntimeclasses.data.fluid.io
+      - cacheruntimes.data.fluid.io
+      - databackups.data.fluid.io
+      - dataloads.data.fluid.io
+      - datamigrates.data.fluid.io
+      - dataprocesses.data.fluid.io
+      - datasets.data.fluid.io
+      - efcruntimes.data.fluid.io
+      - goosefsruntimes.data.fluid.io
+      - jindoruntimes.data.fluid.io
+      - juicefsruntimes.data.fluid.io
+      - thinruntimeprofiles.data.fluid.io
+      - thinruntimes.data.fluid.io
+      - vineyardruntimes.data.fluid.io
+      - nodecacheruntimes.fluvial.io
+      # Kinds of the hub, which earlier releases defined in clusters too.
+      - backuprepositories.fluvial.io
+      - cachelocations.fluvial.io
+      - clusters.fluvial.io
+      - dataflows.fluvial.io
+      - datarestores.fluvial.io
+      - datasetmounts.fluvial.io
+      - identityproviders.fluvial.io
+      - jointokens.fluvial.io
+      - links.fluvial.io
+      - placements.fluvial.io
+      - quotas.fluvial.io
+      - sourcehooks.fluvial.io
+      - storages.fluvial.io
+      - users.fluvial.io
+      - usertokens.fluvial.io
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: fluvial-member
+  name: fluvial-operator
   labels: { app.kubernetes.io/part-of: fluvial }
-roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: fluvial-member }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: fluvial-operator }
 subjects:
   - { kind: ServiceAccount, name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
 ---
@@ -156,7 +190,11 @@ kind: Role
 metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
 rules:
   - apiGroups: [""]
-    resources: [secrets, configmaps]
+    resources: [secrets]
+    resourceNames: [fluvial-member]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [configmaps]
     resourceNames: [fluvial-member]
     verbs: [patch]
 {{- if .Values.engines }}
@@ -164,6 +202,9 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [watch, create, delete, deletecollection]
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
   - apiGroups: [""]
     resources: [services, configmaps]
     verbs: [create, patch, deletecollection]
@@ -226,7 +267,8 @@ metadata:
   labels: { app.kubernetes.io/part-of: fluvial }
 spec: { policyName: fluvial-member, validationActions: [Deny] }
 ---
-# Users who create processes may lack permission to create pods, so their Jobs get no access to the host.
+# Users who create processes may lack permission to create pods, so their Jobs get no access to the host. Nor may
+# the agent reach Secrets through a Job, unless the namespace has granted it jobs: the permission to read logs.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -245,6 +287,14 @@ spec:
     - { name: pod, expression: object.spec.template.spec }
     - name: containers
       expression: "variables.pod.containers + (has(variables.pod.initContainers) ? variables.pod.initContainers : [])"
+    - name: needsNoGrant
+      expression: >-
+        (!has(variables.pod.serviceAccountName) || variables.pod.serviceAccountName in ["", "default"])
+        && variables.containers.all(c, (!has(c.envFrom) || c.envFrom.all(e, !has(e.secretRef)))
+        && (!has(c.env) || c.env.all(e, !has(e.valueFrom) || !has(e.valueFrom.secretKeyRef))))
+        && (!has(variables.pod.volumes) || variables.pod.volumes.all(v, has(v.emptyDir) || has(v.persistentVolumeClaim)
+        || has(v.configMap) || has(v.downwardAPI) || has(v.ephemeral) || has(v.nfs)
+        || has(v.projected) && (!has(v.projected.sources) || v.projected.sources.all(s, !has(s.secret)))))
   validations:
     - message: the pods of a DataProcess may not access their host
       expression: >-
@@ -255,6 +305,12 @@ spec:
       expression: >-
         variables.containers.all(c, !has(c.securityContext) || !(has(c.securityContext.privileged) && c.securityContext.privileged)
         && !(has(c.securityContext.capabilities) && has(c.securityContext.capabilities.add)))
+    - message: >-
+        a DataProcess that uses a Secret, a service account or a volume with credentials needs a grant from its
+        namespace: see `fluvial member grants --jobs`
+      expression: >-
+        request.operation != "CREATE" || variables.needsNoGrant
+        || authorizer.group("").resource("pods").subresource("log").namespace(request.namespace).check("get").allowed()
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -263,7 +319,7 @@ metadata:
   labels: { app.kubernetes.io/part-of: fluvial }
 spec: { policyName: fluvial-processes, validationActions: [Deny] }
 ---
-# The agent may create volumes only for its own driver, and may not change other volumes, claims or Jobs.
+# The agent may create volumes only for its own driver, and may not change other volumes, claims, Jobs or CRDs.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -275,15 +331,20 @@ spec:
     resourceRules:
       - { apiGroups: [""], apiVersions: [v1], resources: [persistentvolumes, persistentvolumeclaims], operations: [CREATE, UPDATE, DELETE] }
       - { apiGroups: [batch], apiVersions: [v1], resources: [jobs], operations: [UPDATE, DELETE] }
+      - { apiGroups: [apiextensions.k8s.io], apiVersions: [v1], resources: [customresourcedefinitions], operations: [DELETE] }
   matchConditions:
     - name: by-the-agent
       expression: >-
         request.userInfo.username == "system:serviceaccount:" + {{ .Release.Namespace | quote }} + ":fluvial-member"
-  validations:
-    - message: the agent changes only objects with the label app.kubernetes.io/managed-by=fluvial
+  variables:
+    - name: label
       expression: >-
-        request.operation == "CREATE" || has(oldObject.metadata.labels) && "app.kubernetes.io/managed-by" in oldObject.metadata.labels
-        && oldObject.metadata.labels["app.kubernetes.io/managed-by"] == "fluvial"
+        "app.kubernetes.io/" + (request.resource.resource == "customresourcedefinitions" ? "part-of" : "managed-by")
+  validations:
+    - messageExpression: '"the agent changes only objects with the label " + variables.label + "=fluvial"'
+      expression: >-
+        request.operation == "CREATE" || has(oldObject.metadata.labels) && variables.label in oldObject.metadata.labels
+        && oldObject.metadata.labels[variables.label] == "fluvial"
     - message: the agent makes only volumes of the driver csi.fluvial.io
       expression: >-
         request.operation == "DELETE" || request.resource.resource != "persistentvolumes"

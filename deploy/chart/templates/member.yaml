@@ -56,6 +56,7 @@ spec:
     spec:
       serviceAccountName: fluvial-member
       priorityClassName: {{ .Values.priorityClass | quote }}
+      imagePullSecrets: {{ .Values.imagePullSecrets | toJson }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -89,6 +90,10 @@ spec:
 {{- if .Values.engines }}
             - --engine-pods
             - {{ toJson .Values.engines | quote }}
+            - --engine-priority-class
+            - {{ .Values.priorityClass | quote }}
+            - --engine-pull-secrets
+            - {{ toJson .Values.imagePullSecrets | quote }}
 {{- end }}
           env:
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }

@@ -30,6 +30,7 @@ spec:
     spec:
       serviceAccountName: fluvial-node
       priorityClassName: {{ .Values.priorityClass | quote }}
+      imagePullSecrets: {{ .Values.imagePullSecrets | toJson }}
       # Its only token is for the cluster's agent, not for the API server.
       automountServiceAccountToken: false
       tolerations: [{ operator: Exists }]

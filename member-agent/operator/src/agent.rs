@@ -4,12 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use async_trait::async_trait;
 use fluvial_model::desired::{CacheWork, WorkerNodes};
-use fluvial_model::engines::RUNTIMES;
 use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::OperationRegistration;
 use fluvial_model::report::{CacheReport, Problem};
-use fluvial_model::resource::KindInfo;
 use futures::stream::BoxStream;
 use serde_json::Value;
 use thiserror::Error;
@@ -39,6 +37,8 @@ pub struct DatasetState {
     pub cache_report: Option<CacheReport>,
     /// How many of its worker nodes are present.
     pub workers: usize,
+    /// How many nodes have mounted it for their pods.
+    pub mounts: usize,
     /// Why the sources cannot be listed.
     pub problem: Option<Problem>,
     /// The external engine that the hub assigned.
@@ -52,19 +52,9 @@ pub struct DatasetState {
 pub struct EnabledEngines {
     /// The cluster's name on the hub.
     pub cluster: String,
-    /// Whether the installation has the permissions for engines.
-    pub installed: bool,
     pub names: BTreeSet<String>,
     /// Profiles and classes may be missing from `names`, because they are not listed yet.
     pub incomplete: bool,
-}
-
-impl EnabledEngines {
-    /// The runtime kinds that the operator reconciles. The native cache cannot stand in for Vineyard.
-    #[must_use]
-    pub fn runtime_kinds(&self) -> Vec<&'static KindInfo> {
-        RUNTIMES.into_iter().filter(|info| self.installed || info.kind != "VineyardRuntime").collect()
-    }
 }
 
 /// Fluid's status for a Dataset that it serves.

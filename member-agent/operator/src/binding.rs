@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use fluvial_model::kinds::Dataset;
+use fluvial_model::kinds::dataset::history::split_reference;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::runtime::reflector::ObjectRef;
@@ -14,8 +15,9 @@ use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
 use crate::context::{Context, apply_params, claimed_by};
-use crate::dataset::{self, Binding, MANAGER};
+use crate::dataset::{self, Binding, MANAGED_BY, MANAGER};
 use crate::error::Error;
+use crate::fluid;
 
 /// The dataset that a volume handle names. A view's handle continues with `#` and its own name.
 fn dataset_of(handle: &str) -> &str {
@@ -25,7 +27,40 @@ fn dataset_of(handle: &str) -> &str {
 impl Context {
     /// Takes the next step towards a bound claim for the volume handle `handle`.
     pub(crate) async fn serve(&self, dataset: &Dataset, handle: &str) -> Result<Binding, Error> {
-        self.bind(dataset, handle).await.or_else(|error| error.refusal().map(Binding::Refused).ok_or(error))
+        let refusal = match self.bind(dataset, handle).await {
+            Ok(binding) => return Ok(binding),
+            Err(error) => error.refusal().ok_or(error)?,
+        };
+        Ok(Binding::Refused(self.foreign_claim(dataset).await.unwrap_or(refusal)))
+    }
+
+    /// What to do about somebody else's claim with the Dataset's name, if there is one.
+    async fn foreign_claim(&self, dataset: &Dataset) -> Option<String> {
+        let name = &dataset.metadata.name;
+        let claim = self.claims_api(dataset).get_opt(name).await.ok()??;
+        if claim.labels().get(MANAGED_BY).is_some_and(|manager| manager == MANAGER) {
+            return None;
+        }
+        Some(if fluid::is_made_by_fluid(&claim.metadata) {
+            format!(
+                "the claim \"{name}\" was made by Fluid: stop the pods that use it, and delete Fluid's claim; `fluvial \
+                 member adopt` does that for the whole cluster"
+            )
+        } else {
+            format!("another claim is called \"{name}\": delete it, or give the Dataset another name")
+        })
+    }
+
+    /// Whether a Dataset has a claim that new pods can use.
+    pub(crate) fn has_live_claim(&self, dataset: &Dataset) -> bool {
+        self.claim_for(dataset).is_some_and(|claim| claim.metadata.deletion_timestamp.is_none())
+    }
+
+    /// The namespace and hub name of the dataset that a Dataset's volume shows.
+    pub(crate) fn shown_by_volume(&self, dataset: &Dataset) -> Option<(String, String)> {
+        let volume = self.volume_for(dataset)?;
+        let (namespace, name) = dataset_of(&volume.spec.as_ref()?.csi.as_ref()?.volume_handle).split_once('/')?;
+        Some((namespace.to_owned(), split_reference(name).0.to_owned()))
     }
 
     async fn bind(&self, dataset: &Dataset, handle: &str) -> Result<Binding, Error> {
@@ -84,7 +119,7 @@ impl Context {
 
     /// Whether a non-terminating pod uses a Dataset's claim.
     pub(crate) async fn is_claim_in_use(&self, dataset: &Dataset) -> Result<bool, Error> {
-        if self.claim_for(dataset).is_none_or(|claim| claim.metadata.deletion_timestamp.is_some()) {
+        if !self.has_live_claim(dataset) {
             return Ok(false);
         }
         let uses = |pod: &Pod| {

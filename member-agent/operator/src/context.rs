@@ -137,6 +137,10 @@ impl Operations {
         self.0.get(&kind)
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Informer<DynamicObject>> {
+        self.0.values()
+    }
+
     /// The kinds that the hub runs: all except processes, which run in the cluster.
     pub(crate) fn offered(&self) -> impl Iterator<Item = &Informer<DynamicObject>> {
         self.0.iter().filter(|(kind, _)| **kind != OperationKind::DataProcess).map(|(_, operations)| operations)

@@ -18,7 +18,7 @@ use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::ResourceExt as _;
-use kube::api::{Api, ApiResource, DynamicObject, Patch};
+use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::ObjectRef;
 use serde::Serialize;
@@ -31,7 +31,7 @@ use crate::context::{
     check_again, claimed_by, now, read, waits,
 };
 use crate::dataset::{self, Binding, FROM_HUB, Inputs, is_from_hub};
-use crate::engine_choice::Choice;
+use crate::engine_choice::{Choice, show_as_profile_would};
 use crate::error::Error;
 use crate::informer::{ChangeStream, reference};
 use crate::runtime::{self, Runtime};
@@ -141,7 +141,7 @@ impl Context {
         if !self.wait_for_sync().await {
             return Ok(Action::requeue(RETRY));
         }
-        let dataset = read(object)?;
+        let mut dataset = read(object)?;
         let meta = &dataset.metadata;
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());
@@ -158,6 +158,8 @@ impl Context {
         }
         let served_by = self.runtime(&meta.namespace, &meta.name);
         let Some(choice) = &self.choose_engine(&dataset, served_by.as_ref()) else { return Ok(Action::requeue(RETRY)) };
+        show_as_profile_would(&mut dataset, served_by.as_ref().map(|(kind, _)| kind.kind.as_str()), choice);
+        let meta = &dataset.metadata;
         let mut bound = served_by.as_ref().map(|(kind, object)| runtime::bound(&kind.kind, object));
         if let (Some(bound), Choice::External(engine)) = (&mut bound, choice) {
             (bound.engine, bound.settings) = (Some(engine.name.clone()), Some(engine.settings.clone()));
@@ -312,7 +314,13 @@ impl Context {
             "apiVersion": kind.api_version, "kind": kind.kind,
             "metadata": { "namespace": namespace, "name": name }, "status": status,
         });
-        match objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(reported)).await {
+        let mut written = objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(reported)).await;
+        // Fluid's own CRDs lack some fields of our statuses. An apply fails on those, whereas a merge drops them.
+        if matches!(&written, Err(kube::Error::Api(status)) if status.message.contains("not declared in schema")) {
+            let merge = Patch::Merge(json!({ "status": replacing(&object.data["status"], &status) }));
+            written = objects.patch_status(&name, &PatchParams::default(), &merge).await;
+        }
+        match written {
             // Deleted concurrently.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             result => result.map_err(Error::api("write the status"))?,
@@ -329,6 +337,12 @@ pub(crate) fn with_readiness(kind: &str, object: &DynamicObject, status: Value) 
     let mut whole = json!({ "metadata": metadata, "spec": object.data["spec"], "status": status });
     readiness::derive(kind, Server::Cluster, &mut whole);
     whole["status"].take()
+}
+
+/// The merge patch that turns `old` into `new`.
+fn replacing(old: &Value, new: &Value) -> Value {
+    let (Some(old_fields), Some(new_fields)) = (old.as_object(), new.as_object()) else { return new.clone() };
+    old_fields.keys().chain(new_fields.keys()).map(|key| (key.clone(), replacing(&old[key], &new[key]))).collect()
 }
 
 /// The retry delay after a failed registration.

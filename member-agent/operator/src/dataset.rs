@@ -8,7 +8,7 @@ use fluvial_model::dataset_controller::writes::{self, WriteAccess};
 use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts};
 use fluvial_model::display::human_bytes;
 use fluvial_model::engines;
-use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
+use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, VineyardRuntime};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::report::Problem;
 use fluvial_model::resource::Resource as _;
@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::agent::{DatasetState, Refusal};
 use crate::engine_choice::Choice;
+use crate::runtime::{NO_NODE_MATCHES, lacks_workers};
 
 /// The operator's field manager and managed-by label value.
 pub const MANAGER: &str = "fluvial";
@@ -241,8 +242,15 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     let engine = choice.engine(dataset_state);
     let down = engine.as_ref().filter(|engine| engine.ready_workers == 0 && inputs.is_to_be_served());
     let down = down.map(|engine| format!("{} is not ready: {}", engine.name, engine.message));
+    // The native cache cannot stand in for an engine of objects.
+    let is_vineyard = runtime.and_then(|runtime| runtime.kind.as_deref()) == Some(VineyardRuntime::INFO.kind);
+    let disabled = match choice {
+        Choice::Fallback(why) if is_vineyard && dataset.spec.mounts.is_empty() => why.as_str(),
+        _ => "",
+    };
     let (phase, (reason, message)) = match known_as {
         _ if down.is_some() => (DatasetPhase::NotBound, reported(ENGINE_NOT_READY, down.unwrap_or_default())),
+        _ if !disabled.is_empty() => (DatasetPhase::NotBound, reported("EngineNotEnabled", disabled.to_owned())),
         _ if inputs.is_served() => binding.claim_blocker(&meta.name).unwrap_or_else(|| {
             // Another cluster may be able to scan a dataset of the hub.
             match (problem.filter(|_| !inputs.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
@@ -261,10 +269,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
             }
         }),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
-            let message = format!(
-                "there is no runtime called \"{}\", such as a NodeCacheRuntime (a VineyardRuntime needs its engine enabled)",
-                meta.name
-            );
+            let message = format!("there is no runtime called \"{}\", such as a NodeCacheRuntime", meta.name);
             (DatasetPhase::NotBound, reported("NoRuntime", message))
         }
         Err(refusal @ Refusal::Final(_)) => (DatasetPhase::Failed, reported("Refused", refusal.to_string())),
@@ -317,7 +322,10 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
 
 /// Names the claim, and explains a volume that is read-only although the access modes allow writing.
 fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
-    let served = format!("pods can read it through the claim \"{}\"", dataset.metadata.name);
+    let mut served = format!("pods can read it through the claim \"{}\"", dataset.metadata.name);
+    if state.is_some_and(lacks_workers) {
+        served += &format!(" (it is cached only while they do, because {NO_NODE_MATCHES})");
+    }
     let cache = state.and_then(|state| state.cache.as_ref());
     let external = cache.and_then(|cache| cache.external.as_ref());
     let holds_objects = external.is_some_and(|external| engines::holds_objects(&external.engine));

@@ -2,8 +2,9 @@
 
 use fluvial_model::engines::{self, Access, NATIVE_FIELDS, Runtime, Settings};
 use fluvial_model::kinds::dataset::EngineStatus;
-use fluvial_model::kinds::{Dataset, DatasetStatus};
+use fluvial_model::kinds::{Dataset, DatasetStatus, ThinRuntime};
 use fluvial_model::meta::{Condition, set_condition};
+use fluvial_model::resource::Resource as _;
 use jiff::Timestamp;
 
 use crate::agent::{DatasetState, EnabledEngines};
@@ -80,12 +81,50 @@ impl Choice {
     }
 }
 
+/// Gives a ThinRuntime's only source the path `/` while the native cache stands in, because its profile mounts it there.
+/// A Dataset that an earlier release serves below the mount's name stays as it is, since pods depend on those paths.
+pub(crate) fn show_as_profile_would(dataset: &mut Dataset, runtime_kind: Option<&str>, choice: &Choice) {
+    let thin = Some(ThinRuntime::INFO.kind);
+    let served = dataset.status.as_ref().filter(|status| status.root.is_some() && status.engines.is_empty());
+    let was_at_root = served.is_some_and(|status| status.mounts.first().is_some_and(|mount| mount.path == "/"));
+    let had_thin = served.and_then(|status| status.runtimes.first()?.kind.as_deref()) == thin;
+    let is_at_root = match runtime_kind {
+        // Pods keep their paths while the runtime is being replaced.
+        None => was_at_root && served.is_some_and(|status| status.observed_generation == dataset.metadata.generation),
+        kind => kind == thin && matches!(choice, Choice::Fallback(_)) && (was_at_root || !had_thin),
+    };
+    if is_at_root && engines::mounts_at_root(dataset) {
+        "/".clone_into(&mut dataset.spec.mounts[0].path);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use fluvial_model::kinds::{DatasetSpec, Mount};
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn stand_in_for_a_profile_shows_its_source_at_the_root_unless_it_is_served_otherwise() {
+        let served = |path: &str, runtimes| json!({ "root": "r", "mounts": [{ "mountPoint": "s3://b", "path": path }], "runtimes": runtimes });
+        let thin = || json!([{ "type": "ThinRuntime" }]);
+        for (status, kind, expected) in [
+            (json!({}), Some("ThinRuntime"), "/"),
+            (served("", json!([])), Some("ThinRuntime"), "/"),
+            (served("/", thin()), Some("ThinRuntime"), "/"),
+            (served("/", thin()), None, "/"),
+            (served("", thin()), Some("ThinRuntime"), ""),
+            (json!({}), Some("AlluxioRuntime"), ""),
+        ] {
+            let mounts = vec![Mount { mount_point: "s3://bucket".into(), name: "m".into(), ..Mount::default() }];
+            let mut dataset = Dataset::new("team", "set", DatasetSpec { mounts, ..DatasetSpec::default() });
+            dataset.metadata.generation = 0;
+            dataset.status = Some(serde_json::from_value(status.clone()).unwrap());
+            show_as_profile_would(&mut dataset, kind, &Choice::Fallback(String::new()));
+            assert_eq!(dataset.spec.mounts[0].path, expected, "{status} {kind:?}");
+        }
+    }
 
     #[test]
     fn condition_names_who_serves_and_the_fields_without_effect() {

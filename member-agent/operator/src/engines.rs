@@ -7,6 +7,7 @@
 //! an agent restarts no pod.
 
 mod config;
+mod history;
 mod plan;
 mod render;
 #[cfg(test)]
@@ -31,7 +32,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub use self::config::{Config, Images};
+pub use self::config::{Config, Images, PodSettings};
+pub use self::history::PodHistory;
 use self::plan::Changes;
 use self::render::{DATASET_UID, Renderer, Source};
 use crate::context::apply_params;
@@ -45,10 +47,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a removal waits for pods to end. Those of an unreachable node never do.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The last failed write for one engine, which delays the next.
-#[derive(Debug, Default)]
-pub struct Backoff(Option<(Instant, String)>);
 
 /// The pods of a cluster's engines, and the profiles and classes that define some of them.
 pub struct EnginePods {
@@ -144,32 +142,37 @@ impl EnginePods {
     }
 
     /// Creates and deletes pods as the nodes in `report` ask, and adds the pods' problems to it, without the `secrets`.
+    /// Returns the number of restarts since the last call.
     pub async fn reconcile(
         &self,
         work: &EngineWork,
         secrets: &[&str],
         report: &mut EngineReport,
-        backoff: &mut Backoff,
-    ) {
+        history: &mut PodHistory,
+    ) -> u32 {
         if !self.is_synced() {
             report.problem = Some("the cluster's pods, profiles and classes are not listed yet".to_owned());
-            return;
+            return 0;
         }
         let Some(source) = self.source(&work.engine) else {
             report.problem = Some(format!("engine {} is not enabled: see the chart's value `engines`", work.engine));
-            return;
+            return 0;
         };
-        let renderer = Renderer { work, source: &source, service_domain: &self.service_domain };
-        let changes = plan::plan(&renderer, &self.pods_of(&work.dataset.uid), report, secrets, jiff::Timestamp::now());
-        if backoff.0.as_ref().is_none_or(|(at, _)| at.elapsed() > RETRY_DELAY) {
-            backoff.0 = self.apply(&renderer, changes).boxed().await.err().map(|error| match error {
+        let renderer =
+            Renderer { work, source: &source, service_domain: &self.service_domain, settings: &self.config.pods };
+        let pods = self.pods_of(&work.dataset.uid);
+        let changes = plan::plan(&renderer, &pods, report, secrets, jiff::Timestamp::now());
+        if history.failure.as_ref().is_none_or(|(at, _)| at.elapsed() > RETRY_DELAY) {
+            history.failure = self.apply(&renderer, changes).boxed().await.err().map(|error| match error {
                 kube::Error::Api(status) => (Instant::now(), status.message),
                 error => (Instant::now(), chain(&error)),
             });
         }
-        if let Some((_, message)) = &backoff.0 {
+        if let Some((_, message)) = &history.failure {
             report.problem = Some(format!("cannot update the engine's pods: {message}"));
         }
+        history.quote_logs(&Api::default_namespaced(self.client.clone()), &pods, report, secrets).boxed().await;
+        history.new_restarts(work, report)
     }
 
     fn api(&self, kind: &ApiResource) -> Api<DynamicObject> {

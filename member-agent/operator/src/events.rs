@@ -1,14 +1,18 @@
-//! ⑤ Kubernetes events for Datasets, runtimes and operations: one for each change of phase or reason, and one for each error.
+//! ⑤ Kubernetes events for Datasets, runtimes and operations: one for each change of phase or reason, one for each error, and
+//! one when a component of an engine has exited.
 //!
 //! Invariants: an event is named after its cause, so a retry adds no second one; an event that cannot be written stops nothing.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use fluvial_model::causes::chain;
+use fluvial_model::engines;
+use fluvial_model::kinds::dataset::EngineStatus;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
 use kube::runtime::controller::Action;
 use kube::{Resource as _, ResourceExt as _};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use crate::context::{Context, now};
@@ -55,6 +59,12 @@ impl Context {
     pub(crate) async fn record_status(&self, kind: &ApiResource, object: &DynamicObject, status: &Value) {
         if let Some(summary) = transition(&object.data["status"], status) {
             self.record(kind, object, &summary, object.resource_version()).await;
+        }
+        let [before, after] = [&object.data["status"], status]
+            .map(|status| Vec::<EngineStatus>::deserialize(&status["engines"]).unwrap_or_default());
+        if let Some(message) = engines::new_exit(&before, &after) {
+            let summary = Summary { phase: "", reason: engines::RESTARTED, message, is_warning: true };
+            self.record(kind, object, &summary, None).await;
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! User-created Datasets stay, with their status cleared. PVCs in use disappear when their pods exit.
 
+use fluvial_model::engines::RUNTIMES;
 use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use futures::FutureExt as _;
@@ -33,11 +34,7 @@ pub struct RemainingObjects {
 ///
 /// # Errors
 /// If an API server request fails.
-pub fn leave<'a>(
-    client: &'a Client,
-    service: Service,
-    runtimes: Vec<&'static KindInfo>,
-) -> BoxFuture<'a, Result<RemainingObjects, Error>> {
+pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<RemainingObjects, Error>> {
     async move {
         if service == Service::Fluids {
             // Fluid owns the status of the other objects.
@@ -55,9 +52,8 @@ pub fn leave<'a>(
                 gone => drop(gone.map_err(Error::api("delete the Job of a DataProcess"))?),
             }
         }
-        for info in [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO]
-            .into_iter()
-            .chain(runtimes.clone())
+        for info in
+            [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO].into_iter().chain(RUNTIMES)
         {
             let kind = resource(info);
             for object in list(client, &kind).await? {
@@ -66,7 +62,7 @@ pub fn leave<'a>(
         }
         // Keep their status, or finished processes would run again.
         forget_kind(client, &DataProcess::INFO, false).await?;
-        for info in [&Dataset::INFO].into_iter().chain(runtimes) {
+        for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
             forget_kind(client, info, true).await?;
         }
         let all = Api::<PersistentVolumeClaim>::all(client.clone());

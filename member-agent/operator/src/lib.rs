@@ -10,6 +10,7 @@
 //! `events` records Events, and [`leave()`] cleans up when the cluster is removed.
 //! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods.
 //! [`kueue`] holds Kueue's Workloads until their datasets are cached.
+//! [`grants`] renders what a namespace lets the agent read, and [`fluid`] takes over what Fluid has left.
 //!
 //! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 
@@ -24,6 +25,8 @@ pub mod engine_choice;
 pub mod engines;
 mod error;
 mod events;
+pub mod fluid;
+pub mod grants;
 mod hub_operations;
 mod informer;
 mod inventory;
@@ -152,7 +155,7 @@ async fn run_controllers(
         (kind, store, touched)
     };
     let (kind, datasets, touched) = watch(&Dataset::INFO);
-    let runtimes = agent.engines().runtime_kinds().into_iter().filter(|info| is_served(info.kind)).map(watch);
+    let runtimes = RUNTIMES.into_iter().filter(|info| is_served(info.kind)).map(watch);
     let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
     let ((volumes, of_volumes), (claims, of_claims)) = (informer::volumes(&client), informer::claims(&client));
     let (reconcile_trigger, waiting) = mpsc::channel(WAITING);
@@ -203,6 +206,7 @@ async fn run_controllers(
                     version_claims::keep(context.clone()),
                     kueue::check::run(context.clone()).boxed(),
                     owners::report_unused_runtimes(context.clone()),
+                    fluid::release_finalizers(context.clone()),
                     place_pods(context, nodes, webhook)
                 );
             }

@@ -2,16 +2,18 @@
 //!
 //! The native engine has no per-dataset pods: nodes hold the cache and mount it for their own readers. "Workers" are
 //! therefore the nodes assigned the dataset, as many as the runtime's replicas or, if that is unset, those that cache
-//! any of it. Master and FUSE pod counts are zero. An external engine has the counts of its pods.
+//! any of it. There are no masters, and "FUSEs" are the nodes that have mounted it. An external engine has the counts of
+//! its pods.
 
 use std::collections::BTreeSet;
 
+use fluvial_model::desired::CacheWork;
 use fluvial_model::engines;
 use fluvial_model::kinds::cacheruntime::{CacheComponentStatus, CacheRuntimeStatus, CacheTiers};
 use fluvial_model::kinds::embedded::Quantity;
 use fluvial_model::kinds::runtime::{RuntimePhase, RuntimeStatus, TieredStore};
 use fluvial_model::kinds::{BoundRuntime, CacheRuntime, Dataset, DatasetPhase, DatasetStatus};
-use fluvial_model::meta::{Condition, set_condition};
+use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::resource::Resource as _;
 use jiff::Timestamp;
 use kube::api::DynamicObject;
@@ -20,8 +22,13 @@ use serde_json::Value;
 
 use crate::agent::{Adopted, DatasetState};
 
-/// Fluid's conditions, which all mirror the dataset's readiness.
-const PARTS: [&str; 3] = ["MasterReady", "WorkersReady", "FusesReady"];
+/// Fluid's conditions, which mirror the dataset's readiness unless it lacks workers.
+const PARTS: [&str; 3] = ["MasterReady", WORKERS_READY, "FusesReady"];
+const WORKERS_READY: &str = "WorkersReady";
+
+/// Why a dataset has no worker.
+pub const NO_NODE_MATCHES: &str =
+    "no node matches the Dataset's nodeAffinity, tolerations and placement and has a connected agent";
 
 /// The pods of the nodes that hold caches, for autoscalers.
 const SELECTOR: &str = "app.kubernetes.io/name=fluvial-node";
@@ -139,7 +146,10 @@ fn next(
     let is_served = dataset.phase == DatasetPhase::Bound;
     let phase = if is_served { RuntimePhase::Ready } else { RuntimePhase::NotReady };
     let [desired, existing] = workers(dataset_state);
+    let no_node = dataset_state.is_some_and(lacks_workers).then(|| NO_NODE_MATCHES.to_owned());
+    let mounts = Some(dataset_state.map_or(0, |state| i32::try_from(state.mounts).unwrap_or(i32::MAX)));
     let worker_phase = match (desired, existing) {
+        _ if no_node.is_some() => RuntimePhase::NotReady,
         (1.., 0) => RuntimePhase::NotReady,
         _ if is_served && existing < desired => RuntimePhase::PartialReady,
         _ => phase,
@@ -150,7 +160,10 @@ fn next(
     if let Some(condition) = dataset.conditions.first() {
         let (observed_generation, last_transition_time) = (runtime.generation, now);
         for kind in PARTS.map(str::to_owned) {
-            let own = Condition { kind, observed_generation, last_transition_time, ..condition.clone() };
+            let mut own = Condition { kind, observed_generation, last_transition_time, ..condition.clone() };
+            if let Some(why) = no_node.clone().filter(|_| own.kind == WORKERS_READY) {
+                (own.status, own.reason, own.message) = (ConditionStatus::False, "NoNodeMatches".to_owned(), why);
+            }
             set_condition(&mut conditions, own);
         }
     }
@@ -166,7 +179,7 @@ fn next(
         master_phase: phase,
         master_reason: reason.clone(),
         worker_phase: Some(worker_phase),
-        worker_reason: reason.clone(),
+        worker_reason: no_node.or_else(|| reason.clone()),
         fuse_phase: phase,
         fuse_reason: reason,
         desired_master_number_scheduled: Some(0),
@@ -176,9 +189,9 @@ fn next(
         current_worker_number_scheduled: existing,
         worker_number_ready: existing,
         worker_number_available: existing,
-        desired_fuse_number_scheduled: Some(0),
-        current_fuse_number_scheduled: Some(0),
-        fuse_number_ready: Some(0),
+        desired_fuse_number_scheduled: mounts,
+        current_fuse_number_scheduled: mounts,
+        fuse_number_ready: mounts,
         setup_duration: before.setup_duration.or_else(|| is_served.then(took).flatten()),
         mount_time: before.mount_time.or(is_served.then_some(now)),
         conditions: Some(conditions),
@@ -186,6 +199,14 @@ fn next(
         selector: Some(SELECTOR.to_owned()),
         ..before
     }
+}
+
+/// Whether the native cache should keep the dataset on some node, and none may.
+pub(crate) fn lacks_workers(state: &DatasetState) -> bool {
+    let wants_workers = |cache: &CacheWork| {
+        cache.external.is_none() && cache.replicas.map_or(cache.worker_nodes.is_some(), |replicas| replicas > 0)
+    };
+    state.workers == 0 && state.cache.as_ref().is_some_and(wants_workers)
 }
 
 /// The desired and present worker counts.
@@ -214,7 +235,7 @@ fn of_cache_runtime(before: &CacheRuntimeStatus, reported: RuntimeStatus) -> Cac
     CacheRuntimeStatus {
         master: part(reported.master_phase, [Some(0); 2]),
         worker: part(reported.worker_phase, [reported.desired_worker_number_scheduled, reported.worker_number_ready]),
-        client: part(reported.fuse_phase, [Some(0); 2]),
+        client: part(reported.fuse_phase, [reported.fuse_number_ready; 2]),
         conditions: reported.conditions,
         setup_duration: reported.setup_duration,
         mount_time: reported.mount_time,
@@ -224,10 +245,8 @@ fn of_cache_runtime(before: &CacheRuntimeStatus, reported: RuntimeStatus) -> Cac
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::desired::CacheWork;
     use fluvial_model::kinds::AlluxioRuntime;
     use fluvial_model::kinds::cachelocation::NodeUsage;
-    use fluvial_model::meta::ConditionStatus;
     use fluvial_model::report::CacheReport;
     use serde_json::json;
 

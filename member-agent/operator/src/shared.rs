@@ -25,6 +25,7 @@ use crate::error::Error;
 use crate::informer::reference;
 
 const SCHEME: &str = "dataset://";
+const SOURCE_NOT_BOUND: &str = "SourceNotBound";
 
 /// Interval for rechecking the source Dataset.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -108,7 +109,7 @@ fn awaits_hub(source: &Dataset, is_registered: bool) -> bool {
 }
 
 fn not_bound((namespace, name): &NamespacedName) -> Refused {
-    ("SourceNotBound", format!("\"{namespace}/{name}\" is not Bound"))
+    (SOURCE_NOT_BOUND, format!("\"{namespace}/{name}\" is not Bound"))
 }
 
 /// Computes the status of a reference Dataset.
@@ -189,9 +190,10 @@ impl Context {
             Ok((status, format!("{}/{known_as}#{}/{}", of.0, meta.namespace, meta.name)))
         });
         let is_served = shown.is_ok();
-        let binding = match &shown {
-            Ok((_, handle)) => self.serve(dataset, handle).await?,
-            Err(_) => self.unbind(dataset).await.map(|()| Binding::Terminating)?,
+        let binding = match (&shown, &source) {
+            (Ok((_, handle)), _) => self.serve(dataset, handle).await?,
+            (Err((SOURCE_NOT_BOUND, _)), Some(source)) if self.keeps_claim(dataset, source).await? => Binding::Pending,
+            (Err(_), _) => self.unbind(dataset).await.map(|()| Binding::Terminating)?,
         };
         let shown = shown.and_then(|(status, _)| status);
         let status = status(dataset, shown.as_ref().map_err(Clone::clone), &binding, now());
@@ -205,6 +207,17 @@ impl Context {
                 .await;
         }
         Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
+    }
+
+    /// Whether a reference keeps its claim while its source is not bound, as when the source's runtime is replaced. A
+    /// claim that is deleted while pods use it would keep every new pod from starting.
+    async fn keeps_claim(&self, dataset: &Dataset, source: &Dataset) -> Result<bool, Error> {
+        let meta = &source.metadata;
+        let known_as = self.hub_name_of(&meta.namespace, &meta.name);
+        let shows_source = self.shown_by_volume(dataset).is_some_and(|(namespace, name)| {
+            namespace == meta.namespace && known_as.is_none_or(|known_as| known_as == name)
+        });
+        Ok(shows_source && (self.has_live_claim(source) || self.is_claim_in_use(dataset).await?))
     }
 
     /// The status of a version of the dataset with this hub name. The claim stays without one, but new pods cannot mount it.

@@ -7,6 +7,7 @@
 mod engines;
 mod fluid;
 pub mod gate;
+mod grants;
 pub mod installation;
 mod probe;
 mod process;
@@ -252,6 +253,7 @@ impl Kubernetes {
                     if let Err(error) = installation.remove_definitions(crd::hub_kinds().collect()).await {
                         tracing::warn!(error = chain(&error), "cannot remove obsolete CRDs; will retry at next start");
                     }
+                    self.warn_of_broad_access().await;
                     installation.keep(&self.data_dir).await;
                 }
                 None => std::future::pending().await,
@@ -281,7 +283,7 @@ impl Kubernetes {
 
     async fn clean_up(&self) {
         loop {
-            match fluvial_operator::leave(&self.client, self.service, self.engines().runtime_kinds()).await {
+            match fluvial_operator::leave(&self.client, self.service).await {
                 Ok(remains) if remains.in_use == 0 => break,
                 Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(error) => {
@@ -385,7 +387,8 @@ impl Kubernetes {
             return Ok(value);
         }
         let found = Api::<Secret>::namespaced(self.client.clone(), namespace).get_opt(name).await;
-        let data = found.map_err(|error| api_problem(&error))?.and_then(|secret| secret.data).unwrap_or_default();
+        let found = found.map_err(|error| self.secret_problem(&error, namespace, name))?;
+        let data = found.and_then(|secret| secret.data).unwrap_or_default();
         let value = text(&data);
         let mut remembered = self.remembered();
         remembered.secrets.retain(|_, (at, _)| at.elapsed() < SECRET_TTL);
@@ -429,7 +432,9 @@ impl Kubernetes {
             dataset.spec = DatasetRegistration { spec: dataset.spec.clone(), ..DatasetRegistration::default() }
                 .spec(&self.cluster);
         }
-        let is_read = datasets.iter().any(|dataset| mount_endpoints(dataset).iter().any(|it| it.is_same(endpoint)));
+        // Where a source appears in the tree does not decide where its secrets go.
+        let is_same = |source: Endpoint| Endpoint { path: endpoint.path.clone(), ..source }.is_same(endpoint);
+        let is_read = datasets.iter().flat_map(mount_endpoints).any(is_same);
         let (kind, is_there) = match is_for {
             User::Reader => (Dataset::INFO.kind, is_read || self.is_moved(namespace, endpoint, &[]).await?),
             User::Writer => (DataMigrate::INFO.kind, self.is_moved(namespace, endpoint, &datasets).await?),
@@ -564,6 +569,7 @@ impl Agent for Kubernetes {
             return None;
         }
         let mut dataset_states: BTreeMap<NamespacedName, DatasetState> = BTreeMap::new();
+        let mounts = self.workers.mounts();
         let (caches, scans) = (self.ledger.with_prefix("cache/"), self.ledger.with_prefix("scan/"));
         for Entry { assignment, last_report, .. } in
             caches.into_iter().chain(scans).chain(self.ledger.with_prefix("engine/"))
@@ -573,6 +579,7 @@ impl Agent for Kubernetes {
             match (&assignment.work, last_report.as_deref().map(|last_report| &last_report.report)) {
                 (Work::Cache(cache), report) => {
                     state.workers = self.workers.count(&cache.dataset.uid);
+                    state.mounts = mounts.borrow().get(&cache.dataset.uid).copied().unwrap_or(0);
                     state.cache = Some(cache.clone());
                     state.cache_report = match report {
                         Some(Report::Cache(held)) => Some(held.clone()),
@@ -595,7 +602,6 @@ impl Agent for Kubernetes {
         let pods = self.engine_pods();
         EnabledEngines {
             cluster: self.cluster.clone(),
-            installed: pods.is_some(),
             incomplete: pods.is_some_and(|pods| !pods.is_synced()),
             names: pods.map(EnginePods::enabled).unwrap_or_default(),
         }
@@ -606,7 +612,8 @@ impl Agent for Kubernetes {
         let updates =
             futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(report_changes));
         let nodes = WatchStream::from_changes(self.workers.changed()).map(drop);
+        let mounts = WatchStream::from_changes(self.workers.mounts()).map(drop);
         let engines = self.engine_pods().map(|pods| WatchStream::from_changes(pods.changes()).boxed());
-        futures::stream::select_all([updates.boxed(), nodes.boxed()].into_iter().chain(engines)).boxed()
+        futures::stream::select_all([updates.boxed(), nodes.boxed(), mounts.boxed()].into_iter().chain(engines)).boxed()
     }
 }

@@ -69,6 +69,13 @@ impl Installation {
         stdout_of(join.arg(&self.cluster.kubeconfig).output().expect("failed to run fluvial"))
     }
 
+    /// Applies what `member grants` prints for these arguments.
+    #[track_caller]
+    pub fn grant(&self, arguments: &[&str]) {
+        let grants = self.cluster.fluvial(&[&["member", "grants"], arguments].concat());
+        self.cluster.apply(&grants.expect("failed to print the grants")).expect("failed to apply the grants");
+    }
+
     /// See [`Cluster::until_read_again`].
     #[track_caller]
     pub fn until_read_again(&self, pod: &str, expected: &str) {

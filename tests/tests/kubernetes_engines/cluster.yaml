@@ -26,6 +26,16 @@ spec:
         echo "refused `cat /etc/fluid/secrets/store/secret_access_key`"
         exit 3
 ---
+# One that keeps running without mounting.
+apiVersion: data.fluid.io/v1alpha1
+kind: ThinRuntimeProfile
+metadata: { name: stuck }
+spec:
+  fileSystemType: fuse
+  fuse:
+    image: docker.io/local/busybox:1
+    command: [sh, -c, 'echo "retrying with $MOUNT_OPTION_SECRET_ACCESS_KEY"; trap exit TERM; sleep 10000 & wait']
+---
 # A master that serves the bucket over WebDAV, and clients that find it by its host name.
 apiVersion: data.fluid.io/v1alpha1
 kind: CacheRuntimeClass

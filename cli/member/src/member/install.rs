@@ -1,71 +1,37 @@
 //! `fluvial member join --platform kubernetes`: applies the manifest to a cluster, and waits until its agent has joined.
 
 use std::collections::HashMap;
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_operator::crd::PART_OF;
+use fluvial_operator::fluid::plan::CONTROLLER;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, LogParams, Patch, PatchParams, TypeMeta};
-use kube::config::KubeConfigOptions;
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
-use kube::{Client, Config, Resource as _, ResourceExt as _};
+use kube::{Client, Resource as _, ResourceExt as _};
 use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::cluster::{self, Change, MANAGER};
 use super::manifest::Options;
 
-/// The field manager for server-side apply.
-const MANAGER: &str = "fluvial-install";
 /// The agent's Secret, and the label of its pods.
 const MEMBER: &str = "fluvial-member";
-/// The name of Fluid's dataset controller Deployment.
-const FLUID: &str = "dataset-controller";
 const DEFINITION: &str = "CustomResourceDefinition";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-async fn client(kubeconfig: Option<PathBuf>) -> Result<Client> {
-    let config = match kubeconfig {
-        Some(path) => {
-            let file = fluvial_kube::read_kubeconfig(&path).with_context(|| format!("reading {}", path.display()))?;
-            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await
-        }
-        None => {
-            let config = Config::from_kubeconfig(&KubeConfigOptions::default()).await;
-            let config = config.map_err(fluvial_kube::without_excerpt).context("finding the cluster")?;
-            confirm(&config)?;
-            Ok(config)
-        }
-    };
-    fluvial_kube::client(config.context("finding the cluster")?).context("creating a client for the cluster")
-}
-
-/// kubectl's current context may be any cluster. A person confirms it; a script must have set `$KUBECONFIG`.
-fn confirm(config: &Config) -> Result<()> {
-    let server = &config.cluster_url;
-    let confirmed = if std::io::stdin().is_terminal() {
-        eprint!("Install Fluvial into {server}, the current cluster of kubectl? [y/N] ");
-        let mut answer = String::new();
-        std::io::stdin().read_line(&mut answer).context("reading the answer")?;
-        matches!(answer.trim(), "y" | "Y" | "yes")
-    } else {
-        std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty())
-    };
-    if !confirmed {
-        bail!(
-            "nothing was installed into {server}, the current cluster of kubectl: name the cluster with --kubeconfig FILE"
-        );
-    }
-    Ok(())
-}
-
-pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout: Duration) -> Result<()> {
-    let client = client(kubeconfig).await?;
+pub(super) async fn join(
+    kubeconfig: Option<PathBuf>,
+    options: Options,
+    timeout: Duration,
+) -> Result<()> {
+    let change = Change { question: "Install Fluvial into", refusal: "nothing was installed into" };
+    let client = cluster::client(kubeconfig, Some(change)).await?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);
     if let Some(known) = joined(&secrets).await? {
         bail!("this cluster is already a member, as \"{known}\": run `fluvial cluster remove {known}` first");
@@ -75,7 +41,8 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
     {
         bail!(
             "Fluid runs in this cluster (namespace {namespace}), and only one system can serve the same Datasets: \
-             pass --adopt (Fluid keeps running and its Datasets are registered with the hub), or remove Fluid first"
+             pass --adopt (Fluid keeps running and its Datasets are registered with the hub), or remove Fluid first \
+             (`fluvial member adopt --check` says how)"
         );
     }
     apply(&client, &options.render()?).await?;
@@ -100,7 +67,7 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
 
 /// The namespace of Fluid's controller, if there is one.
 async fn fluid(client: &Client) -> Result<Option<String>> {
-    let controller = ListParams::default().fields(&format!("metadata.name={FLUID}"));
+    let controller = ListParams::default().fields(&format!("metadata.name={CONTROLLER}"));
     let found = Api::<Deployment>::all(client.clone()).list(&controller).await.context("looking for Fluid")?;
     Ok(found.items.first().and_then(kube::ResourceExt::namespace))
 }

@@ -1,6 +1,6 @@
 //! Renders the chart in `deploy/chart`, which makes a Kubernetes cluster a member.
 //!
-//! The templates use only value substitution, one condition and one loop, so that Helm and this program produce the same output.
+//! The templates use only value substitution, two conditions and one loop, so that Helm and this program produce the same output.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,8 @@ const TEMPLATES: [&str; 4] = [
     include_str!("../../../../deploy/chart/templates/member.yaml"),
     include_str!("../../../../deploy/chart/templates/node.yaml"),
 ];
+/// A template whose first and last lines are its condition.
+const READ_ALL: &str = include_str!("../../../../deploy/chart/templates/read-all.yaml");
 /// The start and end of what a template has only if engines are enabled.
 const IF_ENGINES: &str = "\n{{- if .Values.engines }}";
 const END: &str = "\n{{- end }}";
@@ -83,7 +85,13 @@ pub struct Options {
     /// Kubernetes only: let runtimes start the cluster's ThinRuntimeProfiles and CacheRuntimeClasses.
     #[arg(long)]
     engine_profiles: bool,
-    /// Kubernetes only: the priority class of the agent's pods. The default shields them from the OOM killer.
+    /// Kubernetes only: a Secret in the agent's namespace for pulling the images of the agent and the engines.
+    #[arg(long, value_name = "NAME")]
+    image_pull_secret: Vec<String>,
+    /// Kubernetes only: let the agent read the Secrets and pod logs of all namespaces, without `member grants`.
+    #[arg(long)]
+    read_all_secrets: bool,
+    /// Kubernetes only: the priority class of the agent's and engines' pods. The default shields them from the OOM killer.
     #[arg(long, value_name = "NAME", default_value = "system-node-critical")]
     priority_class: String,
     /// Kubernetes only: the CPU that each of the agent's pods requests.
@@ -142,6 +150,10 @@ impl Options {
         if self.kueue {
             documents.push(self.fill_in(&KUEUE.0.replace(KUEUE.1, "").replace(END, ""))?);
         }
+        if self.read_all_secrets {
+            let lines = READ_ALL.split_inclusive('\n').filter(|line| !line.starts_with("{{-"));
+            documents.push(self.fill_in(&lines.collect::<String>())?);
+        }
         Ok(documents.join("---\n"))
     }
 
@@ -186,6 +198,13 @@ impl Options {
             ".Values.s3Url" => self.s3_url.clone().unwrap_or_default(),
             ".Values.adopt" => self.adopt.to_string(),
             ".Values.kueue" => self.kueue.to_string(),
+            ".Values.readAllSecrets" => if self.read_all_secrets { "true" } else { "auto" }.to_owned(),
+            ".Values.imagePullSecrets" | "toJson .Values.imagePullSecrets" => self
+                .image_pull_secret
+                .iter()
+                .map(|name| json!({ "name": name }))
+                .collect::<serde_json::Value>()
+                .to_string(),
             ".Values.priorityClass" => self.priority_class.clone(),
             ".Values.cpuRequest" => self.cpu_request.clone(),
             ".Values.memoryRequest" => self.memory_request.clone(),
@@ -241,6 +260,8 @@ mod tests {
             kueue: false,
             engine_image: Vec::new(),
             engine_profiles: false,
+            image_pull_secret: Vec::new(),
+            read_all_secrets: false,
             kubelet: "/var/lib/kubelet".to_owned(),
             folder: "/var/lib/fluvial".to_owned(),
             local: "/var/lib/fluvial/local".to_owned(),
@@ -270,6 +291,19 @@ mod tests {
         assert_eq!(secret["stringData"]["token"], "a \"token\"");
         for object in &all {
             assert!(object["metadata"]["name"].is_string() && object["apiVersion"].is_string(), "{object}");
+        }
+    }
+
+    #[test]
+    fn the_agent_may_delete_the_definitions_that_are_installed_with_it() {
+        let all = objects(&options().render().unwrap());
+        let role = all.iter().find(|object| object["kind"] == "ClusterRole").unwrap();
+        let deletes =
+            |rule: &&Value| rule["resources"][0] == "customresourcedefinitions" && rule["verbs"][0] == "delete";
+        let names =
+            role["rules"].as_array().unwrap().iter().find(deletes).unwrap()["resourceNames"].as_array().unwrap();
+        for definition in all.iter().filter(|object| object["kind"] == "CustomResourceDefinition") {
+            assert!(names.contains(&definition["metadata"]["name"]), "{}", definition["metadata"]["name"]);
         }
     }
 

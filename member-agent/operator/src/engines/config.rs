@@ -12,9 +12,21 @@ pub struct Config {
     /// Whether ThinRuntimeProfiles and CacheRuntimeClasses are run.
     #[serde(default)]
     pub profiles: bool,
+    /// What all pods get from the chart's other values.
+    #[serde(skip)]
+    pub pods: PodSettings,
     /// The built-in engines, by name.
     #[serde(flatten)]
     pub images: BTreeMap<String, Images>,
+}
+
+/// The settings of every engine's pods.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PodSettings {
+    /// Empty for none.
+    pub priority_class: String,
+    /// The chart's value `imagePullSecrets`.
+    pub pull_secrets: Vec<serde_json::Value>,
 }
 
 /// The images of a built-in engine.

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use fluvial_model::engines::log::{last_line, redact};
-use fluvial_model::engines::{EngineReport, Role};
+use fluvial_model::engines::{EngineReport, Exits, Role};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use kube::ResourceExt as _;
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ use super::render::{REVISION, ROLE, Renderer};
 /// The age at which a pod that the kubelet rejected or evicted is replaced.
 const FAILED_POD_SECONDS: i64 = 30;
 /// The length of a pod's problem in a report.
-const MAX_PROBLEM_CHARS: usize = 600;
+pub(super) const MAX_PROBLEM_CHARS: usize = 600;
 /// The most that the kubelet keeps of a failed container's log.
 const LOG_TAIL_BYTES: usize = 2048;
 
@@ -27,11 +27,11 @@ pub(super) struct Changes {
     pub delete: Vec<Arc<Pod>>,
 }
 
-fn node_of(pod: &Pod) -> &str {
+pub(super) fn node_of(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
-fn has_role(pod: &Pod, role: Role) -> bool {
+pub(super) fn has_role(pod: &Pod, role: Role) -> bool {
     pod.labels().get(ROLE).is_some_and(|label| label == role.as_str())
 }
 
@@ -48,6 +48,9 @@ pub(super) fn plan(
     now: Timestamp,
 ) -> Changes {
     let mut changes = Changes::default();
+    for node in &mut report.nodes {
+        node.exits = exits(pods.iter().filter(|pod| node_of(pod) == node.node), secrets);
+    }
     let Some(topology) = &mut report.topology else { return changes };
     topology.template = renderer.source.template();
     if renderer.work.topology.as_ref().is_none_or(|assigned| assigned.template != topology.template) {
@@ -114,6 +117,35 @@ impl Changes {
     }
 }
 
+/// The restarts of the containers of a node's pods.
+fn exits<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, secrets: &[&str]) -> Option<Exits> {
+    let (mut count, mut latest) = (0, None::<Exits>);
+    for pod in pods {
+        let Some(role) = Role::ALL.into_iter().find(|role| has_role(pod, *role)) else { continue };
+        for container in pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten()) {
+            count += u32::try_from(container.restart_count).unwrap_or(0);
+            let Some(exit) = container.last_state.as_ref().and_then(|state| state.terminated.as_ref()) else {
+                continue;
+            };
+            let Some(time) = exit.finished_at.as_ref().and_then(|time| Timestamp::from_second(time.0.as_second()).ok())
+            else {
+                continue;
+            };
+            if latest.as_ref().is_none_or(|latest| latest.time < time) {
+                let cause = redact(format!("it had {}", describe_exit(exit)), secrets.iter().copied());
+                latest = Some(Exits { count, time, role, cause: cause.chars().take(MAX_PROBLEM_CHARS).collect() });
+            }
+        }
+    }
+    latest.map(|latest| Exits { count: count.max(1), ..latest })
+}
+
+fn describe_exit(exit: &ContainerStateTerminated) -> String {
+    let log = exit.message.as_deref().unwrap_or_default();
+    let line = last_line(log, log.len() >= LOG_TAIL_BYTES).unwrap_or("none");
+    format!("code {} ({}); its last log line: {line}", exit.exit_code, exit.reason.as_deref().unwrap_or("Error"))
+}
+
 fn pod_problem(pod: &Pod) -> Option<String> {
     let status = pod.status.clone().unwrap_or_default();
     if has_ended(pod) {
@@ -132,10 +164,7 @@ fn pod_problem(pod: &Pod) -> Option<String> {
 fn container_problem(container: &ContainerStatus) -> Option<String> {
     let states = || container.state.iter().chain(&container.last_state);
     if let Some(exit) = states().find_map(|state| state.terminated.as_ref()) {
-        let log = exit.message.as_deref().unwrap_or_default();
-        let line = last_line(log, log.len() >= LOG_TAIL_BYTES).unwrap_or("none");
-        let reason = exit.reason.as_deref().unwrap_or("Error");
-        return Some(format!("exited with code {} ({reason}); its last log line: {line}", exit.exit_code));
+        return Some(format!("exited with {}", describe_exit(exit)));
     }
     let waiting = container.state.as_ref()?.waiting.as_ref()?;
     Some(format!("cannot start: {}: {}", waiting.reason.as_ref()?, waiting.message.as_ref()?))

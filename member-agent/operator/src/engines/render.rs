@@ -3,10 +3,11 @@
 use fluvial_model::engines::{
     self, Access, ComponentReport, EngineWork, NodeReport, Role, Sources, Template, contract_env,
 };
+use fluvial_model::kinds::embedded::Quantity;
 use fluvial_model::manifest::short_hash;
 use serde_json::{Value, json};
 
-use super::config::Images;
+use super::config::{Images, PodSettings};
 use crate::dataset::{MANAGED_BY, MANAGER};
 
 /// Labels: the dataset's uid on the hub, and the component's role.
@@ -15,6 +16,13 @@ pub(super) const ROLE: &str = "fluvial.io/role";
 /// The annotation that changes whenever a pod must be replaced.
 pub(super) const REVISION: &str = "fluvial.io/revision";
 const GRACE_SECONDS: u32 = 10;
+/// The requests of a container that has neither a request nor a limit for the resource.
+const REQUESTS: [(&str, &str); 2] = [("cpu", "25m"), ("memory", "128Mi")];
+/// The most CPUs and memory that a runtime may ask for in a pod of a system priority class. The kubelet evicts other
+/// pods to make room for those.
+const MAX_CRITICAL_CPUS: f64 = 2.0;
+const MAX_CRITICAL_MEMORY: u64 = 4 << 30;
+const SHELL: &str = "/bin/sh";
 /// The fields of a profile's `fuse` that are those of a container.
 const CONTAINER_FIELDS: [&str; 9] = [
     "command",
@@ -75,6 +83,10 @@ fn add_volume(spec: &mut Value, name: &str, mut volume: Value, mut mount: Value)
     }
 }
 
+fn script_path(directory: &str, role: Role) -> String {
+    format!("{directory}/{}.sh", role.as_str())
+}
+
 fn host_path(path: &str, kind: &str) -> Value {
     json!({ "hostPath": { "path": path, "type": kind } })
 }
@@ -84,6 +96,7 @@ pub(super) struct Renderer<'a> {
     pub work: &'a EngineWork,
     pub source: &'a Source,
     pub service_domain: &'a str,
+    pub settings: &'a PodSettings,
 }
 
 impl Renderer<'_> {
@@ -192,8 +205,8 @@ impl Renderer<'_> {
     /// Completes the component's own container, whose first mount is the engine's directory.
     fn complete_container(&self, container: &mut Value, role: Role, directory: &str) {
         if matches!(self.source, Source::Images(_)) || items(&container["command"]).next().is_some() {
-            let script = format!("{directory}/{}.sh", role.as_str());
-            prepend(&mut container["command"], ["/bin/sh".into(), script.into()]);
+            let script = script_path(directory, role);
+            prepend(&mut container["command"], [SHELL.into(), script.into()]);
         }
         let has_files = engines::definition(&self.work.engine).is_some_and(|engine| engine.access != Access::Socket);
         if role == Role::Client && has_files {
@@ -204,12 +217,52 @@ impl Renderer<'_> {
             container["securityContext"] =
                 json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["NET_RAW", "MKNOD"] } });
         }
-        for (field, quantity) in &self.work.settings.0 {
-            if let [part, "resources", bound, resource] = field.split('.').collect::<Vec<_>>()[..]
-                && (part == role.as_str() || (part, role) == ("fuse", Role::Client))
-            {
-                container["resources"][bound][resource] = quantity.as_str().into();
+        for (bound, resource, quantity) in self.resources(role) {
+            container["resources"][bound][resource] = quantity.into();
+        }
+    }
+
+    /// What the runtime sets for a component, such as `("limits", "memory", "2Gi")`.
+    fn resources(&self, role: Role) -> impl Iterator<Item = (&str, &str, &str)> {
+        self.work.settings.0.iter().filter_map(move |(field, quantity)| {
+            let [part, "resources", bound, resource] = field.split('.').collect::<Vec<_>>()[..] else { return None };
+            let is_its = part == role.as_str() || (part, role) == ("fuse", Role::Client);
+            is_its.then_some((bound, resource, quantity.as_str()))
+        })
+    }
+
+    /// Whether the runtime's requests are small enough for a system priority class. A limit stands in for a request.
+    fn is_modest(&self, role: Role) -> bool {
+        let asked = |resource: &str| {
+            let of = |bound: &str| self.resources(role).find(|set| (set.0, set.1) == (bound, resource));
+            of("requests").or_else(|| of("limits")).map(|(_, _, quantity)| quantity)
+        };
+        let cpus = |text: &str| match text.strip_suffix('m') {
+            Some(thousandths) => thousandths.parse::<f64>().map(|number| number / 1000.0),
+            None => text.parse(),
+        };
+        let bytes = |text: &str| Quantity::Text(text.to_owned()).bytes();
+        asked("cpu").is_none_or(|text| cpus(text).is_ok_and(|cpus| cpus <= MAX_CRITICAL_CPUS))
+            && asked("memory").is_none_or(|text| bytes(text).is_some_and(|bytes| bytes <= MAX_CRITICAL_MEMORY))
+    }
+
+    /// Adds what a running pod is not replaced for, so that an upgrade loses no open files or objects.
+    fn add_defaults(&self, spec: &mut Value, role: Role, directory: &str) {
+        let class = &self.settings.priority_class;
+        let may_have = !class.starts_with("system-") || self.is_modest(role);
+        if spec["priorityClassName"].is_null() && !class.is_empty() && may_have {
+            spec["priorityClassName"] = class.as_str().into();
+        }
+        let container = &mut spec["containers"][0];
+        for (resource, quantity) in REQUESTS {
+            if ["requests", "limits"].iter().all(|bound| container["resources"][bound].get(resource).is_none()) {
+                container["resources"]["requests"][resource] = quantity.into();
             }
+        }
+        // Images without a distribution have their shell elsewhere in `PATH`.
+        let runs_script = items(&container["command"]).nth(1).is_some_and(|it| *it == script_path(directory, role));
+        if runs_script && items(&container["env"]).all(|variable| variable["name"] != "PATH") {
+            container["command"][0] = "sh".into();
         }
     }
 
@@ -237,6 +290,10 @@ impl Renderer<'_> {
             items_mut(&mut spec, list).for_each(|it| it["terminationMessagePolicy"] = "FallbackToLogsOnError".into());
         }
         self.bind_to_node(&mut spec, &node.node);
+        if !self.settings.pull_secrets.is_empty() {
+            let own = items(&spec["imagePullSecrets"]).filter(|secret| !self.settings.pull_secrets.contains(secret));
+            spec["imagePullSecrets"] = own.chain(&self.settings.pull_secrets).cloned().collect();
+        }
         if let Some(service) = self.service_name(role) {
             (spec["hostname"], spec["subdomain"]) = (name.as_str().into(), service.into());
         }
@@ -245,6 +302,7 @@ impl Renderer<'_> {
         // The component's revision covers the folders, which a node that has just restarted may not report yet.
         let revision = json!([component.revision, name, spec, self.config_maps()]).to_string();
         metadata["annotations"] = json!({ REVISION: short_hash(&revision, 16) });
+        self.add_defaults(&mut spec, role, directory);
         let is_source = engines::definition(engine).is_some_and(|engine| matches!(engine.sources, Sources::Native(_)));
         let folders: std::collections::BTreeSet<_> = node.folders.iter().map(|it| it.trim_end_matches('/')).collect();
         for (index, folder) in folders.into_iter().enumerate() {

@@ -1,5 +1,7 @@
 //! Tests of rendering and planning an engine's pods.
 
+use std::sync::LazyLock;
+
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::engines::{ComponentReport, NodeReport, Role, Settings, Topology};
 use jiff::Timestamp;
@@ -33,7 +35,11 @@ fn node(work: &EngineWork, role: Role) -> NodeReport {
 }
 
 fn renderer<'a>(work: &'a EngineWork, source: &'a Source) -> Renderer<'a> {
-    Renderer { work, source, service_domain: "svc.example" }
+    static SETTINGS: LazyLock<PodSettings> = LazyLock::new(|| PodSettings {
+        priority_class: "system-node-critical".into(),
+        pull_secrets: vec![json!({ "name": "registry" })],
+    });
+    Renderer { work, source, service_domain: "svc.example", settings: &SETTINGS }
 }
 
 fn render(engine: &str, source: &Source, role: Role) -> Result<Value, String> {
@@ -53,11 +59,35 @@ fn only_fuse_clients_are_privileged() {
         let pod = render(engine, &images("image"), role).unwrap();
         let container = &pod["spec"]["containers"][0];
         assert_eq!(container["image"], image);
-        assert_eq!(container["command"], json!(["/bin/sh", format!("/e/{}.sh", role.as_str())]));
+        assert_eq!(container["command"], json!(["sh", format!("/e/{}.sh", role.as_str())]));
         assert_eq!(container["securityContext"]["privileged"] == true, is_privileged, "{engine}");
         assert_eq!(container["volumeMounts"][0]["mountPropagation"] == "Bidirectional", is_privileged);
         assert_eq!(container["resources"]["limits"]["memory"] == "1Gi", role == Role::Client);
         assert_eq!(pod["spec"]["dnsConfig"]["searches"], json!(["team.svc.example"]));
+    }
+}
+
+#[test]
+fn pods_have_requests_pull_secrets_and_a_priority_that_no_runtime_can_evict_others_with() {
+    let source = images("image");
+    for (resources, requests, is_critical) in [
+        (json!({}), json!({ "cpu": "25m", "memory": "128Mi" }), true),
+        (json!({ "limits": { "memory": "64Mi" } }), json!({ "cpu": "25m" }), true),
+        (json!({ "limits": { "memory": "5Gi" } }), json!({ "cpu": "25m" }), false),
+        (
+            json!({ "requests": { "cpu": "1500m" }, "limits": { "cpu": 8 } }),
+            json!({ "cpu": "1500m", "memory": "128Mi" }),
+            true,
+        ),
+        (json!({ "requests": { "cpu": 3 } }), json!({ "cpu": "3", "memory": "128Mi" }), false),
+    ] {
+        let settings = Settings::flatten(&json!({ "fuse": { "resources": resources } }));
+        let work = EngineWork { settings, ..work("juicefs", &source) };
+        let node = node(&work, Role::Client);
+        let spec = &renderer(&work, &source).pod(&node, &node.components[0]).unwrap()["spec"];
+        assert_eq!(spec["containers"][0]["resources"]["requests"], requests);
+        assert_eq!(spec["priorityClassName"] == "system-node-critical", is_critical, "{resources}");
+        assert_eq!(spec["imagePullSecrets"], json!([{ "name": "registry" }]));
     }
 }
 
@@ -93,7 +123,7 @@ fn class_pods_have_host_names_and_their_own_config_maps() {
     assert_eq!(spec["hostname"], work.component_name("master") + "-0");
     assert_eq!(spec["subdomain"], renderer.services()[0]["metadata"]["name"]);
     assert_eq!(spec["volumes"][1]["configMap"]["name"], renderer.config_maps()[0]["metadata"]["name"]);
-    assert_eq!(spec["containers"][0]["command"], json!(["/bin/sh", "/e/master.sh", "run"]));
+    assert_eq!(spec["containers"][0]["command"], json!(["sh", "/e/master.sh", "run"]));
     assert_eq!(spec["initContainers"][0]["env"], spec["containers"][0]["env"]);
 }
 

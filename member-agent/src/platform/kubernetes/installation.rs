@@ -13,6 +13,7 @@ use std::time::Duration;
 use fluvial_certs::files;
 use fluvial_model::resource::{Kind, Scope};
 use fluvial_operator::crd::{self, PART_OF};
+use fluvial_operator::grants::{BROAD_ROLE, CLUSTER_ROLE};
 use fluvial_operator::webhook::CONFIGURATION;
 pub use fluvial_operator::webhook::sidecar::AUDIENCE;
 use fluvial_operator::webhook::sidecar::Sidecar;
@@ -27,7 +28,7 @@ use crate::csi::DRIVER;
 use crate::identity::{self, DataDir};
 use crate::join::{self, JoinConfig, Registration};
 
-/// Name of the cluster agent's service account, Deployment, Service, Secret, ConfigMap and roles.
+/// Name of the cluster agent's service account, Deployment, Service, Secret, ConfigMap and Role.
 pub const MEMBER: &str = "fluvial-member";
 /// Name of the node agents' service account and DaemonSet.
 pub const NODE: &str = "fluvial-node";
@@ -212,8 +213,10 @@ impl Installation {
         });
         let patch = Patch::Merge(json!({ "metadata": { "ownerReferences": [owner] } }));
         for (group, kind, plural, name) in [
-            ("rbac.authorization.k8s.io", "ClusterRole", "clusterroles", MEMBER),
-            ("rbac.authorization.k8s.io", "ClusterRoleBinding", "clusterrolebindings", MEMBER),
+            ("rbac.authorization.k8s.io", "ClusterRole", "clusterroles", CLUSTER_ROLE),
+            ("rbac.authorization.k8s.io", "ClusterRoleBinding", "clusterrolebindings", CLUSTER_ROLE),
+            ("rbac.authorization.k8s.io", "ClusterRole", "clusterroles", BROAD_ROLE),
+            ("rbac.authorization.k8s.io", "ClusterRoleBinding", "clusterrolebindings", BROAD_ROLE),
             ("storage.k8s.io", "CSIDriver", "csidrivers", DRIVER),
             (
                 "admissionregistration.k8s.io",
@@ -230,8 +233,12 @@ impl Installation {
                 plural: plural.to_owned(),
             };
             let objects = Api::<DynamicObject>::all_with(self.client.clone(), &kind);
-            let owned = objects.patch(name, &PatchParams::default(), &patch).await;
-            owned.map_err(api("set the agent's namespace as the owner of an object"))?;
+            match objects.patch(name, &PatchParams::default(), &patch).await {
+                // An installation may have only one of the two roles: the broad one if just its image was upgraded.
+                Err(kube::Error::Api(status))
+                    if [(403, CLUSTER_ROLE), (404, BROAD_ROLE)].contains(&(status.code, name)) => {}
+                owned => drop(owned.map_err(api("set the agent's namespace as the owner of an object"))?),
+            }
         }
         Ok(())
     }

@@ -132,7 +132,8 @@ impl Kubernetes {
             let container = pod.data["spec"]["containers"][0]["name"].as_str().map(str::to_owned);
             let limit_bytes = i64::try_from(left).ok();
             let part = LogParams { container, limit_bytes, ..LogParams::default() };
-            let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace().unwrap_or_default());
+            let namespace = pod.namespace().unwrap_or_default();
+            let pods = Api::<Pod>::namespaced(self.client.clone(), &namespace);
             // Read as bytes: a log need not be UTF-8, and the limit can split a character.
             match pods.log_stream(&pod.name_any(), &part).await {
                 Ok(log) => {
@@ -141,7 +142,7 @@ impl Kubernetes {
                 }
                 // The pod has not started, or is gone.
                 Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
-                Err(error) => return Err(api_problem(&error)),
+                Err(error) => return Err(self.log_problem(&error, &namespace)),
             }
         }
         let from = usize::try_from(offset).unwrap_or(usize::MAX).min(text.len());

@@ -7,7 +7,8 @@ use std::time::Duration;
 use fluvial_model::engines::{EngineReport, EngineWork, NodeReport, Topology};
 use fluvial_model::report::{Problem, Report};
 use fluvial_model::share::WorkerRequirements;
-use fluvial_operator::engines::{Backoff, EnginePods};
+use fluvial_operator::engines::{EnginePods, PodHistory};
+use fluvial_operator::runtime::NO_NODE_MATCHES;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -36,6 +37,7 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         let (own, mut changes) = watch::channel(None);
+        self.env.engines.count_restarts(&work.engine, 0);
         let supervise = async {
             let env = &self.env;
             if !env.caches {
@@ -50,7 +52,7 @@ impl WorkContext {
         };
         let report = async {
             let (mut last, mut last_seen) = (None, HashMap::new());
-            let (mut topology, mut backoff) = (self.last_topology(id, work), Backoff::default());
+            let (mut topology, mut history) = (self.last_topology(id, work), PodHistory::default());
             let values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
             if self.env.caches {
                 // Cannot fail: the sender outlives this future.
@@ -62,7 +64,8 @@ impl WorkContext {
                 if self.env.is_cluster_agent {
                     self.coordinate(id, work, &mut report, &mut last_seen);
                     if let Some(pods) = self.engine_pods() {
-                        pods.reconcile(work, &values, &mut report, &mut backoff).await;
+                        let restarts = Box::pin(pods.reconcile(work, &values, &mut report, &mut history)).await;
+                        self.env.engines.count_restarts(&work.engine, restarts);
                     }
                     let is_worker = |name| report.topology.iter().any(|topology| topology.workers.contains(&name));
                     report.nodes.retain(|node| !node.components.is_empty() || is_worker(node.node.clone()));
@@ -145,7 +148,11 @@ impl WorkContext {
             (topology.master_host, topology.master_port) = (host.clone(), *port);
         }
         if topology.workers.is_empty() {
-            report.problem = Some("no connected node has the engine enabled and may cache the dataset".to_owned());
+            let problem = match self.engine_pods() {
+                Some(_) => NO_NODE_MATCHES,
+                None => "no connected node has the engine enabled and may cache the dataset",
+            };
+            report.problem = Some(problem.to_owned());
         } else {
             self.env.workers.record_master(&work.dataset.uid, topology.workers.first());
             report.topology = Some(topology);

@@ -1,0 +1,150 @@
+//! `fluvial member adopt`: says what happens to each object that Fluid has left in a cluster, and does it.
+//!
+//! Invariants: nothing changes while anything is in the way; an interrupted run can be repeated.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use fluvial_client::output;
+use fluvial_operator::crd;
+use fluvial_operator::fluid::plan::{self, Action, Inventory, Obstacle, Step};
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, Patch, PatchParams, Preconditions};
+use kube::core::{GroupVersion, GroupVersionKind};
+use kube::{Client, ResourceExt as _};
+use serde_json::json;
+
+use super::cluster::{self, Change, MANAGER};
+
+/// Kubernetes keeps a claim with this finalizer while a pod names it, even one that has ended.
+const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
+/// Attempts of a change to an object that others keep changing, and the pause between them.
+const ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Only say what would happen to each object. Fails if something is in the way.
+    #[arg(long)]
+    check: bool,
+    /// Go ahead although some Datasets cannot be served.
+    #[arg(long)]
+    allow_unserved: bool,
+}
+
+/// The kinds that a plan reads, each with whether it needs whole objects.
+fn kinds() -> Result<Vec<(&'static str, ApiResource, bool)>> {
+    let mut kinds: Vec<_> =
+        crd::kinds().map(|kind| (kind.info.kind, fluvial_operator::resource(&kind.info), true)).collect();
+    for (version, kind) in plan::WORKLOADS.into_iter().chain(plan::OTHERS) {
+        let GroupVersion { group, version } = version.parse()?;
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(&group, &version, kind));
+        kinds.push((kind, resource, plan::WITH_SPEC.contains(&kind)));
+    }
+    Ok(kinds)
+}
+
+fn title(step: &Step<'_>) -> String {
+    let namespace = step.object.namespace().map(|namespace| namespace + "/").unwrap_or_default();
+    format!("{} {namespace}{}", step.kind, step.object.name_any())
+}
+
+impl Options {
+    pub(super) async fn run(self, kubeconfig: Option<PathBuf>) -> Result<()> {
+        let change = Change { question: "Take over from Fluid in", refusal: "nothing was changed in" };
+        let client = cluster::client(kubeconfig, (!self.check).then_some(change)).await?;
+        let (mut inventory, mut resources) = (Inventory::new(), HashMap::new());
+        for (kind, resource, is_whole) in kinds()? {
+            let api = Api::all_with(client.clone(), &resource);
+            let objects = cluster::list(&api, is_whole, |object| plan::is_relevant(kind, object)).await;
+            inventory.insert(kind, objects.with_context(|| format!("listing {}", resource.plural))?);
+            resources.insert(kind, resource);
+        }
+        let steps = plan::plan(&inventory);
+        let blocks = |step: &&Step<'_>| step.obstacle.is_some_and(|it| it == Obstacle::InUse || !self.allow_unserved);
+        for step in &steps {
+            let verdict = match () {
+                () if blocks(&step) => "BLOCKS",
+                () if step.actions.contains(&Action::Delete) => "delete",
+                () if step.actions.is_empty() => "keep",
+                () => "change",
+            };
+            output::print(&output::plain(&format!("{verdict:6}  {}: {}", title(step), step.notes.join("; "))))?;
+        }
+        let blockers: Vec<_> = steps.iter().filter(blocks).collect();
+        if !blockers.is_empty() {
+            let is_unserved = blockers.iter().any(|step| step.obstacle == Some(Obstacle::Unserved));
+            let hint =
+                if is_unserved { "; change the Datasets that cannot be served, or pass --allow-unserved" } else { "" };
+            let count = output::count(blockers.len() as u64, "object blocks", "objects block");
+            bail!("{count} the takeover, and nothing was changed{hint}");
+        }
+        let changed: Vec<_> = steps.iter().filter(|step| !step.actions.is_empty()).collect();
+        let count = output::count(changed.len() as u64, "object", "objects");
+        if changed.is_empty() {
+            return output::print("nothing of Fluid is left to take over");
+        }
+        if self.check {
+            return output::print(&format!("`fluvial member adopt` would change or delete {count}"));
+        }
+        for step in changed {
+            for action in &step.actions {
+                let taken = take(&client, &resources[step.kind], step, action).await;
+                taken.with_context(|| format!("changing {}; it is safe to run this command again", title(step)))?;
+            }
+        }
+        output::print(&format!("changed or deleted {count}; an agent without --adopt now serves the Datasets"))
+    }
+}
+
+/// Takes an action, again if the object changes meanwhile. One that is gone or was replaced needs none.
+async fn take(client: &Client, resource: &ApiResource, step: &Step<'_>, action: &Action) -> kube::Result<()> {
+    let api = match step.object.namespace() {
+        Some(namespace) => Api::namespaced_with(client.clone(), &namespace, resource),
+        None => Api::all_with(client.clone(), resource),
+    };
+    let mut attempt = 1;
+    loop {
+        match take_once(&api, step.object, action).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+            Err(kube::Error::Api(status)) if status.code == 409 && attempt < ATTEMPTS => {
+                tokio::time::sleep(RETRY_DELAY * attempt).await;
+                attempt += 1;
+            }
+            taken => return taken,
+        }
+    }
+}
+
+async fn take_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &Action) -> kube::Result<()> {
+    let (name, params) = (planned.name_any(), PatchParams::default());
+    let current = api.get(&name).await?;
+    if current.uid() != planned.uid() {
+        return Ok(());
+    }
+    match action {
+        Action::Define(definition) => {
+            api.patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(definition)).await.map(drop)
+        }
+        Action::Patch(patch) => api.patch(&name, &params, &Patch::Merge(patch)).await.map(drop),
+        Action::ClearStatus => {
+            api.patch_status(&name, &params, &Patch::Merge(json!({ "status": null }))).await.map(drop)
+        }
+        Action::Release => fluvial_operator::fluid::release(api, &current).await,
+        Action::Delete => {
+            let only = Preconditions { uid: current.uid(), resource_version: None };
+            let Some(left) = api.delete(&name, &DeleteParams::background().preconditions(only)).await?.left() else {
+                return Ok(());
+            };
+            // The plan has checked that no running pod uses the claim. Those that have ended keep their logs.
+            let kept: Vec<_> = left.finalizers().iter().filter(|name| *name != CLAIM_PROTECTION).collect();
+            if kept.len() < left.finalizers().len() {
+                let patch = json!({ "metadata": { "resourceVersion": left.resource_version(), "finalizers": kept } });
+                api.patch(&name, &params, &Patch::Merge(patch)).await?;
+            }
+            Ok(())
+        }
+    }
+}

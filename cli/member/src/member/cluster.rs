@@ -1,0 +1,82 @@
+//! Connects to the Kubernetes cluster that a command is about, with the caller's own permissions.
+
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail};
+use kube::api::{Api, DynamicObject, ListParams};
+use kube::config::KubeConfigOptions;
+use kube::{Client, Config};
+
+/// The field manager for server-side apply.
+pub(super) const MANAGER: &str = "fluvial-install";
+const PAGE_SIZE: u32 = 500;
+
+/// How to speak of a change to a cluster. Both texts are followed by its address.
+#[derive(Clone, Copy)]
+pub(super) struct Change {
+    pub question: &'static str,
+    pub refusal: &'static str,
+}
+
+pub(super) async fn client(kubeconfig: Option<PathBuf>, change: Option<Change>) -> Result<Client> {
+    // `FLUVIAL_KUBECONFIG` points at a hub, not at a member.
+    let is_hubs = |path: &PathBuf| std::env::var_os("FLUVIAL_KUBECONFIG").is_some_and(|hub| hub == path.as_os_str());
+    let config = match kubeconfig.filter(|path| !is_hubs(path)) {
+        Some(path) => {
+            let file = fluvial_kube::read_kubeconfig(&path).with_context(|| format!("reading {}", path.display()))?;
+            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await
+        }
+        None => {
+            let config = Config::from_kubeconfig(&KubeConfigOptions::default()).await;
+            let config = config.map_err(fluvial_kube::without_excerpt).context("finding the cluster")?;
+            change.map_or(Ok(()), |change| confirm(&config, change))?;
+            Ok(config)
+        }
+    };
+    fluvial_kube::client(config.context("finding the cluster")?).context("creating a client for the cluster")
+}
+
+/// kubectl's current context may be any cluster. A person confirms it; a script must have set `$KUBECONFIG`.
+fn confirm(config: &Config, Change { question, refusal }: Change) -> Result<()> {
+    let server = &config.cluster_url;
+    let confirmed = if std::io::stdin().is_terminal() {
+        eprint!("{question} {server}, the current cluster of kubectl? [y/N] ");
+        let mut answer = String::new();
+        std::io::stdin().read_line(&mut answer).context("reading the answer")?;
+        matches!(answer.trim(), "y" | "Y" | "yes")
+    } else {
+        std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty())
+    };
+    if !confirmed {
+        bail!("{refusal} {server}, the current cluster of kubectl: name the cluster with --kubeconfig FILE");
+    }
+    Ok(())
+}
+
+/// The objects for which `keep` holds, whole or only their metadata; none if the cluster lacks the kind.
+pub(super) async fn list(
+    api: &Api<DynamicObject>,
+    is_whole: bool,
+    keep: impl Fn(&DynamicObject) -> bool,
+) -> kube::Result<Vec<DynamicObject>> {
+    let (mut kept, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
+    loop {
+        let page = if is_whole {
+            api.list(&params).await.map(|page| (page.items, page.metadata))
+        } else {
+            let widen = |metadata| DynamicObject { types: None, metadata, data: serde_json::Value::Null };
+            let page = api.list_metadata(&params).await;
+            page.map(|page| (page.items.into_iter().map(|it| widen(it.metadata)).collect(), page.metadata))
+        };
+        let (items, metadata) = match page {
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(kept),
+            page => page?,
+        };
+        kept.extend(items.into_iter().filter(&keep));
+        params.continue_token = metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(kept);
+        }
+    }
+}

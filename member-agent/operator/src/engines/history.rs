@@ -1,0 +1,90 @@
+//! What the cluster's agent remembers of an engine's pods from one reconciliation to the next: restarts, and the logs
+//! of pods that run without becoming ready.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::engines::log::{last_line, redact};
+use fluvial_model::engines::{EngineReport, EngineWork, NodeReport, Role};
+use futures::AsyncReadExt as _;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::{Api, LogParams};
+use tokio::time::Instant;
+
+use super::plan::{MAX_PROBLEM_CHARS, has_role, node_of};
+
+/// How long a node is unready before a log is quoted, and how often it is read again.
+const QUOTE_INTERVAL: Duration = Duration::from_secs(10);
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+const LOG_LINES: i64 = 50;
+const LOG_BYTES: i64 = 64 << 10;
+
+/// The memory of one engine.
+#[derive(Debug, Default)]
+pub struct PodHistory {
+    /// The last failed write, which delays the next.
+    pub(super) failure: Option<(Instant, String)>,
+    /// The restart count of each node that was seen.
+    restarts: HashMap<String, u32>,
+    /// For each unready node: when its log was last due, and the quote.
+    quotes: HashMap<String, (Instant, Option<String>)>,
+}
+
+impl PodHistory {
+    /// Logs the restarts since the last call, and returns their number.
+    pub(super) fn new_restarts(&mut self, work: &EngineWork, report: &EngineReport) -> u32 {
+        let mut total = 0;
+        for NodeReport { node, exits, .. } in &report.nodes {
+            let count = exits.as_ref().map_or(0, |exits| exits.count);
+            let new = self.restarts.insert(node.clone(), count).map_or(0, |known| count.saturating_sub(known));
+            if let Some(exits) = exits.as_ref().filter(|_| new > 0) {
+                let dataset = format!("{}/{}", work.dataset.namespace, work.dataset.name);
+                tracing::warn!(dataset, restarts = count, "{}", exits.describe(&work.engine, node));
+            }
+            total += new;
+        }
+        total
+    }
+
+    /// Adds a log line to the problem of each node that stays unready while its pods run. It reads one log a call.
+    pub(super) async fn quote_logs(
+        &mut self,
+        api: &Api<Pod>,
+        pods: &[Arc<Pod>],
+        report: &mut EngineReport,
+        secrets: &[&str],
+    ) {
+        let is_unexplained = |node: &NodeReport| node.problem.as_ref().is_some_and(|it| !it.starts_with("pod "));
+        self.quotes.retain(|name, _| report.nodes.iter().any(|node| node.node == *name && is_unexplained(node)));
+        let mut has_read = false;
+        for node in report.nodes.iter_mut().filter(|node| is_unexplained(node)) {
+            let role = node.components.iter().find(|component| !component.ready).map_or(Role::Master, |it| it.role);
+            let Some(pod) = pods.iter().find(|pod| node_of(pod) == node.node && has_role(pod, role)) else { continue };
+            let (at, quote) = self.quotes.entry(node.node.clone()).or_insert_with(|| (Instant::now(), None));
+            if at.elapsed() > QUOTE_INTERVAL && !has_read {
+                let line = tokio::time::timeout(LOG_TIMEOUT, last_log_line(api, pod)).await.ok().flatten();
+                *quote = line.map(|line| {
+                    let line: String = redact(line, secrets.iter().copied()).chars().take(MAX_PROBLEM_CHARS).collect();
+                    format!("; the last log line of pod {}: {line}", pod.name_any())
+                });
+                (*at, has_read) = (Instant::now(), true);
+            }
+            if let Some((problem, quote)) = node.problem.as_mut().zip(quote.as_ref()) {
+                problem.push_str(quote);
+            }
+        }
+    }
+}
+
+/// `None` if the log is empty or cannot be read. One that the limit cuts is not quoted, because it may end in a secret.
+async fn last_log_line(api: &Api<Pod>, pod: &Pod) -> Option<String> {
+    let container = Some(pod.spec.as_ref()?.containers.first()?.name.clone());
+    let tail =
+        LogParams { container, tail_lines: Some(LOG_LINES), limit_bytes: Some(LOG_BYTES), ..LogParams::default() };
+    let (log, mut bytes) = (api.log_stream(&pod.name_any(), &tail).await.ok()?, Vec::new());
+    std::pin::pin!(log).read_to_end(&mut bytes).await.ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    last_line(&text, false).filter(|_| (bytes.len() as u64) < LOG_BYTES.unsigned_abs()).map(str::to_owned)
+}

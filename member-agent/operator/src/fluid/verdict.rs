@@ -1,0 +1,41 @@
+//! Says how Fluvial will serve a Dataset that was written for Fluid, or why it cannot. Pure.
+
+use fluvial_model::engines::{self, Access, NATIVE_FIELDS, Runtime, Settings};
+use fluvial_model::field::FieldErrors;
+use fluvial_model::kinds::Dataset;
+use fluvial_model::resource::Resource as _;
+
+/// Who serves a dataset with this runtime, whichever engines are enabled. The error says why nothing can.
+pub(super) fn service(dataset: &Dataset, runtime: Option<&Runtime>) -> Result<String, String> {
+    let mut errors = FieldErrors::default();
+    dataset.validate(None, &mut errors);
+    if let Some(error) = errors.0.first() {
+        return Err(format!("the hub will refuse it: {error}"));
+    }
+    let Some(runtime) = runtime else { return Ok("it has no runtime, so it is only listed on the hub".to_owned()) };
+    let unreadable = match dataset.spec.unsupported_mount() {
+        Some(unsupported) => Some(unsupported.to_string()),
+        None => dataset.spec.mounts.is_empty().then(|| "it has no mounts".to_owned()),
+    };
+    let engine = runtime.engine.as_deref().and_then(|name| Some((name, engines::definition(name)?)));
+    match (engine.map(|(name, definition)| (name, definition.check_dataset(dataset))), unreadable) {
+        (Some((name, Ok(()))), None) => {
+            Ok(format!("{name} serves it if that is enabled, and otherwise the native cache"))
+        }
+        (Some((name, Ok(()))), Some(_)) => Ok(format!("only {name} can serve it: enable that engine")),
+        (Some((_, Err(why))), None) => Ok(format!("the native cache serves it, because {why}")),
+        (Some((_, Err(why))), Some(unreadable)) => Err(format!("nothing can serve it: {why}, and {unreadable}")),
+        (None, None) => Ok("the native cache serves it".to_owned()),
+        (None, Some(unreadable)) => Err(format!("nothing can serve it: {unreadable}")),
+    }
+}
+
+/// The fields of a runtime that have no effect even with its engine.
+pub(super) fn ignored_fields(runtime: &Runtime) -> Vec<String> {
+    let engine = runtime.engine.as_deref().and_then(engines::definition);
+    runtime.settings.ignored(|field| {
+        let is_native = Settings::matches(NATIVE_FIELDS, field);
+        engine
+            .map_or(is_native, |engine| engine.honours_in_pods(field) || (engine.access == Access::Cached && is_native))
+    })
+}

@@ -1,0 +1,79 @@
+//! ⑤ The Roles by which a namespace lets the agent read its Secrets and the logs of its jobs. Pure.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::crd::PART_OF;
+
+/// The agent's ClusterRole and its binding, which let it read no Secret and no log.
+pub const CLUSTER_ROLE: &str = "fluvial-operator";
+/// The ClusterRole and binding that let it read all. Earlier releases had all permissions under this name, so an upgrade
+/// leaves them in place.
+pub const BROAD_ROLE: &str = "fluvial-member";
+/// The agent's namespace unless another was chosen.
+pub const DEFAULT_NAMESPACE: &str = "fluvial-system";
+const ACCOUNT: &str = "fluvial-member";
+
+/// The shell command that grants what the objects of a namespace use.
+#[must_use]
+pub fn command(namespace: &str, agent_namespace: &str, jobs: bool) -> String {
+    let agent = if agent_namespace == DEFAULT_NAMESPACE {
+        String::new()
+    } else {
+        format!(" --agent-namespace {agent_namespace}")
+    };
+    format!("fluvial member grants {namespace}{}{agent} | kubectl apply -f -", if jobs { " --jobs" } else { "" })
+}
+
+/// The names of the Secrets that the spec of a Dataset or DataMigrate refers to.
+#[must_use]
+pub fn secrets_of(spec: &Value) -> BTreeSet<String> {
+    let (mut names, mut pending) = (BTreeSet::new(), vec![spec]);
+    while let Some(value) = pending.pop() {
+        names.extend(value["secretKeyRef"]["name"].as_str().filter(|name| !name.is_empty()).map(str::to_owned));
+        pending.extend(value.as_array().into_iter().flatten());
+        pending.extend(value.as_object().into_iter().flat_map(|fields| fields.values()));
+    }
+    names
+}
+
+/// The Roles and RoleBindings that grant these Secrets and, with `jobs`, the logs of the namespace's pods.
+#[must_use]
+pub fn objects(namespace: &str, agent_namespace: &str, secrets: &BTreeSet<String>, jobs: bool) -> Vec<Value> {
+    const GROUP: &str = "rbac.authorization.k8s.io";
+    let named = json!({ "apiGroups": [""], "resources": ["secrets"], "resourceNames": secrets, "verbs": ["get"] });
+    let logs = json!({ "apiGroups": [""], "resources": ["pods/log"], "verbs": ["get"] });
+    // A rule without names would grant every Secret.
+    let roles = [(!secrets.is_empty()).then_some(("fluvial-secrets", named)), jobs.then_some(("fluvial-jobs", logs))];
+    let render = |(name, rule): (&str, Value)| {
+        let (version, metadata) = (
+            format!("{GROUP}/v1"),
+            json!({ "namespace": namespace, "name": name, "labels": { PART_OF.0: PART_OF.1 } }),
+        );
+        let binding = json!({
+            "apiVersion": version, "kind": "RoleBinding", "metadata": metadata,
+            "roleRef": { "apiGroup": GROUP, "kind": "Role", "name": name },
+            "subjects": [{ "kind": "ServiceAccount", "namespace": agent_namespace, "name": ACCOUNT }],
+        });
+        [json!({ "apiVersion": version, "kind": "Role", "metadata": metadata, "rules": [rule] }), binding]
+    };
+    roles.into_iter().flatten().flat_map(render).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_names_the_secrets_in_use_and_never_all() {
+        let option =
+            |name: &str| json!([{ "name": "key", "valueFrom": { "secretKeyRef": { "name": name, "key": "k" } } }]);
+        let spec = json!({ "sharedEncryptOptions": option("b"), "mounts": [{ "encryptOptions": option("a") }] });
+        assert_eq!(
+            objects("team", "agent", &secrets_of(&spec), false)[0]["rules"][0]["resourceNames"],
+            json!(["a", "b"])
+        );
+        assert!(objects("team", "agent", &secrets_of(&json!({ "mounts": [option("")] })), false).is_empty());
+    }
+}
