@@ -16,6 +16,7 @@ check:
     ruff format --check .
     mypy --strict deploy/release.py tests/upgrade.py
     sdk/python/tools/check
+    ui/run check
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --locked -- -D warnings
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --locked
@@ -30,6 +31,7 @@ fix:
     ruff check --fix .
     ruff format .
     sdk/python/tools/unasync.py
+    ui/run fix
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
@@ -68,6 +70,11 @@ deny:
 # Run the demo.
 demo *ARGS:
     cargo run --profile quick -- demo {{ARGS}}
+
+# Take the manual's pictures of the web page, on a new sample fleet. Needs root for the fleet's jobs.
+pictures:
+    cargo build --locked -p fluvial
+    FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/debug/fluvial ui/run pictures
 
 # Build the archive, wheel, image and chart into target/release-files. `--program FILE` packs an existing binary.
 release *ARGS:

@@ -89,6 +89,7 @@ def licences(bill: dict[str, object]) -> str:
             text = file.read_text(encoding="utf-8", errors="replace").strip()
             texts.setdefault(text, []).append(f"{name} {version}")
     parts = [f"{', '.join(packages)}\n\n{text}\n" for text, packages in texts.items()]
+    parts.append((ROOT / "ui/dist/licenses.txt").read_text(encoding="utf-8"))
     if unnamed:
         parts.append("These packages come without a text and declare:\n\n" + "\n".join(unnamed) + "\n")
     return f"\n{'-' * 80}\n\n".join(parts)

@@ -15,6 +15,7 @@ pub mod metrics;
 pub mod run;
 pub mod server;
 pub mod views;
+mod web;
 
 pub use fluvial_hub_api::{self as api, catalog};
 pub use fluvial_hub_core::{

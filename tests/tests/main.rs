@@ -82,3 +82,4 @@ mod sync;
 mod three_clouds;
 mod usage;
 mod volumes;
+mod web;

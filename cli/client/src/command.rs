@@ -9,7 +9,7 @@ use futures::future::LocalBoxFuture;
 use crate::commands::{
     apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, doctor, edit, flow, get, grant,
     hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, query, repository, search, status,
-    storage, sync, token, user, watch,
+    storage, sync, token, ui, user, watch,
 };
 use crate::nouns;
 
@@ -21,6 +21,9 @@ pub enum Command {
     Status(status::Arguments),
     /// Check hubs, agents and nodes, and say what to do about each problem.
     Doctor(doctor::Arguments),
+    /// Open the web page in a browser, with your own rights.
+    #[command(display_order = 2)]
+    Ui(ui::Arguments),
     /// Manage join tokens.
     #[command(subcommand)]
     Token(token::Command),
@@ -138,6 +141,7 @@ impl Command {
             match self {
                 Self::Status(arguments) => status::run(kubeconfig, arguments).await,
                 Self::Doctor(arguments) => Box::pin(doctor::run(kubeconfig, arguments)).await,
+                Self::Ui(arguments) => ui::run(kubeconfig, arguments).await,
                 Self::Namespace(command) => namespace::run(kubeconfig, command).await,
                 Self::Edit(arguments) => edit::run(kubeconfig, arguments).await,
                 Self::Label(arguments) => edit::label(kubeconfig, arguments).await,

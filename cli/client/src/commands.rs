@@ -37,5 +37,6 @@ pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod sync;
 pub(crate) mod token;
+pub(crate) mod ui;
 pub(crate) mod user;
 pub(crate) mod watch;

@@ -4,7 +4,10 @@
 //! creates a dataset from a real directory, caches it, migrates it to the other cloud, runs three catalog queries and
 //! removes a cluster. It uses the same API, tokens and agents as production.
 //!
-//! Invariant: the source is only read; all output goes to one directory, which is removed unless the user named it.
+//! With `--keep` it runs `demo/sample-fleet.sh` instead, which leaves a fleet to explore.
+//!
+//! Invariant: the source is only read; all output goes to one directory, which is removed unless the user named it or
+//! passed `--keep`.
 
 use std::path::{Path, PathBuf};
 
@@ -25,11 +28,20 @@ pub(crate) struct Arguments {
     /// An empty folder for the demo's files, which is kept. Default: a temporary one.
     #[arg(long)]
     data_dir: Option<PathBuf>,
+    /// Build a sample fleet instead, with clusters in three clouds, and leave it running for `fluvial ui`.
+    #[arg(long, conflicts_with = "source")]
+    keep: bool,
 }
 
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let named = arguments.source.as_deref().map(named_source).transpose()?;
     let (data_dir, temporary) = output_directory(arguments.data_dir)?;
+    if arguments.keep {
+        sample_fleet(&data_dir).await?;
+        // The running fleet needs its folder.
+        std::mem::forget(temporary);
+        return Ok(());
+    }
     let source = match named.or_else(cargo_packages) {
         Some(source) => source,
         None => own_files(&data_dir.join("source"))?,
@@ -43,6 +55,16 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         temporary.close().with_context(|| format!("removing {}", data_dir.display()))?;
     }
     outcome
+}
+
+/// Runs the script. If that fails or is interrupted, it stops the fleet itself.
+async fn sample_fleet(data_dir: &Path) -> Result<()> {
+    let mut shell = tokio::process::Command::new("sh");
+    shell.args(["-c", include_str!("demo/sample-fleet.sh"), "sample-fleet"]);
+    shell.arg(std::env::current_exe().context("finding this program")?).arg(data_dir);
+    let status = shell.status().await.context("running sh, which --keep needs")?;
+    ensure!(status.success(), "the sample fleet could not be built ({status})");
+    Ok(())
 }
 
 /// The folder of `--source`, absolute.

@@ -1,8 +1,8 @@
 //! The access table that maps every method to its allowed callers.
 //!
 //! Invariants: a gRPC method missing from the table is denied, and fails the build if it is in our protocol; all other
-//! requests are REST, which is for users only, except for probes and webhooks. Rules rely on the authenticated
-//! identity, never on what a request claims.
+//! requests are REST, which is for users only, except for probes, webhooks and the web page's files. Rules rely on the
+//! authenticated identity, never on what a request claims.
 
 use axum::http::{HeaderMap, header};
 use fluvial_certs::Identity;
@@ -13,6 +13,7 @@ use fluvial_raft::PEER_METADATA_FROM;
 use thiserror::Error;
 
 use crate::hooks::is_hook;
+use crate::web::is_page;
 
 /// Who may call a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,7 +144,7 @@ pub fn decide(path: &str, headers: &HeaderMap, identity: Option<&Identity>) -> R
         (Family::Grpc, rule.is_some_and(|rule| rule.allows(identity, headers)))
     } else {
         // A hook's notification carries its own credential.
-        let open = PROBES.contains(&path) || is_hook(path);
+        let open = PROBES.contains(&path) || is_hook(path) || is_page(path);
         (Family::Rest, open || matches!(identity, Some(Identity::User { .. })))
     };
     match identity {
@@ -155,7 +156,7 @@ pub fn decide(path: &str, headers: &HeaderMap, identity: Option<&Identity>) -> R
 
 /// Whether user tokens apply to a request. They are ignored where another credential, or none, is expected.
 pub(super) fn takes_token(path: &str, headers: &HeaderMap) -> bool {
-    !is_grpc(path, headers) && !PROBES.contains(&path) && !is_hook(path)
+    !is_grpc(path, headers) && !PROBES.contains(&path) && !is_hook(path) && !is_page(path)
 }
 
 /// Whether a request is served before the deny list is loaded: hubs need Raft traffic to load it, and probes reveal

@@ -32,6 +32,12 @@ const LINES: &[Line] = &[
     ("GET", "/readyz", "/readyz", Open::Anyone, 200),
     ("GET", "/version", "/version", Open::Anyone, 200),
     ("GET", "/version/", "/version/", Open::Anyone, 200),
+    ("GET", "/ui", "/ui", Open::Anyone, 307),
+    ("GET", "/ui/", "/ui/", Open::Anyone, 200),
+    ("GET", "/ui/config", "/ui/{file}", Open::Anyone, 200),
+    ("GET", "/ui/none", "/ui/{file}", Open::Anyone, 404),
+    ("POST", "/ui/config", "/ui/{file}", Open::Anyone, 405),
+    ("GET", "/ui/none/none", "", Open::Authorized, 404),
     ("GET", "/api", "/api", Open::Users, 200),
     ("GET", "/api/", "/api/", Open::Users, 200),
     ("GET", "/api/v1", "/api/{*rest}", Open::Users, 200),
@@ -221,7 +227,7 @@ fn matrix_covers_every_kind_and_route() {
     assert!(missing.is_empty(), "add a row to EXPECTED_WRITERS for {missing:?}");
     assert_eq!(EXPECTED_WRITERS.len(), KINDS.len(), "EXPECTED_WRITERS has an entry for an unknown kind");
     let api = api::routes().into_iter().map(|(path, _)| path);
-    let views = views::routes().into_iter().map(|(path, _)| path);
+    let views = views::routes().into_iter().map(|(path, _)| path).chain(crate::web::ROUTES);
     let has_line = |path: &str| LINES.iter().any(|(_, _, route, ..)| filled(route) == path);
     let missing: Vec<&str> =
         api.chain(views).chain([hooks::ROUTE, hooks::events::ROUTE]).filter(|path| !has_line(path)).collect();

@@ -1,0 +1,152 @@
+//! Serves the web page: the bundle in `ui/dist`, and the identity providers that it may sign in with.
+//!
+//! Invariants: these routes need no credential and reveal only the providers that an administrator has marked. The page
+//! gets everything else from the API, with a bearer token; the hub sets and accepts no cookie.
+
+use std::sync::LazyLock;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::routing::any;
+use fluvial_model::kinds::IdentityProvider;
+use fluvial_model::names::printable;
+use fluvial_raft::Consistency;
+use serde_json::{Value, json};
+
+use crate::objects::Objects;
+use crate::status::{ApiError, json_response};
+
+/// The annotation that offers an IdentityProvider on the page, as a public OAuth client with this id.
+const CLIENT_ID: &str = "fluvial.io/web-client-id";
+/// The scopes to ask for.
+const SCOPES: &str = "fluvial.io/web-scopes";
+const DEFAULT_SCOPES: &str = "openid profile email";
+/// The origin of the provider's token endpoint, if it is not the issuer's.
+const TOKEN_ORIGIN: &str = "fluvial.io/web-token-origin";
+
+/// The content security policy. The origins of identity providers are appended.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+                      trusted-types 'none'; connect-src 'self'";
+
+const INDEX: &str = "index.html";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// The name, media type and contents of each file.
+static FILES: [(&str, &str, &[u8]); 7] = [
+    (INDEX, "text/html; charset=utf-8", include_bytes!("../../ui/dist/index.html")),
+    ("app.js", SCRIPT, include_bytes!("../../ui/dist/app.js")),
+    ("parquet.js", SCRIPT, include_bytes!("../../ui/dist/parquet.js")),
+    ("app.css", "text/css; charset=utf-8", include_bytes!("../../ui/dist/app.css")),
+    ("icon.svg", "image/svg+xml", include_bytes!("../../ui/dist/icon.svg")),
+    ("inter.woff2", "font/woff2", include_bytes!("../../ui/dist/inter.woff2")),
+    ("licenses.txt", "text/plain; charset=utf-8", include_bytes!("../../ui/dist/licenses.txt")),
+];
+
+/// One entity tag for the whole bundle.
+static ETAG: LazyLock<String> = LazyLock::new(|| {
+    let mut hasher = blake3::Hasher::new();
+    for (_, _, contents) in &FILES {
+        hasher.update(contents);
+    }
+    format!("\"{}\"", hasher.finalize())
+});
+
+pub(crate) const ROUTES: [&str; 3] = ["/ui", "/ui/", "/ui/{file}"];
+
+/// Whether one of [`ROUTES`] matches a path.
+pub(crate) fn is_page(path: &str) -> bool {
+    path == "/ui" || path.strip_prefix("/ui/").is_some_and(|file| !file.contains('/'))
+}
+
+/// The page's router, with `rest` as its fallback.
+pub(crate) fn router(objects: Objects, rest: Router) -> Router {
+    let routed = ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve)));
+    routed.with_state(objects).fallback_service(rest)
+}
+
+async fn serve(State(objects): State<Objects>, request: Request) -> Response {
+    let (request, _) = request.into_parts();
+    let path = request.uri.path();
+    if !matches!(request.method, Method::GET | Method::HEAD) {
+        let message = format!("the server does not allow {} on {}", request.method, printable(path));
+        return ApiError::MethodNotAllowed { message }.into_response();
+    }
+    let name = match path.strip_prefix("/ui/") {
+        // Relative, since a reverse proxy may serve the hub below a path.
+        None => return Redirect::temporary("ui/").into_response(),
+        Some("config") => return json_response(StatusCode::OK, &config(&providers(&objects).await)),
+        Some("") => INDEX,
+        Some(name) => name,
+    };
+    let Some((_, media_type, contents)) = FILES.iter().find(|(known, ..)| *known == name) else {
+        return ApiError::NoSuchPath { path: printable(path) }.into_response();
+    };
+    let policy = if name == INDEX { policy(&providers(&objects).await) } else { POLICY.to_owned() };
+    let headers = [
+        ("content-type", *media_type),
+        ("content-security-policy", policy.as_str()),
+        ("cross-origin-opener-policy", "same-origin"),
+        ("referrer-policy", "same-origin"),
+        ("x-content-type-options", "nosniff"),
+        ("cache-control", "no-cache"),
+        ("etag", ETAG.as_str()),
+    ];
+    // The policy of the index changes with the providers.
+    if name != INDEX && request.headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == ETAG.as_str()) {
+        return (StatusCode::NOT_MODIFIED, headers).into_response();
+    }
+    (headers, *contents).into_response()
+}
+
+/// The providers that the page offers. Without a store there are none, and the page can still say what is wrong.
+async fn providers(objects: &Objects) -> Vec<IdentityProvider> {
+    let all = objects.list::<IdentityProvider>(Consistency::Stale).await.unwrap_or_default();
+    let all = all.into_iter().map(|stored| stored.object);
+    all.filter(|provider| provider.metadata.annotations.contains_key(CLIENT_ID)).collect()
+}
+
+fn config(providers: &[IdentityProvider]) -> Value {
+    let describe = |provider: &IdentityProvider| {
+        let annotations = &provider.metadata.annotations;
+        json!({
+            "name": provider.metadata.name,
+            "issuer": provider.spec.issuer,
+            "clientId": annotations.get(CLIENT_ID),
+            "scopes": annotations.get(SCOPES).map_or(DEFAULT_SCOPES, String::as_str),
+        })
+    };
+    json!({ "providers": providers.iter().map(describe).collect::<Vec<_>>() })
+}
+
+fn policy(providers: &[IdentityProvider]) -> String {
+    let mut policy = POLICY.to_owned();
+    for provider in providers {
+        let urls = [Some(&provider.spec.issuer), provider.metadata.annotations.get(TOKEN_ORIGIN)];
+        policy.extend(urls.into_iter().flatten().filter_map(|url| origin(url)).map(|origin| format!(" {origin}")));
+    }
+    policy
+}
+
+/// The origin of an HTTPS URL, unless it has characters with a meaning in a policy.
+fn origin(url: &str) -> Option<String> {
+    let url: Uri = url.parse().ok()?;
+    let authority = url.authority()?.as_str();
+    let is_plain = authority.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':'));
+    (url.scheme_str() == Some("https") && is_plain).then(|| format!("https://{authority}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_cannot_add_to_the_policy() {
+        assert_eq!(origin("https://id.example.org:8443/realms/a").as_deref(), Some("https://id.example.org:8443"));
+        for url in ["http://id.example.org", "https://*", "https://a;script-src", "https://a b", "*", ""] {
+            assert_eq!(origin(url), None, "{url}");
+        }
+    }
+}

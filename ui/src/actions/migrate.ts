@@ -1,0 +1,28 @@
+// Creates the DataMigrates that sync and verify a dataset.
+import { json, write } from '../hub/api.ts';
+import { type DatasetName, type Operation, pathOf } from '../hub/kinds.ts';
+import { go, operationHref } from '../route.ts';
+
+function creation({ namespace, name }: DatasetName, spec: object) {
+  const body = {
+    apiVersion: 'data.fluid.io/v1alpha1',
+    kind: 'DataMigrate',
+    metadata: { generateName: `${name}-` },
+    spec: { from: { dataset: { name } }, ...spec },
+  };
+  return { path: `${pathOf('DataMigrate', namespace)}?requireReferences=true`, body };
+}
+
+/** Starts one and shows it. */
+export async function start(dataset: DatasetName, spec: object) {
+  const { path, body } = creation(dataset, spec);
+  const { metadata } = await write<Operation>('POST', path, body);
+  go(operationHref('DataMigrate', dataset.namespace, metadata.name));
+}
+
+/** Starts a dry run and returns its path. It expires by itself if the tab is closed before it is deleted. */
+export async function startDryRun(dataset: DatasetName, spec: object): Promise<string> {
+  const { path, body } = creation(dataset, { ...spec, dryRun: true, ttlSecondsAfterFinished: 600 });
+  const { metadata } = await json<Operation>(path, { method: 'POST', body });
+  return pathOf('DataMigrate', dataset.namespace, metadata.name);
+}

@@ -1,0 +1,24 @@
+// Verifies the copies of a dataset.
+import { useState } from 'preact/hooks';
+import { command, inNamespace } from '../format.ts';
+import type { DatasetName } from '../hub/kinds.ts';
+import { ActionDialog, Check, type Closable } from '../parts/controls.tsx';
+import { start } from './migrate.ts';
+
+export function VerifyDialog({ close, ...dataset }: DatasetName & Closable) {
+  const [repair, setRepair] = useState(false);
+  return (
+    <ActionDialog
+      title={`Verify ${dataset.name}`}
+      verb="Verify"
+      command={command('verify', dataset.name, ...(repair ? ['--repair'] : []), ...inNamespace(dataset.namespace))}
+      close={close}
+      run={() => start(dataset, { mode: 'verify', repair })}
+    >
+      <p>Reads every byte of its copies again and names the files that differ.</p>
+      <Check checked={repair} change={setRepair}>
+        Repair them from another copy or the source
+      </Check>
+    </ActionDialog>
+  );
+}

@@ -1,0 +1,70 @@
+// Numbers, times and commands as text. Sizes and amounts read as they do on the command line.
+
+type Maybe = number | null | undefined;
+export const NONE = '–';
+
+const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
+
+export function bytes(value: Maybe): string {
+  if (value == null) return NONE;
+  let unit = 0;
+  while (Math.abs(value) >= 1023.5 && unit < UNITS.length - 1) [value, unit] = [value / 1024, unit + 1];
+  return `${value.toFixed(unit === 0 || Math.abs(value) >= 99.95 ? 0 : 1)} ${UNITS[unit] ?? ''}`;
+}
+
+export const signedBytes = (value: number) => (value === 0 ? NONE : (value > 0 ? '+' : '−') + bytes(Math.abs(value)));
+export const rate = (value: Maybe) => (value ? `${bytes(value)}/s` : NONE);
+export const count = (value: Maybe) => value?.toLocaleString('en-US') ?? NONE;
+export const plural = (value: number, one: string, many = `${one}s`) => `${count(value)} ${value === 1 ? one : many}`;
+
+/** An amount of money, which has no currency. Small ones keep two significant digits. */
+export function amount(value: Maybe): string {
+  if (value == null) return NONE;
+  const digits = value > 0 ? Math.min(12, Math.max(2, 1 - Math.floor(Math.log10(value)))) : 2;
+  return value.toLocaleString('en-US', { minimumFractionDigits: digits, maximumFractionDigits: digits });
+}
+
+export function duration(seconds: Maybe): string {
+  if (seconds == null) return NONE;
+  const whole = Math.max(0, Math.round(seconds));
+  const minutes = Math.round(whole / 60);
+  if (whole < 60) return `${whole} s`;
+  if (minutes < 60) return `${minutes} min`;
+  if (minutes < 48 * 60) return `${Math.floor(minutes / 60)} h${minutes % 60 ? ` ${minutes % 60} min` : ''}`;
+  return `${Math.round(minutes / 1440)} days`;
+}
+
+/** The seconds from one time to another, or to now. */
+export const elapsed = (from?: string | null, to?: string | null) =>
+  from ? ((to ? Date.parse(to) : Date.now()) - Date.parse(from)) / 1000 : null;
+
+/** The start of a local day, counted back from today. */
+export function midnight(daysAgo: number): Date {
+  const now = new Date();
+  return new Date(now.getFullYear(), now.getMonth(), now.getDate() - daysAgo);
+}
+
+export function ago(time: string): string {
+  const [then, seconds] = [new Date(time), elapsed(time) ?? 0];
+  const clock = then.toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit' });
+  if (seconds < -60) return `in ${duration(-seconds)}`;
+  if (seconds < 10) return 'just now';
+  if (seconds < 3570) return `${duration(seconds)} ago`;
+  if (then >= midnight(0)) return `today ${clock}`;
+  if (then >= midnight(1)) return `yesterday ${clock}`;
+  return then.toLocaleDateString('en-GB', { day: 'numeric', month: 'short', year: 'numeric' });
+}
+
+export function place(site: { cloud?: string | null; region?: string | null; cluster?: string | null }): string {
+  return [site.cloud, site.region].filter(Boolean).join(' / ') || (site.cluster ?? NONE);
+}
+
+export const inNamespace = (namespace: string) => (namespace === 'default' ? [] : ['-n', namespace]);
+
+/** A command that can be pasted into a shell, whatever its words hold. */
+export function command(...words: string[]): string {
+  const quote = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+  return ['fluvial', ...words.map(quote)].join(' ');
+}
+
+export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));

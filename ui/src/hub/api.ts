@@ -1,0 +1,106 @@
+// Requests to the hub's REST API.
+import { Store } from '../store.ts';
+import { recover, session, signOut } from './session.ts';
+
+export class ApiError extends Error {
+  /** The HTTP status, or 0 without an answer. */
+  readonly code: number;
+
+  constructor(code: number, message: string) {
+    super(message);
+    this.code = code;
+  }
+}
+
+export const hasCode = (error: unknown, ...codes: number[]) => error instanceof ApiError && codes.includes(error.code);
+
+/** Counts the changes that this page has made, so that its views can read again at once. */
+export const writes = new Store(0);
+
+interface Options {
+  method?: string;
+  body?: unknown;
+  headers?: Record<string, string>;
+  signal?: AbortSignal;
+}
+
+/** How long the head of a response may take. */
+const TIMEOUT = 65_000;
+const BUSY_RETRIES = 4;
+
+export const pause = (milliseconds: number) => new Promise((done) => setTimeout(done, milliseconds));
+
+async function attempt(path: string, { method, body, headers, signal }: Options, token = ''): Promise<Response> {
+  const late = new AbortController();
+  const timer = setTimeout(() => late.abort(), TIMEOUT);
+  const type = method === 'PATCH' ? 'application/merge-patch+json' : 'application/json';
+  try {
+    return await fetch(`..${path}`, {
+      method,
+      headers: { authorization: `Bearer ${token}`, ...(body ? { 'content-type': type } : {}), ...headers },
+      body: body ? JSON.stringify(body) : undefined,
+      cache: 'no-store',
+      signal: signal ? AbortSignal.any([signal, late.signal]) : late.signal,
+    });
+  } catch {
+    throw new ApiError(0, session.value.config.local ? '`fluvial ui` does not answer' : 'the hub does not answer');
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** Repeats only what the hub has refused unseen: with an expired token, or while it was busy. */
+export async function request(path: string, options: Options = {}): Promise<Response> {
+  for (let retries = 0, renewed = false; ;) {
+    const { tokens } = session.value;
+    if (!tokens) throw new ApiError(401, 'you are signed out');
+    const response = await attempt(path, options, tokens.token);
+    if (response.ok) return response;
+    const status = (await response.json().catch(() => ({}))) as { message?: string };
+    const message = status.message ?? `the hub answered ${response.status}`;
+    if (response.status === 401 && !renewed) {
+      renewed = true;
+      await recover(tokens, message);
+    } else if (response.status === 429 && retries < BUSY_RETRIES) {
+      await pause(250 * 2 ** retries++);
+    } else {
+      if (response.status === 401) signOut(message);
+      throw new ApiError(response.status, message);
+    }
+  }
+}
+
+export const json = async <T>(path: string, options?: Options) => (await (await request(path, options)).json()) as T;
+
+export async function write<T>(method: string, path: string, body?: unknown): Promise<T> {
+  try {
+    return await json<T>(path, { method, body });
+  } finally {
+    writes.set(writes.value + 1);
+  }
+}
+
+/** Passes on the text of a response as it arrives, until `receive` returns false. */
+export async function stream(path: string, signal: AbortSignal, receive: (text: string) => boolean) {
+  const reader = (await request(path, { signal })).body?.pipeThrough(new TextDecoderStream()).getReader();
+  for (let part = await reader?.read(); part && !part.done; part = await reader?.read()) {
+    if (!receive(part.value)) return reader?.cancel();
+  }
+}
+
+/** The first `limit` lines of a response with one JSON object a line. */
+export async function lines<T>(path: string, signal: AbortSignal, limit: number): Promise<T[]> {
+  const found: T[] = [];
+  let rest = '';
+  await stream(path, signal, (text) => {
+    const parts = (rest + text).split('\n');
+    rest = parts.pop() ?? '';
+    for (const part of parts.slice(0, limit - found.length)) {
+      const line = JSON.parse(part) as T & { error?: string };
+      if (line.error) throw new Error(line.error);
+      found.push(line);
+    }
+    return found.length < limit;
+  });
+  return found;
+}

@@ -1,0 +1,53 @@
+// One series as columns or as a line.
+
+export type Point = [label: string, value: number];
+
+const MAX_LABELS = 12;
+
+export function Chart({
+  label,
+  points,
+  format,
+  line,
+}: {
+  label: string;
+  points: Point[];
+  format: (value: number) => string;
+  line?: boolean;
+}) {
+  const values = points.map(([, value]) => value);
+  const low = Math.min(0, ...values);
+  const high = Math.max(0, ...values) || (low < 0 ? 0 : 1);
+  /** In percent from the top. */
+  const y = (value: number) => (100 * (high - value)) / (high - low);
+  const stride = points.length > MAX_LABELS ? Math.ceil(points.length / 5) : 1;
+  return (
+    <div class="chart" role="img" aria-label={`${label}: ${points.length} values up to ${format(Math.max(...values))}`}>
+      <div class="axis">
+        {[high, (high + low) / 2, low].map((value) => (
+          <span>{format(value)}</span>
+        ))}
+      </div>
+      <div class="plot">
+        {points.map(([name, value]) => (
+          <div title={`${name}: ${format(value)}`}>
+            {!line && value !== 0 && (
+              <span style={{ top: `${y(Math.max(0, value))}%`, height: `${Math.abs(y(value) - y(0))}%` }} />
+            )}
+          </div>
+        ))}
+        {line && (
+          <svg viewBox={`-0.5 0 ${points.length} 100`} preserveAspectRatio="none">
+            <polyline points={values.map((value, at) => `${at},${y(value)}`).join(' ')} />
+          </svg>
+        )}
+      </div>
+      <div class={stride > 1 ? 'labels sparse' : 'labels'}>
+        {points.map(
+          ([name], at) =>
+            at % stride === 0 && <span style={{ flexGrow: Math.min(stride, points.length - at) }}>{name}</span>,
+        )}
+      </div>
+    </div>
+  );
+}

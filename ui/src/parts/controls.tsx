@@ -1,0 +1,218 @@
+// Filters, form fields, and the dialogs in which the user changes something.
+import type { ComponentChildren } from 'preact';
+import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { type Right, useRight } from '../hub/rights.ts';
+import { setFilter, useRoute } from '../route.ts';
+import { type Children, Command, Problem } from './basics.tsx';
+import { Icon } from './icon.tsx';
+
+/** Follows a value once it has stopped changing, so that typing does not send a query for each key. */
+export function useSettled(value: string): string {
+  const [settled, setSettled] = useState(value);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(value), 200);
+    return () => clearTimeout(timer);
+  }, [value]);
+  return settled;
+}
+
+/** A text filter in the address. */
+export function Search({ name = 'q', label }: { name?: string; label: string }) {
+  const value = useRoute().query[name] ?? '';
+  return (
+    <label class="search">
+      <Icon name="search" />
+      <input
+        type="search"
+        aria-label={label}
+        placeholder={label}
+        value={value}
+        onInput={(event) => setFilter({ [name]: event.currentTarget.value })}
+      />
+    </label>
+  );
+}
+
+export type Option = [value: string, label: string];
+
+export function Select({
+  label,
+  value,
+  options,
+  change,
+}: {
+  label: string;
+  value: string;
+  options: Option[];
+  change: (value: string) => void;
+}) {
+  return (
+    <select aria-label={label} value={value} onChange={(event) => change(event.currentTarget.value)}>
+      {options.map(([value, text]) => (
+        <option key={value} value={value}>
+          {text}
+        </option>
+      ))}
+    </select>
+  );
+}
+
+/** A choice in the address. */
+export function Filter({ name, label, options }: { name: string; label: string; options: Option[] }) {
+  const value = useRoute().query[name] ?? '';
+  const all: Option[] = options.some(([known]) => known === value) ? options : [...options, [value, value]];
+  return <Select label={label} value={value} options={all} change={(value) => setFilter({ [name]: value })} />;
+}
+
+export function Field({
+  label,
+  hint,
+  value,
+  change,
+  lines,
+  ...input
+}: {
+  label: string;
+  hint?: string;
+  value: string;
+  change: (value: string) => void;
+  lines?: number;
+  required?: boolean;
+  placeholder?: string;
+  pattern?: string;
+}) {
+  const id = useId();
+  const shared = {
+    id,
+    value,
+    spellcheck: false,
+    autocomplete: 'off',
+    'aria-describedby': hint && `${id}-hint`,
+    ...input,
+  };
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      {lines ? (
+        <textarea {...shared} rows={lines} onInput={(event) => change(event.currentTarget.value)} />
+      ) : (
+        <input {...shared} onInput={(event) => change(event.currentTarget.value)} />
+      )}
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+}
+
+export function Check({
+  checked,
+  change,
+  children,
+}: Children & { checked: boolean; change: (checked: boolean) => void }) {
+  return (
+    <label class="check">
+      <input type="checkbox" checked={checked} onChange={(event) => change(event.currentTarget.checked)} />
+      {children}
+    </label>
+  );
+}
+
+export interface Closable {
+  close: () => void;
+}
+
+export function Modal({ label, close, style, children }: Children & Closable & { label: string; style?: string }) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => {
+    const element = dialog.current;
+    element?.showModal();
+    // Closing it before it is removed gives the focus back.
+    return () => element?.close();
+  }, []);
+  return (
+    <dialog ref={dialog} class={style} aria-label={label} onClose={close}>
+      {children}
+    </dialog>
+  );
+}
+
+/** Asks before an action, and shows the command that does the same. It closes when `run` succeeds, unless that returns false. */
+export function ActionDialog({
+  title,
+  verb,
+  command,
+  run,
+  close,
+  blocked,
+  danger,
+  children,
+}: Children &
+  Closable & {
+    title: string;
+    /** The label of the button. Without one, there is nothing left to do. */
+    verb?: string;
+    command?: string;
+    run: () => Promise<unknown>;
+    blocked?: boolean;
+    danger?: boolean;
+  }) {
+  const [state, setState] = useState<{ busy?: boolean; error?: unknown }>({});
+  const submit = (event: Event) => {
+    event.preventDefault();
+    if (state.busy || blocked || !verb) return;
+    setState({ busy: true });
+    run().then(
+      (result) => (result === false ? setState({}) : close()),
+      (error: unknown) => setState({ error }),
+    );
+  };
+  return (
+    <Modal label={title} close={close}>
+      <form onSubmit={submit}>
+        <h2>{title}</h2>
+        {children}
+        {command && <Command text={command} />}
+        <Problem error={state.error} />
+        <div class="actions">
+          <button type="button" onClick={close}>
+            Close
+          </button>
+          {verb && (
+            <button class={danger ? 'danger' : 'primary'} disabled={blocked} aria-busy={state.busy}>
+              {verb}
+            </button>
+          )}
+        </div>
+      </form>
+    </Modal>
+  );
+}
+
+/** A button that opens a dialog. It is disabled, and says why, unless the user has the right. */
+export function Action({
+  label,
+  right,
+  style,
+  children,
+}: {
+  label: string;
+  right: Right;
+  style?: string;
+  children: (close: () => void) => ComponentChildren;
+}) {
+  const [isOpen, setOpen] = useState(false);
+  const isAllowed = useRight(right);
+  const refusal = `You may not ${right.verb} ${right.resource}${right.namespace ? ` in the namespace ${right.namespace}` : ''}`;
+  return (
+    <>
+      <button
+        class={style}
+        disabled={!isAllowed}
+        title={isAllowed === false ? refusal : undefined}
+        onClick={() => setOpen(true)}
+      >
+        {label}
+      </button>
+      {isOpen && children(() => setOpen(false))}
+    </>
+  );
+}

@@ -1,0 +1,95 @@
+// The progress of an operation, and the plan of a copy with its price.
+import { amount, bytes, count, duration, place, plural, rate } from '../format.ts';
+import { type Changes, condition, hasEnded, type Operation, type Plan } from '../hub/kinds.ts';
+import { Meter, toneOf } from './basics.tsx';
+import { Table } from './table.tsx';
+
+/** The phase, made more exact for an operation that is stuck or waits for changes. */
+export function stateOf(operation: Operation): string {
+  const { phase = 'Pending', follow } = operation.status ?? {};
+  if (hasEnded(operation) || phase === 'Paused') return phase;
+  if (condition(operation.status, 'Stalled') || follow?.failures) return 'Stalled';
+  return follow?.passes && phase === 'Pending' ? 'Following' : phase;
+}
+
+export function ProgressBar({ operation }: { operation: Operation }) {
+  const { phase, progress = {}, plan, follow, message } = operation.status ?? {};
+  const { bytesDone = 0, bytesTotal = 0, bytesPerSecond, etaSeconds, bottleneck, nodes } = progress;
+  const [state, isRunning] = [stateOf(operation), phase === 'Executing'];
+  const hasBar = bytesTotal > 0 && state !== 'Following';
+  const figures = [
+    hasBar && `${bytes(bytesDone)} of ${bytes(bytesTotal)}`,
+    isRunning && bytesPerSecond && rate(bytesPerSecond),
+    isRunning && etaSeconds && `${duration(etaSeconds)} left`,
+    isRunning && bottleneck && `limited by the ${bottleneck}`,
+    isRunning && nodes && `on ${nodes} nodes`,
+    follow && `lag ${duration(follow.lagSeconds ?? 0)}`,
+    follow && plural(follow.passes ?? 0, 'pass', 'passes'),
+    plan?.cost != null && `cost ${amount(plan.cost)}`,
+  ].filter(Boolean);
+  return (
+    <div class="progress">
+      {hasBar && <Meter part={bytesDone} whole={bytesTotal} tone={toneOf(state)} />}
+      <p class="figures">{figures.length > 0 ? figures.map((figure) => <span>{figure}</span>) : message}</p>
+    </div>
+  );
+}
+
+export function changesText(changes: Changes = {}): string {
+  const names = ['added', 'changed', 'renamed', 'removed', 'compared', 'unchanged'] as const;
+  return names.flatMap((name) => (changes[name] ? [`${count(changes[name])} ${name}`] : [])).join(', ');
+}
+
+export function PlanDetails({ plan }: { plan: Plan }) {
+  const legs = (plan.legs ?? []).map((leg) => ({
+    what: leg.kind,
+    where: place(leg.from) === place(leg.to) ? `within ${place(leg.to)}` : `${place(leg.from)} → ${place(leg.to)}`,
+    quantity: bytes(leg.bytes),
+    price:
+      leg.link && leg.pricePerGB != null
+        ? `${leg.pricePerGB} per GB (${leg.link})`
+        : leg.cost == null
+          ? 'no price'
+          : 'free',
+    cost: leg.cost,
+  }));
+  const requests = (plan.requests ?? []).map(({ uri, reads = 0, writes = 0, cost }) => ({
+    what: 'requests',
+    where: uri,
+    quantity: count(reads + writes),
+    price: cost == null ? 'no price' : 'of the Storage',
+    cost,
+  }));
+  return (
+    <>
+      <Table
+        label="Traffic"
+        rows={[...legs, ...requests]}
+        empty="Nothing to transfer."
+        columns={[
+          { title: 'Leg', cell: (row) => row.what },
+          { title: 'Where', class: 'fill prose', cell: (row) => row.where },
+          { title: 'Amount', class: 'number wide', cell: (row) => row.quantity },
+          { title: 'Price', class: 'wide', cell: (row) => row.price },
+          { title: 'Cost', class: 'number', cell: (row) => amount(row.cost) },
+        ]}
+      />
+      <details class="padded">
+        <summary>
+          Why this route: {plan.route} by {plan.executor}
+          {plan.through && ` through ${plan.through}`}
+        </summary>
+        <ul class="reasons">
+          {plan.fromUri && (
+            <li>
+              from {plan.fromUri} to {plan.toUri}
+            </li>
+          )}
+          {plan.reasons?.map((reason) => (
+            <li>{reason}</li>
+          ))}
+        </ul>
+      </details>
+    </>
+  );
+}

@@ -1,0 +1,198 @@
+// The SQL console. The statement is in the address, and every statement only reads.
+import { useEffect, useState } from 'preact/hooks';
+import { download } from '../download.ts';
+import { bytes, command, plural } from '../format.ts';
+import { FLEET } from '../hub/kinds.ts';
+import { ONCE, useLive, useObject } from '../hub/live.ts';
+import { ask, type Cell } from '../hub/sql.ts';
+import { Command, Header, Loaded, Panel } from '../parts/basics.tsx';
+import { Chart, type Point } from '../parts/chart.tsx';
+import { type Option, Select } from '../parts/controls.tsx';
+import { Grid } from '../parts/table.tsx';
+import { go, href, setFilter, useRoute } from '../route.ts';
+
+const LARGEST = 'select name, total_bytes, files\nfrom datasets\norder by total_bytes desc limit 12';
+const EXAMPLES: Option[] = [
+  [LARGEST, 'Largest datasets'],
+  [
+    `select d.name, d.total_bytes, d.namespace\nfrom datasets d\nleft join copies c on c.namespace = d.namespace and c.dataset = d.name and c.current and c.state = 'Ready'\ngroup by d.namespace, d.name having count(c.kind) <= 1\norder by d.total_bytes desc limit 100`,
+    'What has one copy only',
+  ],
+  [
+    `select name, total_bytes, namespace from datasets\nwhere (namespace, name) not in (\n  select namespace, dataset from usage where last_used_at > datetime('now', '-30 days'))\norder by total_bytes desc limit 100`,
+    'What nobody has read for 30 days',
+  ],
+  [
+    'select dataset, sum(cost_per_month) as cost, namespace from copies\ngroup by namespace, dataset having cost is not null\norder by cost desc limit 12',
+    'What costs most to keep',
+  ],
+  ['select day, sum(bytes_read) as bytes_read from usage\ngroup by day order by day', 'Reads by day'],
+];
+
+interface Result {
+  columns: string[];
+  rows: Cell[][];
+  milliseconds: number;
+}
+
+interface Schema {
+  tables: { name: string; description: string; columns: { name: string; type: string; description: string }[] }[];
+}
+
+const MAX_POINTS = 500;
+
+function ResultChart({ columns, rows }: Result) {
+  const { chart = 'bars', y } = useRoute().query;
+  const first = rows.slice(0, MAX_POINTS);
+  const isNumeric = (at: number) =>
+    first.some((row) => row[at] != null) && first.every((row) => typeof row[at] !== 'string');
+  const numeric = columns.filter((_, at) => at > 0 && isNumeric(at));
+  const value = numeric.find((name) => name === y) ?? numeric[0];
+  if (value === undefined || rows.length < 2) return null;
+  const points = first.map((row): Point => [String(row[0]), Number(row[columns.lastIndexOf(value)])]);
+  const format = /bytes|size/.test(value)
+    ? bytes
+    : (number: number) => number.toLocaleString('en-US', { maximumSignificantDigits: 4 });
+  const choices = (
+    <>
+      {rows.length > MAX_POINTS && `The first ${MAX_POINTS} rows`}
+      <Select
+        label="Value"
+        value={value}
+        options={numeric.map((name): Option => [name, name])}
+        change={(y) => setFilter({ y })}
+      />
+      <Select
+        label="Type of chart"
+        value={chart}
+        options={[
+          ['bars', 'Bars'],
+          ['line', 'Line'],
+        ]}
+        change={(chart) => setFilter({ chart })}
+      />
+    </>
+  );
+  return (
+    <Panel title="Chart" aside={choices}>
+      <Chart label={value} points={points} format={format} line={chart === 'line'} />
+    </Panel>
+  );
+}
+
+function Answer({ sql }: { sql: string }) {
+  const live = useLive(
+    sql,
+    async (signal): Promise<Result> => {
+      const started = performance.now();
+      return { ...(await ask<Result>(sql, signal, 'table')), milliseconds: Math.round(performance.now() - started) };
+    },
+    ONCE,
+  );
+  const save = ({ columns, rows }: Result) => {
+    const field = (cell: Cell) => (typeof cell === 'string' ? `"${cell.replaceAll('"', '""')}"` : (cell ?? ''));
+    download('query.csv', [columns, ...rows].map((row) => `${row.map(field).join(',')}\n`).join(''));
+  };
+  return (
+    <Loaded live={live}>
+      {(result) => (
+        <>
+          <ResultChart {...result} />
+          <Panel
+            title="Result"
+            aside={
+              <>
+                {plural(result.rows.length, 'row')} in {result.milliseconds} ms
+                <button onClick={() => save(result)}>Save as CSV</button>
+              </>
+            }
+          >
+            <Grid label="Result" {...result} />
+          </Panel>
+          <Command text={command('query', sql)} />
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function Tables() {
+  const live = useObject<Schema>(`${FLEET}/query/schema`, ONCE);
+  return (
+    <Panel title="Tables">
+      <Loaded live={live}>
+        {({ tables }) => (
+          <div class="schema">
+            {tables.map(({ name, description, columns }) => (
+              <details key={name} name="table">
+                <summary>{name}</summary>
+                <p class="dim">
+                  {description.replaceAll('`', '')}{' '}
+                  <a href={href(['sql'], { sql: `select * from ${name} limit 100` })}>Show rows</a>
+                </p>
+                <dl>
+                  {columns.map((column) => (
+                    <div class="line" title={column.description}>
+                      <dt>{column.name}</dt>
+                      <dd class="dim">{column.type}</dd>
+                    </div>
+                  ))}
+                </dl>
+              </details>
+            ))}
+          </div>
+        )}
+      </Loaded>
+    </Panel>
+  );
+}
+
+export function Console() {
+  const { sql = LARGEST } = useRoute().query;
+  const [draft, setDraft] = useState(sql);
+  const [runs, setRuns] = useState(0);
+  useEffect(() => setDraft(sql), [sql]);
+  const run = (event: Event) => {
+    event.preventDefault();
+    if (draft === sql) setRuns(runs + 1);
+    else go(href(['sql'], { sql: draft }));
+  };
+  const press = (event: KeyboardEvent) => {
+    if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) run(event);
+  };
+  return (
+    <>
+      <Header title="SQL" />
+      <div class="console">
+        <div class="stacked">
+          <form class="panel editor" onSubmit={run}>
+            <textarea
+              aria-label="Statement"
+              spellcheck={false}
+              rows={Math.min(16, Math.max(4, draft.split('\n').length))}
+              value={draft}
+              onKeyDown={press}
+              onInput={(event) => setDraft(event.currentTarget.value)}
+            />
+            <div class="line">
+              <Select
+                label="Examples"
+                value=""
+                options={[['', 'Examples'], ...EXAMPLES]}
+                change={(sql) => go(href(['sql'], { sql }))}
+              />
+              <button class="primary">
+                Run{' '}
+                <kbd class="wide" aria-hidden="true">
+                  Ctrl Enter
+                </kbd>
+              </button>
+            </div>
+          </form>
+          <Answer key={`${runs} ${sql}`} sql={sql} />
+        </div>
+        <Tables />
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,41 @@
+// The versions of a dataset, and the control that chooses one.
+import { type DatasetName, pathOf, type Version } from '../../hub/kinds.ts';
+import { type Live, useObject } from '../../hub/live.ts';
+import { type Option, Select } from '../../parts/controls.tsx';
+
+/** Newest first. */
+export function useVersions({ namespace, name }: DatasetName): Live<Version[]> {
+  const live = useObject<{ items: Version[] }>(`${pathOf('Dataset', namespace, name)}/versions`);
+  return { ...live, data: live.data?.items.toSorted((a, b) => b.number - a.number) };
+}
+
+/** A version's number in the address. */
+export const versionIn = (text?: string) => (/^\d{1,15}$/.test(text ?? '') ? Number(text) : undefined);
+
+export function VersionSelect({
+  label,
+  versions = [],
+  value,
+  any,
+  change,
+}: {
+  label: string;
+  versions?: Version[];
+  value?: number;
+  /** The label of the choice of no version. */
+  any?: string;
+  change: (value: string) => void;
+}) {
+  const options = versions.map(({ number, tags = [] }): Option => [
+    String(number),
+    [`Version ${number}`, ...tags].join(' · '),
+  ]);
+  return (
+    <Select
+      label={label}
+      value={String(value ?? '')}
+      options={any ? [['', any], ...options] : options}
+      change={change}
+    />
+  );
+}

@@ -1,0 +1,156 @@
+// The history of a dataset, and the files that differ between two versions.
+import { useState } from 'preact/hooks';
+import { TagDialog } from '../../actions/tag.tsx';
+import { bytes, command, count, inNamespace, NONE, signedBytes } from '../../format.ts';
+import type { DatasetName, Version } from '../../hub/kinds.ts';
+import { ONCE } from '../../hub/live.ts';
+import { ofDataset, useSql } from '../../hub/sql.ts';
+import { Badge, Command, Empty, Loaded, Panel, Tags, Time, toneOf } from '../../parts/basics.tsx';
+import { Action } from '../../parts/controls.tsx';
+import { Icon } from '../../parts/icon.tsx';
+import { Pager, SqlTable, Table } from '../../parts/table.tsx';
+import { datasetHref, fileHref, setFilter, useRoute, withQuery } from '../../route.ts';
+import { useVersions, versionIn, VersionSelect } from './history.tsx';
+
+interface Change {
+  change: string;
+  path: string;
+  size: number | null;
+  old_size: number | null;
+}
+
+function Differences({ namespace, name, from, to }: DatasetName & { from: number; to: number }) {
+  const changes = `from file_changes where ${ofDataset(namespace, name)} and from_version = ${from} and to_version = ${to}`;
+  const totals = useSql<{ change: string; files: number; growth: number }>(
+    `select change, count(*) as files, total(size) - total(old_size) as growth ${changes} group by change`,
+    ONCE,
+  ).data;
+  return (
+    <>
+      {!!totals?.length && (
+        <p class="padded summary">
+          {totals.map(({ change, files }) => (
+            <Badge state={`${count(files)} ${change}`} tone={toneOf(change)} />
+          ))}
+          <span class="dim">{signedBytes(totals.reduce((sum, { growth }) => sum + growth, 0))}</span>
+        </p>
+      )}
+      <SqlTable<Change>
+        label="Changed files"
+        select={`select change, path, size, old_size ${changes}`}
+        order="path"
+        every={ONCE}
+        empty="These versions have the same files."
+        columns={[
+          { title: 'Change', cell: (row) => <Badge state={row.change} /> },
+          {
+            title: 'Path',
+            class: 'fill path',
+            cell: (row) => (
+              <a href={fileHref(namespace, name, row.path, row.change === 'removed' ? from : to)}>{row.path}</a>
+            ),
+          },
+          { title: 'Before', class: 'number wide', cell: (row) => bytes(row.old_size) },
+          { title: 'After', class: 'number wide', cell: (row) => bytes(row.size) },
+          { title: 'Growth', class: 'number', cell: (row) => signedBytes((row.size ?? 0) - (row.old_size ?? 0)) },
+        ]}
+      />
+      <div class="padded">
+        <Command text={command('dataset', 'diff', name, String(from), String(to), ...inNamespace(namespace))} />
+      </div>
+    </>
+  );
+}
+
+const PAGE = 8;
+
+function History({ versions, ...dataset }: DatasetName & { versions: Version[] }) {
+  const { namespace, name } = dataset;
+  const { query } = useRoute();
+  const [page, setPage] = useState(0);
+  const before = (number?: number) => versions.find((it) => it.number < (number ?? 0));
+  const to = versionIn(query.to) ?? versions[0]?.number;
+  const from = versionIn(query.from) ?? before(to)?.number ?? to;
+  const choices = (
+    <>
+      <VersionSelect label="Old version" versions={versions} value={from} change={(from) => setFilter({ from })} />
+      <Icon name="arrow" />
+      <VersionSelect label="New version" versions={versions} value={to} change={(to) => setFilter({ from, to })} />
+    </>
+  );
+  const actions = ({ number }: Version) => (
+    <span class="actions">
+      {before(number) && <a href={withQuery({ from: null, to: number })}>Changes</a>}
+      <Action label="Tag" style="small" right={{ verb: 'update', resource: 'datasets', ...dataset }}>
+        {(close) => <TagDialog {...dataset} version={number} close={close} />}
+      </Action>
+    </span>
+  );
+  return (
+    <>
+      <div class="panel">
+        <Table
+          label="Versions"
+          rows={versions.slice(page * PAGE, (page + 1) * PAGE)}
+          isSelected={(it) => versions.length > 1 && it.number === to}
+          columns={[
+            {
+              title: 'Version',
+              cell: (it) => (
+                <a class="name" href={datasetHref(namespace, name, 'files', { version: it.number })}>
+                  Version {it.number}
+                </a>
+              ),
+            },
+            {
+              title: 'Tags',
+              class: 'fill prose',
+              cell: (it) => (
+                <span title={it.warning}>
+                  {it.current && <Badge state="current" tone="busy" />} <Tags values={it.tags} />
+                </span>
+              ),
+            },
+            {
+              title: 'Seen',
+              class: 'wide',
+              cell: (it) => (
+                <>
+                  <Time value={it.time} /> <span class="dim">by a {it.cause.toLowerCase()}</span>
+                </>
+              ),
+            },
+            {
+              title: 'Kept in',
+              class: 'wide',
+              cell: (it) =>
+                it.keptIn?.join(', ') || (
+                  <span class="dim">{it.readable ? 'its sources only' : 'no copy is left'}</span>
+                ),
+            },
+            { title: 'Files', class: 'number wide', cell: (it) => count(it.files ?? 0) },
+            { title: 'Size', class: 'number wide', cell: (it) => bytes(it.bytes ?? 0) },
+            {
+              title: 'Growth',
+              class: 'number wide dim',
+              cell: (it) => (before(it.number) ? signedBytes((it.bytes ?? 0) - (before(it.number)?.bytes ?? 0)) : NONE),
+            },
+            { title: 'Actions', class: 'number', cell: actions },
+          ]}
+        />
+        <Pager page={page} hasMore={versions.length > (page + 1) * PAGE} turn={setPage} />
+      </div>
+      <Panel title="What changed" aside={versions.length > 1 && choices}>
+        {from && to && versions.length > 1 ? (
+          <Differences key={`${from} ${to}`} {...{ ...dataset, from, to }} />
+        ) : (
+          <Empty>There is only one version so far.</Empty>
+        )}
+      </Panel>
+    </>
+  );
+}
+
+export function Versions(dataset: DatasetName) {
+  return <Loaded live={useVersions(dataset)}>{(versions) => <History {...dataset} versions={versions} />}</Loaded>;
+}

@@ -1,0 +1,100 @@
+// One operation or flow: its outcome or progress first, then its steps, log, files and plan.
+import { OperationControls } from '../actions/control.tsx';
+import { command, count, duration, elapsed, inNamespace } from '../format.ts';
+import { condition, datasetOf, hasEnded, type Operation, OPERATION_KINDS, pathOf, verbOf } from '../hub/kinds.ts';
+import { FAST, useObject } from '../hub/live.ts';
+import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../parts/basics.tsx';
+import { Events, Raw, Report } from '../parts/details.tsx';
+import { Table } from '../parts/table.tsx';
+import { changesText, PlanDetails, ProgressBar, stateOf } from '../parts/transfer.tsx';
+import { clusterHref, datasetHref, operationHref } from '../route.ts';
+import { FlowSteps } from './flow.tsx';
+import { Log } from './log.tsx';
+
+function Details({ operation }: { operation: Operation }) {
+  const { kind, metadata, spec, status = {} } = operation;
+  const { namespace, name } = metadata;
+  const [path, dataset, state] = [pathOf(kind, namespace, name), datasetOf(operation), stateOf(operation)];
+  const outcome = (state === 'Stalled' && condition(status, 'Stalled')) || status;
+  const owner = metadata.ownerReferences?.find((it) => OPERATION_KINDS.includes(it.kind));
+  const reports = [status.report, ...(status.copies ?? []).map((copy) => copy.report)];
+  const { filesDone = 0, filesTotal, bytesTotal } = status.progress ?? {};
+  const op = (verb: string) => command('op', verb, name, ...inNamespace(namespace));
+  return (
+    <>
+      {outcome.message && (
+        <Notice tone={toneOf(state)} title={outcome.reason}>
+          {outcome.message}
+        </Notice>
+      )}
+      {(!!bytesTotal || status.follow) && kind !== 'DataFlow' && <ProgressBar operation={operation} />}
+      <Facts
+        of={{
+          Kind: verbOf(operation),
+          Dataset: dataset && <a href={datasetHref(namespace, dataset)}>{dataset}</a>,
+          Storage: spec.to?.storage?.name,
+          'Runs in': status.executor && <a href={clusterHref(status.executor)}>{status.executor}</a>,
+          'Part of': owner && <a href={operationHref(owner.kind, namespace, owner.name)}>{owner.name}</a>,
+          Files: filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
+          Changes: changesText(status.changes),
+          Schedule: spec.schedule,
+          'Next run': status.runs?.nextScheduleTime && <Time value={status.runs.nextScheduleTime} />,
+          Started: status.startedTime && <Time value={status.startedTime} />,
+          Duration: duration(elapsed(status.startedTime, status.finishedTime)),
+          Creator: metadata.annotations?.['fluvial.io/creator'],
+        }}
+      />
+      {kind === 'DataFlow' && <FlowSteps flow={operation} />}
+      {kind === 'DataProcess' && status.executor && !status.runs && (
+        <Log key={metadata.uid} path={path} command={op('logs')} />
+      )}
+      {!!status.targets?.length && (
+        <Panel title="Targets">
+          <Table
+            label="Targets"
+            rows={status.targets}
+            columns={[
+              {
+                title: 'Storage',
+                cell: (it) => (
+                  <a class="name" href={it.operation && operationHref(kind, namespace, it.operation)}>
+                    {it.storage}
+                  </a>
+                ),
+              },
+              { title: 'State', cell: (it) => <Badge state={it.phase} /> },
+              { title: 'Message', class: 'fill prose', cell: (it) => it.message },
+            ]}
+          />
+        </Panel>
+      )}
+      {reports.some((report) => Object.keys(report?.reasons ?? {}).length > 0) && (
+        <Report title="Report of files" path={path} summary={reports} command={op('report')} />
+      )}
+      {status.plan && (
+        <Panel title="Plan">
+          <PlanDetails plan={status.plan} />
+        </Panel>
+      )}
+      <Events kind={kind} namespace={namespace} name={name} />
+      <Raw object={operation} command={op('describe')} />
+    </>
+  );
+}
+
+export function OperationScreen({ kind, namespace, name }: { kind: string; namespace: string; name: string }) {
+  const live = useObject<Operation>(OPERATION_KINDS.includes(kind) ? pathOf(kind, namespace, name) : null, FAST);
+  const operation = live.data;
+  if (!OPERATION_KINDS.includes(kind)) return <Header title="No such kind of operation" />;
+  return (
+    <>
+      <Header
+        title={name}
+        trail={[kind === 'DataFlow' ? ['Flows', '#/flows'] : ['Operations', '#/operations']]}
+        status={operation && <Badge state={stateOf(operation)} />}
+        actions={operation && !hasEnded(operation) && <OperationControls operation={operation} />}
+      />
+      <Loaded live={live}>{(operation) => <Details operation={operation} />}</Loaded>
+    </>
+  );
+}

@@ -1,0 +1,143 @@
+// The first screen: what is wrong, what moves, and where the data is.
+import { amount, bytes, count, plural, rate } from '../format.ts';
+import { FLEET } from '../hub/kinds.ts';
+import { SLOW, useObject } from '../hub/live.ts';
+import { useRight } from '../hub/rights.ts';
+import { useSql } from '../hub/sql.ts';
+import { Header, Loaded, Meter, Name, Panel } from '../parts/basics.tsx';
+import { Table } from '../parts/table.tsx';
+import { datasetHref, href } from '../route.ts';
+import { Attention } from './overview/attention.tsx';
+import { DataMap } from './overview/map.tsx';
+import { Moving, useActive } from './overview/moving.tsx';
+
+const FLEET_TOTALS = `select
+  (select count(*) from clusters) as clusters,
+  (select count(*) from clusters where state = 'Ready') as ready,
+  (select sum(used_bytes) from storages) as copied,
+  (select sum(used_bytes / 1e9 * price_per_gb_month) from storages) as monthly,
+  count(*) as running, sum(bytes_per_second) as speed from operations where phase = 'Executing' and kind != 'DataFlow'`;
+
+type Totals = Record<'clusters' | 'ready' | 'copied' | 'monthly' | 'running' | 'speed', number | null>;
+
+function Figure({
+  title,
+  value,
+  detail,
+  to,
+}: {
+  title: string;
+  value: string;
+  detail: string | false | undefined;
+  to: string;
+}) {
+  return (
+    <a class="figure" href={to}>
+      <span>{title}</span>
+      <strong>{value}</strong>
+      <small>{detail || '\u00a0'}</small>
+    </a>
+  );
+}
+
+function Figures() {
+  const fleet = useSql<Totals>(FLEET_TOTALS).data?.[0];
+  const data = useSql<{ datasets: number; size: number | null }>(
+    'select count(*) as datasets, sum(total_bytes) as size from datasets',
+  ).data?.[0];
+  const copies = href(['sql'], {
+    sql: 'select name, used_bytes, homes, cloud, region, price_per_gb_month from storages order by used_bytes desc',
+  });
+  return (
+    <div class="figures-row">
+      <Figure
+        title="Data"
+        value={bytes(data && (data.size ?? 0))}
+        detail={data && `in ${plural(data.datasets, 'dataset')}`}
+        to="#/datasets"
+      />
+      <Figure
+        title="Copies"
+        value={bytes(fleet?.copied)}
+        detail={fleet?.monthly != null && `cost ${amount(fleet.monthly)} a month`}
+        to={copies}
+      />
+      <Figure
+        title="Clusters ready"
+        value={count(fleet?.ready)}
+        detail={fleet && `of ${count(fleet.clusters)}`}
+        to="#/clusters"
+      />
+      <Figure
+        title="Throughput"
+        value={rate(fleet?.speed)}
+        detail={fleet && `${plural(fleet.running ?? 0, 'operation')} running`}
+        to={href(['operations'], { phase: 'active' })}
+      />
+    </div>
+  );
+}
+
+function Largest() {
+  const live = useSql<{ namespace: string; name: string; total_bytes: number }>(
+    'select namespace, name, total_bytes from datasets where total_bytes > 0 order by total_bytes desc limit 6',
+  );
+  return (
+    <Panel title="Largest datasets" aside={<a href="#/datasets">All datasets</a>}>
+      <Loaded live={live}>
+        {(rows) => (
+          <Table
+            label="Largest datasets"
+            rows={rows}
+            empty={
+              <>
+                No data yet. <a href="#/datasets">Create a dataset.</a>
+              </>
+            }
+            columns={[
+              { title: 'Dataset', cell: (row) => <Name {...row} href={datasetHref(row.namespace, row.name)} /> },
+              {
+                title: 'Size',
+                class: 'number fill',
+                cell: (row) => (
+                  <span class="sized">
+                    <Meter part={row.total_bytes} whole={rows[0]?.total_bytes} />
+                    <span>{bytes(row.total_bytes)}</span>
+                  </span>
+                ),
+              },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Panel>
+  );
+}
+
+function Hubs() {
+  const mayList = useRight({ verb: 'list', resource: 'hubs' });
+  const hubs = useObject<{ items: { name: string; leader: boolean }[] }>(mayList ? `${FLEET}/hubs` : null, SLOW).data
+    ?.items;
+  const leader = hubs?.find((hub) => hub.leader)?.name;
+  return hubs ? (
+    <span class="dim">
+      {plural(hubs.length, 'hub')}, {leader ? `led by ${leader}` : 'without a leader'}
+    </span>
+  ) : null;
+}
+
+export function Overview() {
+  const active = useActive();
+  return (
+    <>
+      <Header title="Overview" actions={<Hubs />} />
+      <Figures />
+      <div class="columns">
+        <Attention active={active.data ?? []} />
+        <Moving active={active} />
+      </div>
+      <DataMap active={active.data ?? []} />
+      <Largest />
+    </>
+  );
+}

@@ -1,0 +1,131 @@
+// Where the data is: a column for each cloud and a tile for each region, with bars on one scale.
+import { bytes, count, plural, rate } from '../../format.ts';
+import type { Operation, Site } from '../../hub/kinds.ts';
+import { useSql } from '../../hub/sql.ts';
+import { Empty, Loaded, Panel, Problem } from '../../parts/basics.tsx';
+import { href } from '../../route.ts';
+import { endsOf } from './moving.tsx';
+
+const LAYERS = ['sources', 'copies', 'caches'] as const;
+const SUMS = [...LAYERS, 'datasets', 'clusters', 'unwell'] as const;
+type Region = { cloud: string; region: string } & Record<(typeof SUMS)[number], number>;
+type Row = Pick<Region, 'cloud' | 'region'> & Partial<Region>;
+
+const PLACE = `coalesce(cloud, '') as cloud, coalesce(region, '') as region`;
+const OF_FLEET = `select ${PLACE}, count(*) as clusters, sum(state in ('Suspect', 'Unreachable')) as unwell, total(used_bytes) as caches, 0 as copies
+  from clusters group by 1, 2
+  union all select ${PLACE}, 0, 0, 0, total(used_bytes) from storages group by 1, 2`;
+/** A dataset counts where its first source is or, if that is not known, where the cluster that scans it is. */
+const OF_SOURCES = `select coalesce(s.cloud, c.cloud, '') as cloud, coalesce(iif(s.cloud is null, c.region, s.region), '') as region,
+  sum(datasets) as datasets, sum(size) as sources
+  from (select cloud, region, cluster, count(*) as datasets, total(total_bytes) as size from (
+    select s.cloud, s.region, s.cluster, d.total_bytes from sources s join datasets d on d.namespace = s.namespace and d.name = s.dataset
+    group by s.namespace, s.dataset) group by 1, 2, 3) s
+  left join clusters c on c.name = s.cluster group by 1, 2`;
+
+const [MAX_CLOUDS, MAX_REGIONS] = [12, 6];
+const sizeOf = (region: Region) => region.sources + region.copies + region.caches;
+const totalOf = (regions: Region[]) => regions.reduce((sum, region) => sum + sizeOf(region), 0);
+
+function merge(rows: Row[]): Region[] {
+  const groups = Map.groupBy(rows, (row) => `${row.cloud}/${row.region}`).values();
+  return [...groups].map((group) => {
+    const sums = SUMS.map((name) => [name, group.reduce((sum, row) => sum + (row[name] ?? 0), 0)]);
+    return { ...group[0], ...Object.fromEntries(sums) } as Region;
+  });
+}
+
+function Tile({ region, scale, active }: { region: Region; scale: number; active: Operation[] }) {
+  const isHere = (site?: Site) => site && (site.cloud ?? '') === region.cloud && (site.region ?? '') === region.region;
+  const speed = (end: 'from' | 'to') =>
+    active
+      .filter((it) => it.status?.phase === 'Executing' && isHere(endsOf(it)?.[end]))
+      .reduce((sum, it) => sum + (it.status?.progress?.bytesPerSecond ?? 0), 0);
+  const [leaving, arriving] = [speed('from'), speed('to')];
+  const layers = LAYERS.filter((layer) => region[layer] > 0);
+  return (
+    <a
+      class={region.unwell ? 'tile unwell' : 'tile'}
+      href={href(['clusters'], { cloud: region.cloud, region: region.region })}
+    >
+      <span class="line">
+        <strong>{region.region || 'no region'}</strong>
+        <span>{bytes(sizeOf(region))}</span>
+      </span>
+      <span
+        class="stack"
+        role="img"
+        aria-label={layers.map((layer) => `${layer} ${bytes(region[layer])}`).join(', ') || 'empty'}
+      >
+        {layers.map((layer) => (
+          <span
+            class={layer}
+            title={`${layer}: ${bytes(region[layer])}`}
+            style={{ width: `${(100 * region[layer]) / scale}%` }}
+          />
+        ))}
+      </span>
+      <small class="figures">
+        {region.datasets > 0 && <span>{plural(region.datasets, 'dataset')}</span>}
+        {region.clusters > region.unwell && <span>{plural(region.clusters, 'cluster')}</span>}
+        {region.unwell > 0 && <span class="bad">{plural(region.unwell, 'cluster')} not answering</span>}
+        {leaving > 0 && <span class="busy">↑ {rate(leaving)} out</span>}
+        {arriving > 0 && <span class="busy">↓ {rate(arriving)} in</span>}
+      </small>
+    </a>
+  );
+}
+
+export function DataMap({ active }: { active: Operation[] }) {
+  const [fleet, sources] = [useSql<Row>(OF_FLEET), useSql<Row>(OF_SOURCES)];
+  const legend = (
+    <span class="legend">
+      {LAYERS.map((layer) => (
+        <span>
+          <i class={layer} />
+          {layer}
+        </span>
+      ))}
+    </span>
+  );
+  return (
+    <Panel title="Where the data is" aside={legend}>
+      <Problem error={sources.error} />
+      {!sources.data && !sources.error && <span aria-busy="true" />}
+      <Loaded live={fleet}>
+        {(rows) => {
+          const regions = merge([...rows, ...(sources.data ?? [])]).sort((a, b) => sizeOf(b) - sizeOf(a));
+          const scale = Math.max(1, ...regions.slice(0, 1).map(sizeOf));
+          const clouds = [...Map.groupBy(regions, (region) => region.cloud)].sort(
+            ([, a], [, b]) => totalOf(b) - totalOf(a),
+          );
+          if (clouds.length === 0)
+            return (
+              <Empty>
+                No cluster has joined yet. <a href="#/clusters">Add one.</a>
+              </Empty>
+            );
+          return (
+            <div class="map">
+              {clouds.slice(0, MAX_CLOUDS).map(([cloud, ofCloud]) => (
+                <div key={cloud} class="cloud">
+                  <h3 class="line">
+                    {cloud || 'No cloud label'}
+                    <span>{bytes(totalOf(ofCloud))}</span>
+                  </h3>
+                  {ofCloud.slice(0, MAX_REGIONS).map((region) => (
+                    <Tile key={region.region} region={region} scale={scale} active={active} />
+                  ))}
+                  {ofCloud.length > MAX_REGIONS && (
+                    <a href={href(['clusters'], { cloud })}>{count(ofCloud.length - MAX_REGIONS)} more regions</a>
+                  )}
+                </div>
+              ))}
+              {clouds.length > MAX_CLOUDS && <a href="#/clusters">{count(clouds.length - MAX_CLOUDS)} more clouds</a>}
+            </div>
+          );
+        }}
+      </Loaded>
+    </Panel>
+  );
+}

@@ -1,0 +1,11 @@
+// The sections of the navigation: the first segment of their addresses, and their titles.
+
+export const SECTIONS = [
+  ['overview', 'Overview'],
+  ['datasets', 'Datasets'],
+  ['clusters', 'Clusters'],
+  ['operations', 'Operations'],
+  ['flows', 'Flows'],
+  ['sql', 'SQL'],
+  ['audit', 'Audit'],
+] as const;

@@ -1,0 +1,126 @@
+// Each action changes the real fleet, and the controls follow the user's rights.
+import assert from 'node:assert/strict';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import {
+  assertAccessible,
+  browserTest,
+  button,
+  fleet,
+  link,
+  pageTest,
+  panel,
+  shows,
+  stateIs,
+  table,
+} from './context.ts';
+import { fluvial, query, settled, startUi, until, visit } from './fleet.ts';
+
+pageTest('a dataset is created, synced, tagged and verified', async (page) => {
+  const [source, dialog] = [`${fleet.folder}/lab-disks/sources/notes`, page.getByRole('dialog')];
+  mkdirSync(source);
+  writeFileSync(`${source}/a.txt`, 'first');
+  await link(page, 'Datasets').click();
+  await button(page, 'New dataset').click();
+  await dialog.getByLabel('Name', { exact: true }).fill('Not a name');
+  await dialog.getByLabel('Source').fill(source);
+  await button(dialog, 'Create').click();
+  await shows(dialog.getByRole('alert'), 'metadata.name');
+  await assertAccessible(page);
+  await dialog.getByLabel('Name', { exact: true }).fill('notes');
+  await dialog.getByLabel('Description').fill("Ann's notes");
+  await shows(dialog, `fluvial dataset create notes --mount ${source} --description 'Ann'\\''s notes'`);
+  await button(dialog, 'Create').click();
+  await link(page, 'a.txt').click();
+  const [saved] = await Promise.all([page.waitForEvent('download'), button(page, 'Download').click()]);
+  assert.equal(readFileSync(await saved.path(), 'utf8'), 'first');
+
+  await button(page, 'Sync…').click();
+  await page.getByRole('radio', { name: 'ireland' }).check();
+  await dialog.getByLabel('Directory in the Storage').fill('kept');
+  await shows(dialog, 'fluvial sync notes --to ireland --path kept');
+  await button(dialog, 'Start the sync').click();
+  await stateIs(page, 'Complete');
+  assert.equal(readFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'utf8'), 'first');
+
+  await link(page, 'notes').click();
+  await button(page, 'Tag').click();
+  await dialog.getByRole('textbox').fill('v1');
+  await shows(dialog, 'fluvial dataset tag notes@1 v1');
+  await button(dialog, 'Tag').click();
+  await until(`select 1 from versions where dataset = 'notes' and tags like '%v1%'`);
+  await dialog.waitFor({ state: 'detached' });
+
+  writeFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'wrong');
+  await button(page, 'Verify').click();
+  await dialog.getByRole('checkbox').check();
+  await button(dialog, 'Verify').click();
+  await stateIs(page, 'Complete');
+  assert.equal(readFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'utf8'), 'first');
+});
+
+pageTest('credentials go into a Secret of the dataset, and not into the command', async (page) => {
+  const dialog = page.getByRole('dialog');
+  await link(page, 'Datasets').click();
+  await button(page, 'New dataset').click();
+  await dialog.getByLabel('Name', { exact: true }).fill('bucket');
+  await dialog.getByLabel('Source').fill('s3://bucket/data');
+  // The page's own server, which refuses the agent.
+  await dialog.getByLabel('Options').fill(`endpoint=${new URL(page.url()).origin}\nregion=none`);
+  await dialog.getByLabel('Credentials').fill('access_key_id=id\nsecret_access_key=very=secret');
+  await shows(dialog, '--secret-option secret_access_key=env:SECRET_ACCESS_KEY');
+  await button(dialog, 'Create').click();
+  await shows(page.getByRole('heading', { level: 1 }), 'bucket');
+  const secret = await fluvial('get', 'secrets', 'bucket-options', '-o', 'json');
+  assert.match(secret, /ownerReferences[^\]]*"bucket"/);
+  assert.match(secret, /secret_access_key/);
+  assert.doesNotMatch(await fluvial('get', 'datasets', 'bucket', '-o', 'json'), /very=secret/);
+  await fluvial('delete', 'datasets', 'bucket');
+});
+
+browserTest('a viewer of one namespace sees its data and can change nothing', async (page) => {
+  const [kubeconfig, binding] = [`${fleet.folder}/viewer.kubeconfig`, `${fleet.folder}/binding.json`];
+  await fluvial('user', 'create', 'viewer', '-f', kubeconfig);
+  const apiGroup = 'rbac.authorization.k8s.io';
+  const rights = {
+    subjects: [{ apiGroup, kind: 'User', name: 'viewer' }],
+    roleRef: { apiGroup, kind: 'ClusterRole', name: 'view' },
+  };
+  writeFileSync(
+    binding,
+    JSON.stringify({ apiVersion: `${apiGroup}/v1`, kind: 'RoleBinding', metadata: { name: 'viewer' }, ...rights }),
+  );
+  await fluvial('apply', '-f', binding);
+  const ui = await startUi(['--kubeconfig', kubeconfig]);
+  try {
+    await page.goto(await ui.nextLink());
+    await shows(table(page, 'Largest datasets'), 'web-crawl');
+    await settled(page);
+    assert.equal(await page.getByRole('alert').count(), 0);
+    const refused: [string, string[]][] = [
+      ['datasets', ['New dataset']],
+      ['clusters', ['Add a cluster']],
+      ['operations/default/genomes-to-lab/DataMigrate', ['Pause', 'Cancel']],
+      ['datasets/default/trips/files?file=README.md', ['Tag', 'Verify', 'Sync…']],
+    ];
+    for (const [address, names] of refused) {
+      await visit(page, address);
+      for (const name of names) await button(page, name).and(page.locator('[title^="You may not"]:disabled')).waitFor();
+    }
+    await shows(panel(page, 'README.md'), 'but not read them');
+    assert.deepEqual(await query(`select verb, resource from audit where user = 'user/viewer'`), []);
+  } finally {
+    ui.stop();
+  }
+  await shows(page.getByRole('status'), 'may be out of date');
+});
+
+pageTest('a running sync is paused, resumed and cancelled', async (page) => {
+  await link(panel(page, 'In motion'), 'genomes-to-lab').click();
+  const steps = { Pause: 'Paused', Resume: 'Executing', Cancel: 'Cancelled' };
+  for (const [verb, state] of Object.entries(steps)) {
+    await button(page, verb).click();
+    await shows(page.getByRole('dialog'), `fluvial op ${verb.toLowerCase()} genomes-to-lab`);
+    await button(page, `${verb} it`).click();
+    await stateIs(page, state);
+  }
+});

@@ -1,0 +1,88 @@
+// Starts what the tests and the pictures need: the sample fleet, `fluvial ui`, and Chromium.
+import { execFile, spawn } from 'node:child_process';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { promisify } from 'node:util';
+import { chromium, type Page } from 'playwright-core';
+
+const PROGRAM = process.env.FLUVIAL_BIN ?? 'fluvial';
+/** Generous, because other tests keep the machine busy. */
+export const DEADLINE = 120_000;
+
+export async function fluvial(...words: string[]): Promise<string> {
+  return (await promisify(execFile)(PROGRAM, words, { timeout: 5 * DEADLINE })).stdout;
+}
+
+export const query = async <Row>(sql: string) => JSON.parse(await fluvial('query', '-o', 'json', sql)) as Row[];
+
+/** Waits until a query has a row. */
+export async function until(sql: string) {
+  for (const end = Date.now() + DEADLINE; (await query(sql)).length === 0;) {
+    if (Date.now() > end) throw new Error(`no row in time: ${sql}`);
+    await new Promise((done) => setTimeout(done, 500));
+  }
+}
+
+/** Runs `fluvial demo --keep`, and points all later commands at that fleet. */
+export async function startFleet() {
+  const home = mkdtempSync(join(tmpdir(), 'fluvial-'));
+  const folder = join(home, 'demo');
+  Object.assign(process.env, { HOME: home, FLUVIAL_KUBECONFIG: join(folder, 'fleet/kubeconfig') });
+  const stop = async () => {
+    await fluvial('down', '--data-dir', join(folder, 'fleet'));
+    rmSync(home, { recursive: true, force: true });
+  };
+  await fluvial('demo', '--keep', '--data-dir', folder).catch(async (error: unknown) => {
+    await stop();
+    throw error;
+  });
+  return { folder, stop };
+}
+
+/** Runs `fluvial ui`. Each of its links signs one browser in, after which it prints the next. */
+export async function startUi(words: string[], environment: Record<string, string> = {}) {
+  const flags = environment.BROWSER ? [] : ['--no-browser'];
+  const child = spawn(PROGRAM, ['ui', ...flags, ...words], { env: { ...process.env, ...environment } });
+  process.once('exit', () => child.kill());
+  let errors = '';
+  child.stderr.on('data', (text: Buffer) => (errors += text.toString()));
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  const read = async () => {
+    const line = await lines.next();
+    if (line.done) throw new Error(`fluvial ui has ended: ${errors}`);
+    return line.value;
+  };
+  const unused = [await read()];
+  return {
+    origin: new URL(unused[0] ?? '').origin,
+    nextLink: async () => unused.pop() ?? read(),
+    stop: () => child.kill(),
+  };
+}
+
+export function startBrowser() {
+  const onPath = process.env.PATH?.split(delimiter).map((folder) => join(folder, 'chromium'));
+  const executablePath = process.env.CHROMIUM ?? onPath?.find((path) => existsSync(path));
+  if (!executablePath) throw new Error('chromium is not on PATH: run tests/bed/install ui-node, or set CHROMIUM');
+  return chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic', '--font-render-hinting=none'] });
+}
+
+/** Waits until the page shows every answer that it has asked for. */
+export async function settled(page: Page) {
+  await page.locator('h1').waitFor();
+  // A panel that has loaded may add others, so it takes several quiet frames in a row.
+  await page.evaluate(async (deadline) => {
+    for (let quiet = 0, end = performance.now() + deadline; quiet < 5;) {
+      if (performance.now() > end) throw new Error('the page is still loading');
+      await new Promise(requestAnimationFrame);
+      quiet = document.querySelector('[aria-busy=true]') ? 0 : quiet + 1;
+    }
+  }, DEADLINE);
+}
+
+export async function visit(page: Page, address: string) {
+  await page.goto(`${page.url().replace(/#.*/, '')}#/${address}`);
+  await settled(page);
+}

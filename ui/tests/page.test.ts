@@ -1,0 +1,7 @@
+// The browser tests. They share one fleet and run in this order: those that only look come first.
+import './questions.ts';
+import './screens.ts';
+import './actions.ts';
+import './clusters.ts';
+import './safety.ts';
+import './sign-in.ts';
