@@ -277,7 +277,8 @@ impl Hub {
             let storage_checks = views::keep_storages_checked(views.clone());
             let api = crate::api::router(api);
             let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
-            let services = Services { grpc, rest: crate::web::router(objects.clone(), rest), requests, peers: peers.clone() };
+            let services =
+                Services { grpc, rest: crate::web::router(objects.clone(), rest), requests, peers: peers.clone() };
             let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
             let grace = config.certificate_grace_period;
             let server = server::serve(listener, guard, services, rights.clone(), audit.clone(), clock.clone(), grace)

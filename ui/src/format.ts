@@ -1,4 +1,4 @@
-// Numbers, times and commands as text. Sizes and amounts read as they do on the command line.
+// Numbers, times and commands as text.
 
 type Maybe = number | null | undefined;
 export const NONE = '–';
@@ -17,11 +17,11 @@ export const rate = (value: Maybe) => (value ? `${bytes(value)}/s` : NONE);
 export const count = (value: Maybe) => value?.toLocaleString('en-US') ?? NONE;
 export const plural = (value: number, one: string, many = `${one}s`) => `${count(value)} ${value === 1 ? one : many}`;
 
-/** An amount of money, which has no currency. Small ones keep two significant digits. */
+/** An amount of money, which has no currency. */
 export function amount(value: Maybe): string {
   if (value == null) return NONE;
-  const digits = value > 0 ? Math.min(12, Math.max(2, 1 - Math.floor(Math.log10(value)))) : 2;
-  return value.toLocaleString('en-US', { minimumFractionDigits: digits, maximumFractionDigits: digits });
+  if (value > 0 && value < 0.005) return '< 0.01';
+  return value.toLocaleString('en-US', { minimumFractionDigits: 2, maximumFractionDigits: 2 });
 }
 
 export function duration(seconds: Maybe): string {
@@ -56,7 +56,7 @@ export function ago(time: string): string {
 }
 
 export function place(site: { cloud?: string | null; region?: string | null; cluster?: string | null }): string {
-  return [site.cloud, site.region].filter(Boolean).join(' / ') || (site.cluster ?? NONE);
+  return [site.cloud, site.region].filter(Boolean).join('/') || (site.cluster ?? NONE);
 }
 
 export const inNamespace = (namespace: string) => (namespace === 'default' ? [] : ['-n', namespace]);

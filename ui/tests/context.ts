@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
 import type Axe from 'axe-core';
-import type { BrowserContextOptions, Locator, Page } from 'playwright-core';
+import type { BrowserContextOptions, Locator, Page, Route } from 'playwright-core';
 import { DEADLINE, settled, startBrowser, startFleet, startUi } from './fleet.ts';
 
 const browser = await startBrowser();
@@ -15,14 +15,18 @@ after(async () => {
   await fleet.stop();
 });
 
+/** Answers with the hub's headers and the file in dist/. */
+async function fromDisk(route: Route) {
+  const name = new URL(route.request().url()).pathname.replace('/ui/', '') || 'index.html';
+  await route.fulfill({ response: await route.fetch(), body: readFileSync(`dist/${name}`) });
+}
+
 /** A test in a new browser profile. It also fails on an exception in the page, or a request that the policy blocks. */
 export function browserTest(name: string, run: (page: Page) => Promise<void>, options: BrowserContextOptions = {}) {
   test(name, { timeout: 4 * DEADLINE }, async () => {
     const context = await browser.newContext({ reducedMotion: 'reduce', ...options });
     context.setDefaultTimeout(DEADLINE);
-    if (process.env.BUNDLE_FROM_DISK) {
-      await context.route(/\/ui\/\w+\.(js|css)$/, (route) => route.fulfill({ path: route.request().url().replace(/.*\//, 'dist/') }));
-    }
+    if (process.env.BUNDLE_FROM_DISK) await context.route(/\/ui\/(\w+\.\w+)?(\?.*)?$/, fromDisk);
     const page = await context.newPage();
     const errors: string[] = [];
     page.on('pageerror', (error) => errors.push(error.message));

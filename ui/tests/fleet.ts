@@ -49,15 +49,17 @@ export async function startUi(words: string[], environment: Record<string, strin
   let errors = '';
   child.stderr.on('data', (text: Buffer) => (errors += text.toString()));
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
-  const read = async () => {
-    const line = await lines.next();
-    if (line.done) throw new Error(`fluvial ui has ended: ${errors}`);
+  const read = async (deadline = DEADLINE) => {
+    const timer = deadline ? setTimeout(() => child.kill(), deadline) : undefined;
+    const line = await lines.next().finally(() => clearTimeout(timer));
+    if (line.done) throw new Error(`fluvial ui printed no link: ${errors}`);
     return line.value;
   };
   const unused = [await read()];
   return {
     origin: new URL(unused[0] ?? '').origin,
-    nextLink: async () => unused.pop() ?? read(),
+    /** A deadline of 0 is none. */
+    nextLink: async (deadline?: number) => unused.pop() ?? read(deadline),
     stop: () => child.kill(),
   };
 }

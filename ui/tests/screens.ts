@@ -58,7 +58,7 @@ pageTest('the keyboard alone finds a dataset and runs a query', async (page) => 
   await page.getByRole('img', { name: 'n: 4 values up to 2' }).waitFor();
   await page.getByLabel('Statement').fill('delete from datasets');
   await page.keyboard.press('Control+Enter');
-  await shows(page.getByRole('alert'), /select/i);
+  await shows(page.getByRole('alert'), /cannot modify datasets/);
 });
 
 pageTest('a step of a flow leads to its log', async (page) => {

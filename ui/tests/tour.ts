@@ -1,7 +1,7 @@
 // Every screen of the sample fleet, with a text that it must show. The fleet's jobs need root.
 
 export const SCREENS: [address: string, text: string | RegExp][] = [
-  ['overview', /genomes-to-lab.*of 2\.8 GiB.*sensors-mirror.*lag \d/],
+  ['overview', /genomes-to-lab.*of [\d.]+ GiB.*sensors-mirror.*lag \d/],
   ['datasets?q=tile', 'rivers/tile-01.svg'],
   ['datasets/default/trips/files?path=2026&file=01.csv', 'The first 100 rows'],
   ['datasets/default/tiles/files?path=rivers&file=tile-03.svg', 'Download'],

@@ -36,7 +36,7 @@ const server = createServer((request, response) => {
 });
 await new Promise<void>((listening) => server.listen(0, '127.0.0.1', listening));
 for (;;) {
-  const link = new URL(await ui.nextLink());
+  const link = new URL(await ui.nextLink(0));
   link.port = String((server.address() as AddressInfo).port);
   console.log(link.href);
 }

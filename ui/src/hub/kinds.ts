@@ -166,6 +166,9 @@ export interface Operation {
 export const hasEnded = (operation?: Operation) =>
   ['Complete', 'Failed', 'Cancelled'].includes(operation?.status?.phase ?? '');
 
+/** Whether the bytes and files of its progress measure its work. */
+export const movesFiles = (kind: string) => kind !== 'DataFlow' && kind !== 'DataProcess';
+
 export const datasetOf = ({ spec }: Operation) =>
   typeof spec.dataset === 'string' ? spec.dataset : (spec.dataset ?? spec.from?.dataset)?.name;
 

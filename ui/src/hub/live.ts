@@ -13,9 +13,9 @@ export interface Live<T> {
 
 /** Intervals in milliseconds. */
 export const [FAST, NORMAL, SLOW, ONCE] = [1500, 5000, 30_000, 0];
-/** The pause is at least this many times as long as the answer took, so one view uses little of a hub. */
-const IDLE_FACTOR = 20;
-const MAX_PAUSE = 120_000;
+/** The pause is at least this many times as long as an answer takes, so one view uses little of a hub. */
+const IDLE_FACTOR = 10;
+const MAX_PAUSE = 600_000;
 
 /** Recent answers by key, so that going back shows them at once. */
 const recent = new Map<string, unknown>();
@@ -29,6 +29,8 @@ export function useLive<T>(key: string | null, load: (signal: AbortSignal) => Pr
     let controller = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
     let [failures, isDue] = [0, false];
+    // The quickest of the last three answers counts, so that one delay does not freeze a view.
+    let durations = [0, 0, 0];
     const stop = () => {
       controller.abort();
       clearTimeout(timer);
@@ -47,7 +49,8 @@ export function useLive<T>(key: string | null, load: (signal: AbortSignal) => Pr
       recent.delete(key);
       if (!answer.error) recent.set(key, answer.data);
       if (recent.size > MAX_RECENT) recent.delete(recent.keys().next().value ?? '');
-      const wait = Math.max(every * 2 ** Math.min(failures, 3), IDLE_FACTOR * (performance.now() - started));
+      durations = [...durations.slice(1), performance.now() - started];
+      const wait = Math.max(every * 2 ** Math.min(failures, 3), IDLE_FACTOR * Math.min(...durations));
       timer = setTimeout(() => (document.hidden ? (isDue = true) : void ask()), Math.min(wait, MAX_PAUSE));
     };
     const wake = () => {

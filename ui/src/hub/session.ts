@@ -35,6 +35,8 @@ export function signOut(problem?: string) {
 
 /** Finds the sign-in: in the link of `fluvial ui`, in a provider's answer, or from earlier. */
 export async function restore() {
+  const code = /^#code=(\w+)$/.exec(location.hash)?.[1];
+  if (code) replace('#/');
   try {
     const response = await fetch('config', { signal: AbortSignal.timeout(30_000) });
     if (!response.ok) throw new Error(`the hub answered ${response.status}: reload the page`);
@@ -42,10 +44,8 @@ export async function restore() {
     const tokens = JSON.parse(storage().getItem(KEY) ?? 'null') as oidc.Tokens | null;
     if (tokens) signIn(tokens);
 
-    const code = /^#code=(\w+)$/.exec(location.hash)?.[1];
     const answer = new URLSearchParams(location.search);
     if (code) {
-      replace('#/');
       const response = await fetch('session', { method: 'POST', body: code, signal: AbortSignal.timeout(30_000) });
       const { token, message } = (await response.json()) as { token?: string; message?: string };
       if (!token) throw new Error(message);

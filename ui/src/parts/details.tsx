@@ -29,6 +29,7 @@ export function Events({ kind, namespace, name }: { kind: string; namespace?: st
           { title: 'When', cell: (row) => <Time value={row.last_seen} /> },
           {
             title: 'Reason',
+            class: 'wide',
             cell: (row) => <Badge state={row.reason} tone={row.type === 'Warning' ? 'warn' : 'idle'} />,
           },
           {
@@ -81,7 +82,7 @@ export interface ReportedFile {
 }
 
 export const MAX_REPORTED = 2000;
-const PAGE = 20;
+const PAGE = 10;
 
 export function ReportedFiles({ rows }: { rows: ReportedFile[] }) {
   const [page, setPage] = useState(0);
@@ -92,11 +93,15 @@ export function ReportedFiles({ rows }: { rows: ReportedFile[] }) {
         rows={rows.slice(page * PAGE, (page + 1) * PAGE)}
         columns={[
           { title: 'Reason', cell: (row) => <Badge state={row.reason} /> },
-          { title: 'Path', class: 'path', cell: (row) => row.path },
           {
-            title: 'Details',
-            class: 'fill prose dim',
-            cell: (row) => [row.message, row.copy && `in ${row.copy}`].filter(Boolean).join(' '),
+            title: 'File',
+            class: 'fill path subject',
+            cell: (row) => (
+              <>
+                {row.path}
+                <small>{[row.message, row.copy && `in ${row.copy}`].filter(Boolean).join(' ')}</small>
+              </>
+            ),
           },
         ]}
       />

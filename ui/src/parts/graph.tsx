@@ -15,7 +15,7 @@ export interface GraphNode {
   isCurrent?: boolean;
 }
 
-const [WIDTH, HEIGHT, GAP_X, GAP_Y] = [172, 54, 40, 18];
+const [WIDTH, HEIGHT, GAP_X, GAP_Y] = [172, 54, 32, 18];
 
 /** Puts each node one column after the last of its predecessors, and near their rows. */
 function layOut(nodes: GraphNode[]) {

@@ -1,31 +1,31 @@
 // The progress of an operation, and the plan of a copy with its price.
 import { amount, bytes, count, duration, place, plural, rate } from '../format.ts';
-import { type Changes, condition, hasEnded, type Operation, type Plan } from '../hub/kinds.ts';
+import { type Changes, condition, hasEnded, movesFiles, type Operation, type Plan } from '../hub/kinds.ts';
 import { Meter, toneOf } from './basics.tsx';
 import { Table } from './table.tsx';
 
 /** The phase, made more exact for an operation that is stuck or waits for changes. */
 export function stateOf(operation: Operation): string {
-  const { phase = 'Pending', follow } = operation.status ?? {};
+  const { phase = 'Pending', reason, follow } = operation.status ?? {};
   if (hasEnded(operation) || phase === 'Paused') return phase;
   if (condition(operation.status, 'Stalled') || follow?.failures) return 'Stalled';
-  return follow?.passes && phase === 'Pending' ? 'Following' : phase;
+  return reason === 'Following' ? reason : phase;
 }
 
 export function ProgressBar({ operation }: { operation: Operation }) {
   const { phase, progress = {}, plan, follow, message } = operation.status ?? {};
   const { bytesDone = 0, bytesTotal = 0, bytesPerSecond, etaSeconds, bottleneck, nodes } = progress;
   const [state, isRunning] = [stateOf(operation), phase === 'Executing'];
-  const hasBar = bytesTotal > 0 && state !== 'Following';
+  const hasBar = bytesTotal > 0 && movesFiles(operation.kind) && state !== 'Following';
   const figures = [
     hasBar && `${bytes(bytesDone)} of ${bytes(bytesTotal)}`,
-    isRunning && bytesPerSecond && rate(bytesPerSecond),
+    hasBar && isRunning && bytesPerSecond && rate(bytesPerSecond),
     isRunning && etaSeconds && `${duration(etaSeconds)} left`,
     isRunning && bottleneck && `limited by the ${bottleneck}`,
     isRunning && nodes && `on ${nodes} nodes`,
     follow && `lag ${duration(follow.lagSeconds ?? 0)}`,
     follow && plural(follow.passes ?? 0, 'pass', 'passes'),
-    plan?.cost != null && `cost ${amount(plan.cost)}`,
+    plan?.cost && `cost ${amount(plan.cost)}`,
   ].filter(Boolean);
   return (
     <div class="progress">

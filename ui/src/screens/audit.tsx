@@ -55,22 +55,18 @@ export function Audit() {
           empty="No record matches, or you may not read the audit log."
           columns={[
             { title: 'No.', class: 'number dim wide', cell: (row) => row.sequence },
-            { title: 'When', cell: (row) => <Time value={row.time} /> },
-            { title: 'Who', cell: (row) => row.user },
+            { title: 'When', class: 'wide', cell: (row) => <Time value={row.time} /> },
+            { title: 'Who', class: 'wide', cell: (row) => row.user },
             {
-              title: 'Action',
-              cell: (row) => (
-                <>
-                  {row.verb} <span class="dim">{row.resource}</span>
-                </>
-              ),
-            },
-            {
-              title: 'Object',
+              title: 'What',
               class: 'fill prose',
               cell: (row) => (
                 <>
+                  {row.verb} <span class="dim">{row.resource}</span>{' '}
                   {[row.namespace, row.name].filter(Boolean).join('/')} <span class="dim">{row.message}</span>
+                  <small class="narrow">
+                    {row.user}, <Time value={row.time} />
+                  </small>
                 </>
               ),
             },

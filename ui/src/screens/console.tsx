@@ -85,7 +85,8 @@ function Answer({ sql }: { sql: string }) {
     sql,
     async (signal): Promise<Result> => {
       const started = performance.now();
-      return { ...(await ask<Result>(sql, signal, 'table')), milliseconds: Math.round(performance.now() - started) };
+      const { columns, rows } = await ask<{ columns: { name: string }[]; rows: Cell[][] }>(sql, signal, 'table');
+      return { columns: columns.map(({ name }) => name), rows, milliseconds: Math.round(performance.now() - started) };
     },
     ONCE,
   );

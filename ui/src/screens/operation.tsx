@@ -1,7 +1,16 @@
 // One operation or flow: its outcome or progress first, then its steps, log, files and plan.
 import { OperationControls } from '../actions/control.tsx';
 import { command, count, duration, elapsed, inNamespace } from '../format.ts';
-import { condition, datasetOf, hasEnded, type Operation, OPERATION_KINDS, pathOf, verbOf } from '../hub/kinds.ts';
+import {
+  condition,
+  datasetOf,
+  hasEnded,
+  movesFiles,
+  type Operation,
+  OPERATION_KINDS,
+  pathOf,
+  verbOf,
+} from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
 import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../parts/basics.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
@@ -19,23 +28,24 @@ function Details({ operation }: { operation: Operation }) {
   const owner = metadata.ownerReferences?.find((it) => OPERATION_KINDS.includes(it.kind));
   const reports = [status.report, ...(status.copies ?? []).map((copy) => copy.report)];
   const { filesDone = 0, filesTotal, bytesTotal } = status.progress ?? {};
+  const executor = status.executor ?? status.plan?.executor;
   const op = (verb: string) => command('op', verb, name, ...inNamespace(namespace));
   return (
     <>
       {outcome.message && (
-        <Notice tone={toneOf(state)} title={outcome.reason}>
+        <Notice tone={toneOf(state)} title={state === 'Complete' ? undefined : outcome.reason}>
           {outcome.message}
         </Notice>
       )}
-      {(!!bytesTotal || status.follow) && kind !== 'DataFlow' && <ProgressBar operation={operation} />}
+      {(!!bytesTotal || status.follow) && movesFiles(kind) && <ProgressBar operation={operation} />}
       <Facts
         of={{
           Kind: verbOf(operation),
           Dataset: dataset && <a href={datasetHref(namespace, dataset)}>{dataset}</a>,
           Storage: spec.to?.storage?.name,
-          'Runs in': status.executor && <a href={clusterHref(status.executor)}>{status.executor}</a>,
+          'Runs in': executor && <a href={clusterHref(executor)}>{executor}</a>,
           'Part of': owner && <a href={operationHref(owner.kind, namespace, owner.name)}>{owner.name}</a>,
-          Files: filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
+          Files: movesFiles(kind) && filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
           Changes: changesText(status.changes),
           Schedule: spec.schedule,
           'Next run': status.runs?.nextScheduleTime && <Time value={status.runs.nextScheduleTime} />,
@@ -69,7 +79,12 @@ function Details({ operation }: { operation: Operation }) {
         </Panel>
       )}
       {reports.some((report) => Object.keys(report?.reasons ?? {}).length > 0) && (
-        <Report title="Report of files" path={path} summary={reports} command={op('report')} />
+        <Report
+          title={hasEnded(operation) || status.follow || status.report?.failed ? 'Report of files' : 'Planned files'}
+          path={path}
+          summary={reports}
+          command={op('report')}
+        />
       )}
       {status.plan && (
         <Panel title="Plan">

@@ -1,6 +1,6 @@
 // Lists of operations and flows, newest first.
 import { amount, bytes, duration, elapsed, midnight, rate } from '../format.ts';
-import { kindName, OPERATION_KINDS } from '../hub/kinds.ts';
+import { kindName, movesFiles, OPERATION_KINDS } from '../hub/kinds.ts';
 import { FAST } from '../hub/live.ts';
 import { contains, text, where } from '../hub/sql.ts';
 import { Badge, Header, Meter, Name, Time, toneOf } from '../parts/basics.tsx';
@@ -14,6 +14,7 @@ interface Row {
   kind: string;
   dataset: string;
   phase: string;
+  follows: number;
   message: string | null;
   bytes_done: number | null;
   bytes_total: number | null;
@@ -25,7 +26,7 @@ interface Row {
 }
 
 function Outcome({ row }: { row: Row }) {
-  if (row.bytes_total && (row.phase === 'Executing' || row.phase === 'Paused')) {
+  if (row.bytes_total && movesFiles(row.kind) && (row.phase === 'Executing' || row.phase === 'Paused')) {
     return (
       <span class="sized">
         <Meter part={row.bytes_done} whole={row.bytes_total} tone={toneOf(row.phase)} />
@@ -58,7 +59,7 @@ const COLUMNS: Column<Row>[] = [
       </>
     ),
   },
-  { title: 'State', sort: 'phase', cell: (row) => <Badge state={row.phase} /> },
+  { title: 'State', sort: 'phase', cell: (row) => <Badge state={row.follows ? 'Following' : row.phase} /> },
   { title: 'Progress or outcome', class: 'fill prose wide', cell: (row) => <Outcome row={row} /> },
   { title: 'Cost', sort: 'cost', class: 'number wide', cell: (row) => amount(row.cost) },
   { title: 'Duration', class: 'number wide', cell: (row) => duration(elapsed(row.started_at, row.finished_at)) },
@@ -71,8 +72,9 @@ export function OperationTable({ conditions, main }: { conditions: (string | fal
       main={main}
       label="Operations"
       select={`select namespace, name, kind, dataset, phase, message, bytes_done, bytes_total, bytes_per_second, cost,
-        created_at, started_at, finished_at
-        from operations${where(...conditions)}`}
+        created_at, started_at, finished_at, phase = 'Pending' and kind = 'DataMigrate'
+        and exists (select 1 from syncs s where s.namespace = o.namespace and s.name = o.name and passes > 0 and failures = 0) as follows
+        from operations o${where(...conditions)}`}
       order="-created_at"
       ties="namespace, name, kind"
       every={2 * FAST}

@@ -25,11 +25,7 @@ const MEMBER: &str = "fluvial-member";
 const DEFINITION: &str = "CustomResourceDefinition";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) async fn join(
-    kubeconfig: Option<PathBuf>,
-    options: Options,
-    timeout: Duration,
-) -> Result<()> {
+pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout: Duration) -> Result<()> {
     let change = Change { question: "Install Fluvial into", refusal: "nothing was installed into" };
     let client = cluster::client(kubeconfig, Some(change)).await?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);

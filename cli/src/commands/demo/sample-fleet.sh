@@ -1,7 +1,7 @@
 # The fleet of `fluvial demo --keep`, built with the commands of the manual. Arguments: the program, an empty folder.
 #
-# Everything runs on this machine: the clouds are labels, and their stores are folders. The large files are sparse, and
-# the Links are slow, so that no copy fills the disk quickly.
+# Everything runs on this machine: the clouds are labels, and their stores are folders. The large files are sparse, so
+# they take no room.
 set -eu
 program=$1
 cd "$2"
@@ -91,7 +91,7 @@ echo 'day,from,to,km,fare' >ireland/sources/trips/2026/draft.csv
 sparse virginia/sources/web-crawl/shards part- .warc 48 512
 sparse iowa/sources/checkpoints/step-40000 model- .safetensors 8 1200
 sparse ireland/sources/speech/train clips- .tar 26 256
-sparse sweden/sources/genomes/cohort-a sample- .bam 30 96
+sparse sweden/sources/genomes/cohort-a sample- .bam 30 300
 sparse lab-disks/sources/microscopy/plates plate- .tiff 40 100
 sparse lab-disks/sources/sensors/2026 week- .bin 12 1
 
@@ -172,17 +172,19 @@ END
 END
 } | fluvial flow run -f - --name train-fares --wait
 
-step "[5/6] two operations that fail, and one that takes most of an hour"
+step "[5/6] operations that fail, run for a long time, or are paused"
 fluvial sync tiles --to ireland --name tiles-copy --wait
 echo damaged >ireland/tiles/rivers/tile-07.svg
 rm ireland/tiles/rivers/tile-19.svg
 fluvial verify tiles --name tiles-check || true
 fluvial sync web-crawl --to iowa --name crawl-to-gcp --max-cost 1 --wait || true
 fluvial sync genomes --to lab-disks --name genomes-to-lab
+fluvial sync checkpoints --to sweden --name checkpoints-archive
 
 step "[6/6] the catalog as Parquet, in a dataset of its own"
 fluvial catalog export --to lab-disks --name sample
 fluvial dataset create catalog --mount "$here/lab-disks/_catalog/sample" --description "This fleet's catalog as Parquet" --wait
+fluvial op pause checkpoints-archive
 
 trap - EXIT
 cat <<END

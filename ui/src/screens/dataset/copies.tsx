@@ -60,7 +60,7 @@ export function Copies({ namespace, name }: DatasetName) {
               class: 'wide',
               cell: (row) => (
                 <>
-                  {count(row.version)} <span class="dim">{row.current ? 'current' : row.version && 'earlier'}</span>
+                  {count(row.version)} <span class="dim">{row.current ? 'current' : row.version && 'not current'}</span>
                 </>
               ),
             },

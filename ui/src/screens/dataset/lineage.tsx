@@ -14,7 +14,10 @@ interface VersionId {
 }
 
 interface Run {
-  job: { name: string; uid: string; time: string; inputs?: VersionId[] };
+  name: string;
+  uid: string;
+  time: string;
+  inputs?: VersionId[];
   outputs?: VersionId[];
 }
 
@@ -37,7 +40,7 @@ function nodesOf(runs: Run[], { namespace, name }: DatasetName): GraphNode[] {
     nodes.set(id, node);
     return node;
   };
-  for (const { job, outputs = [] } of runs) {
+  for (const { outputs = [], ...job } of runs) {
     if (nodes.has(job.uid)) continue;
     const after = (job.inputs ?? []).map((input) => add(input).id);
     const href = operationHref('DataProcess', namespace, job.name);
@@ -72,7 +75,7 @@ export function Lineage(dataset: DatasetName) {
     <Panel title="Lineage" aside={choice}>
       <Loaded live={live}>
         {({ upstream = [], downstream = [] }) => {
-          const runs = [...upstream, ...downstream].sort((a, b) => b.job.time.localeCompare(a.job.time));
+          const runs = [...upstream, ...downstream].sort((a, b) => b.time.localeCompare(a.time));
           if (runs.length === 0) return <Empty>No job has read or written it.</Empty>;
           return (
             <>

@@ -1,7 +1,8 @@
 // Where the data is: a column for each cloud and a tile for each region, with bars on one scale.
 import { bytes, count, plural, rate } from '../../format.ts';
-import type { Operation, Site } from '../../hub/kinds.ts';
-import { useSql } from '../../hub/sql.ts';
+import type { DatasetName, Operation, Site } from '../../hub/kinds.ts';
+import { useLive } from '../../hub/live.ts';
+import { ask, text, useSql, where } from '../../hub/sql.ts';
 import { Empty, Loaded, Panel, Problem } from '../../parts/basics.tsx';
 import { href } from '../../route.ts';
 import { endsOf } from './moving.tsx';
@@ -16,14 +17,32 @@ const OF_FLEET = `select ${PLACE}, count(*) as clusters, sum(state in ('Suspect'
   from clusters group by 1, 2
   union all select ${PLACE}, 0, 0, 0, total(used_bytes) from storages group by 1, 2`;
 /** A dataset counts where its first source is or, if that is not known, where the cluster that scans it is. */
-const OF_SOURCES = `select coalesce(s.cloud, c.cloud, '') as cloud, coalesce(iif(s.cloud is null, c.region, s.region), '') as region,
+const ofSources = (
+  range: string,
+) => `select coalesce(s.cloud, c.cloud, '') as cloud, coalesce(iif(s.cloud is null, c.region, s.region), '') as region,
   sum(datasets) as datasets, sum(size) as sources
   from (select cloud, region, cluster, count(*) as datasets, total(total_bytes) as size from (
     select s.cloud, s.region, s.cluster, d.total_bytes from sources s join datasets d on d.namespace = s.namespace and d.name = s.dataset
-    group by s.namespace, s.dataset) group by 1, 2, 3) s
+    ${range} group by s.namespace, s.dataset) group by 1, 2, 3) s
   left join clusters c on c.name = s.cluster group by 1, 2`;
 
-const [MAX_CLOUDS, MAX_REGIONS] = [12, 6];
+/** Datasets for each query. A million at once would exceed the hub's time limit. */
+const BATCH = 50_000;
+
+async function sumSources(signal: AbortSignal): Promise<Row[]> {
+  let sums: Row[] = [];
+  for (let after = `('', '')`; ;) {
+    const next = `select namespace, name from datasets where (namespace, name) > ${after} order by 1, 2 limit 1 offset ${BATCH - 1}`;
+    const [last] = await ask<DatasetName[]>(next, signal);
+    const end = last && `(${text(last.namespace)}, ${text(last.name)})`;
+    const range = where(`(s.namespace, s.dataset) > ${after}`, end && `(s.namespace, s.dataset) <= ${end}`);
+    sums = merge([...sums, ...(await ask<Row[]>(ofSources(range), signal))]);
+    if (!end) return sums;
+    after = end;
+  }
+}
+
+const [MAX_CLOUDS, MAX_REGIONS] = [12, 4];
 const sizeOf = (region: Region) => region.sources + region.copies + region.caches;
 const totalOf = (regions: Region[]) => regions.reduce((sum, region) => sum + sizeOf(region), 0);
 
@@ -77,9 +96,14 @@ function Tile({ region, scale, active }: { region: Region; scale: number; active
 }
 
 export function DataMap({ active }: { active: Operation[] }) {
-  const [fleet, sources] = [useSql<Row>(OF_FLEET), useSql<Row>(OF_SOURCES)];
+  const [fleet, sources] = [useSql<Row>(OF_FLEET), useLive('sources by region', sumSources)];
   const legend = (
     <span class="legend">
+      {!sources.data && !sources.error && (
+        <span class="loading" aria-busy="true">
+          Adding up the sources…
+        </span>
+      )}
       {LAYERS.map((layer) => (
         <span>
           <i class={layer} />
@@ -91,10 +115,12 @@ export function DataMap({ active }: { active: Operation[] }) {
   return (
     <Panel title="Where the data is" aside={legend}>
       <Problem error={sources.error} />
-      {!sources.data && !sources.error && <span aria-busy="true" />}
+
       <Loaded live={fleet}>
         {(rows) => {
-          const regions = merge([...rows, ...(sources.data ?? [])]).sort((a, b) => sizeOf(b) - sizeOf(a));
+          const regions = merge([...rows, ...(sources.data ?? [])])
+            .filter((region) => region.clusters + sizeOf(region) > 0)
+            .sort((a, b) => sizeOf(b) - sizeOf(a));
           const scale = Math.max(1, ...regions.slice(0, 1).map(sizeOf));
           const clouds = [...Map.groupBy(regions, (region) => region.cloud)].sort(
             ([, a], [, b]) => totalOf(b) - totalOf(a),

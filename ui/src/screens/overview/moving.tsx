@@ -14,7 +14,7 @@ const SHOWN = 6;
 const ACTIVE = `select o.kind, o.namespace, o.name from operations o
   left join syncs s on o.kind = 'DataMigrate' and s.namespace = o.namespace and s.name = o.name
   where o.phase in ('Executing', 'Paused', 'Pending')
-  order by s.name is not null and o.phase != 'Paused' or o.phase = 'Pending', s.lag_seconds desc, o.bytes_total desc, o.created_at desc
+  order by iif(s.name is not null, 1, iif(o.phase = 'Executing', 0, 2)), o.phase, s.lag_seconds desc, o.bytes_total desc, o.created_at desc
   limit ${SHOWN}`;
 
 /** SQL chooses the operations, and their objects add the time left, the bottleneck and the conditions. */
