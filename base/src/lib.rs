@@ -8,6 +8,7 @@
 
 pub mod audit;
 pub mod backends;
+pub mod backoff;
 pub mod cache;
 pub mod causes;
 pub mod file_report;

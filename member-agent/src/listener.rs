@@ -20,6 +20,7 @@ use axum::body::Body;
 use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer, RequestHandler, RunningServer, reverse};
 use fluvial_certs::tls::ALPN_REVERSE;
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
+use fluvial_model::backoff::Backoff;
 use fluvial_proto::v1::agent_service_server::SERVICE_NAME as AGENT;
 use fluvial_proto::v1::copy_service_server::SERVICE_NAME as COPY;
 use fluvial_proto::v1::join_service_server::SERVICE_NAME as JOIN;
@@ -235,7 +236,7 @@ pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &
         // A task for each, so that they encrypt on several cores.
         dialling.spawn(async move {
             let (identity, guard) = (Identity::Cluster { name: cluster.clone() }, Arc::new(handler.guard.clone()));
-            let (mut pause, mut count) = (INITIAL_DIAL_DELAY, batching.subscribe());
+            let (mut backoff, mut count) = (Backoff::new(INITIAL_DIAL_DELAY, MAX_DIAL_DELAY), batching.subscribe());
             // Without a port it is sure to be needed, and waiting for the first batch would cost three round trips.
             let mut dials_unasked = number == 0 || !handler.awaited.port;
             while count.wait_for(|count| dials_unasked || *count > 0).await.is_ok() {
@@ -247,15 +248,14 @@ pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &
                     reverse::answer(stream, &operation, guard.clone(), Arc::new(handler)).await
                 };
                 match answered.await {
-                    Ok(true) => pause = INITIAL_DIAL_DELAY,
+                    Ok(true) => backoff.reset(),
                     Ok(false) => tracing::debug!(cluster, operation, "the reverse connection was not expected"),
                     Err(error) => {
                         tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data")
                     }
                 }
                 // Jitter, so that agents that failed together do not retry together.
-                tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-                pause = (pause * 2).min(MAX_DIAL_DELAY);
+                tokio::time::sleep(backoff.next_delay().mul_f64(rand::random_range(0.5..1.0))).await;
             }
         });
     }

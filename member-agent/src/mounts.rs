@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use fluvial_engine::Engine;
+use fluvial_model::backoff::Backoff;
 use fluvial_model::desired::{DatasetKey, JOB_MOUNTS};
 use fluvial_model::manifest::Root;
 use fluvial_model::usage::Consumer;
@@ -467,13 +468,13 @@ struct MountSupervisor {
 impl MountSupervisor {
     async fn supervise(self) {
         let mut slot = self.slot.state();
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             self.await_reconnect(&mut slot).await;
             let now = slot.borrow_and_update().clone();
             if now.process.is_some() {
                 if now.serving {
-                    pause = INITIAL_BACKOFF;
+                    backoff.reset();
                 }
                 self.publish(now, None);
                 if slot.changed().await.is_err() {
@@ -485,12 +486,11 @@ impl MountSupervisor {
             let ended = self.attempt(&mut slot, &mut has_served).await;
             // A process connects before it opens its sources and mounts, so connecting is no sign of success.
             if has_served {
-                pause = INITIAL_BACKOFF;
+                backoff.reset();
             }
             let problem = ended.err().map(|error| error.to_string());
             self.publish(slot.borrow().clone(), problem);
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

@@ -55,5 +55,5 @@ pub use fluvial_api::{
     resource, schema, selector, uri, usage,
 };
 pub use fluvial_base::{
-    audit, backends, causes, file_report, health, manifest, source_filter, storage_check, store, transfer,
+    audit, backends, backoff, causes, file_report, health, manifest, source_filter, storage_check, store, transfer,
 };

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use fluvial_hub_core::openlineage::{LineageServer, SendError};
+use fluvial_model::backoff::Backoff;
 use fluvial_model::causes::chain;
 use fluvial_model::kinds::DataProcess;
 use fluvial_model::store::Txn;
@@ -37,16 +38,13 @@ pub(crate) fn enqueue(context: &PlannerContext, change: &mut Change, before: &Da
 /// Empties the outbox for as long as this hub leads.
 pub(crate) async fn deliver(context: &PlannerContext) -> Infallible {
     let Some(server) = &context.lineage_server else { return std::future::pending().await };
-    let mut pause = POLL_INTERVAL;
+    let mut backoff = Backoff::new(POLL_INTERVAL, MAX_BACKOFF);
     loop {
-        tokio::time::sleep(pause).await;
-        pause = match deliver_page(context, server).await {
-            Ok(()) => POLL_INTERVAL,
-            Err(error) => {
-                warn!(%error, "OpenLineage events were not delivered; they are retried for a day");
-                MAX_BACKOFF.min(pause * 2)
-            }
-        };
+        tokio::time::sleep(backoff.next_delay()).await;
+        match deliver_page(context, server).await {
+            Ok(()) => backoff.reset(),
+            Err(error) => warn!(%error, "OpenLineage events were not delivered; they are retried for a day"),
+        }
     }
 }
 

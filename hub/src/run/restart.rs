@@ -11,6 +11,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
+use fluvial_model::backoff::Backoff;
 use fluvial_raft::health::{Failure, FailureKind, kind_of};
 use fluvial_raft::{Store as _, free_bytes};
 use futures::FutureExt as _;
@@ -43,7 +44,7 @@ pub async fn run(
 ) -> Result<(), RunError> {
     let mut stop = pin!(stop);
     let data_dir = config().data_dir;
-    let mut pause = PAUSES.0;
+    let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
     let mut hub = Hub::start(config()).await?;
     loop {
         started(&hub);
@@ -55,7 +56,9 @@ pub async fn run(
             }
             failure = hub.failed() => failure,
         };
-        pause = if start.elapsed() > STABLE_UPTIME { PAUSES.0 } else { pause };
+        if start.elapsed() > STABLE_UPTIME {
+            backoff.reset();
+        }
         hub.sessions.shutdown().await;
         if failure.kind == FailureKind::Broken {
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, hub.shutdown()).await;
@@ -66,7 +69,7 @@ pub async fn run(
                 hub.shutdown().await;
                 return Ok(());
             }
-            () = wait_for_disk_recovery(&hub, &data_dir, failure.kind, pause) => {}
+            () = wait_for_disk_recovery(&hub, &data_dir, failure.kind, backoff.next_delay()) => {}
         }
         hub.shutdown().await;
         tracing::info!(after = failure.reason, "the hub is restarting");
@@ -74,7 +77,7 @@ pub async fn run(
             match Hub::start(config()).await {
                 Ok(hub) => break hub,
                 Err(error) if kind_of(&error) == FailureKind::DiskFull => {
-                    pause = (pause * 2).min(PAUSES.1);
+                    let pause = backoff.next_delay();
                     tracing::warn!(error = error.source(), ?pause, "the hub cannot start: its disk has no room");
                     tokio::select! {
                         () = &mut stop => return Ok(()),
@@ -84,7 +87,6 @@ pub async fn run(
                 Err(error) => return Err(error),
             }
         };
-        pause = (pause * 2).min(PAUSES.1);
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use fluvial_base::backoff::Backoff;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
@@ -613,15 +614,14 @@ where
     F: Future<Output = Result<T, EngineError>>,
 {
     let deadline = Instant::now() + SOURCE_TIMEOUT;
-    let mut pause = INITIAL_RETRY_DELAY;
+    let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
         match attempt().await {
             // No retry: the reader falls back to another tier or an uncached read.
             Err(error @ EngineError::TierFailed { .. }) => return Err(error),
             Err(error) if error.is_transient() && Instant::now() < deadline => {
                 tracing::debug!(error = &error as &dyn std::error::Error, "a reader is waiting for its source");
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(MAX_RETRY_DELAY);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
             ended => return ended,
         }

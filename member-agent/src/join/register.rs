@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fluvial_certs::tls::{ALPN_H2, pinned_client_config};
 use fluvial_certs::{Csr, JoinToken, SpkiPin};
+use fluvial_model::backoff::Backoff;
 use fluvial_proto::join::RETRY_DELAYS;
 use fluvial_proto::v1::JoinRequest;
 use futures::FutureExt as _;
@@ -55,7 +56,7 @@ pub fn register(
 ) -> BoxFuture<'static, Result<Joined, Error>> {
     async move {
         let deadline = registration.timeout.map(|timeout| Instant::now() + timeout);
-        let (mut pause, mut reason) = (PAUSES.0, String::new());
+        let (mut backoff, mut reason) = (Backoff::new(PAUSES.0, PAUSES.1), String::new());
         loop {
             let error = match ask(&config, &registration).await {
                 Ok(joined) => return Ok(joined),
@@ -77,9 +78,8 @@ pub fn register(
                 on_wait(&now);
                 reason = now;
             }
-            let next = Instant::now() + pause;
+            let next = Instant::now() + backoff.next_delay();
             tokio::time::sleep_until(deadline.map_or(next, |deadline| next.min(deadline))).await;
-            pause = (pause * 2).min(PAUSES.1);
         }
     }
     .boxed()

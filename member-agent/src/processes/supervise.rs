@@ -15,6 +15,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use fluvial_certs::files::write_secret;
+use fluvial_model::backoff::Backoff;
 use fluvial_model::display::human_bytes;
 use fluvial_model::report::{MAX_RESULT_BYTES, Problem, ProcessPhase, ProcessReport};
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
@@ -170,7 +171,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         writeln!(&log, "fluvial: warning: {warning}")?;
     }
     let oom_kills = || control_group::oom_kills(Path::new(GROUPS), &group(folder));
-    let mut pause = INITIAL_BACKOFF;
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         started += 1;
         write(folder, RUNS, &started.to_string())?;
@@ -191,8 +192,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         if started > orders.retries {
             return Ok(Some(failed("ExitCode", message)));
         }
-        let again = Instant::now() + pause;
-        pause = (pause * 2).min(MAX_BACKOFF);
+        let again = Instant::now() + backoff.next_delay();
         while Instant::now() < again {
             if let Some(stop) = look() {
                 return Ok(over(stop));

@@ -24,6 +24,7 @@ mod trace;
 use std::path::Path;
 use std::time::Duration;
 
+use fluvial_model::backoff::Backoff;
 use fluvial_model::desired::{Endpoint, PausedWork, RestoreWork, ScanWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::report::{
@@ -58,7 +59,7 @@ const CHANGED_ATTEMPTS: u32 = 3;
 impl WorkContext {
     /// Runs an assignment at this generation until it finishes, fails permanently or is cancelled.
     pub(super) async fn work(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
-        let mut pause = INITIAL_RETRY_DELAY;
+        let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut changed_attempts = 0;
         let mut reported = None;
         let mut failing_since = None;
@@ -99,11 +100,11 @@ impl WorkContext {
             let polling = !problem.retrying && work.as_ref().is_some_and(|work| is_polled(work, &problem));
             if polling {
                 // Back off in proportion to how long the failed attempt took.
-                pause = pause.max(started.elapsed() * 10);
+                backoff.raise_to(started.elapsed() * 10);
                 if matches!(work, Some(Work::Cache(_))) && problem.reason != "NoSpace" {
                     // An attempt lists the source and requests every missing file, which stores charge for.
                     let failing_for = failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed();
-                    pause = pause.max((failing_for / 10).min(MAX_CACHE_POLL_DELAY));
+                    backoff.raise_to((failing_for / 10).min(MAX_CACHE_POLL_DELAY));
                 }
             }
             // Which of a cache's files fails first varies, and its name is in the message.
@@ -112,7 +113,7 @@ impl WorkContext {
                 _ => last == problem,
             };
             if reported.replace(problem.clone()).is_some_and(|last| polling && is_repeated(last)) {
-                if wait(&mut pause, &cancel).await {
+                if wait(&mut backoff, &cancel).await {
                     continue;
                 }
                 return Outcome::Stopped;
@@ -127,7 +128,7 @@ impl WorkContext {
             if !retrying {
                 return Outcome::Settled;
             }
-            if !wait(&mut pause, &cancel).await {
+            if !wait(&mut backoff, &cancel).await {
                 return Outcome::Stopped;
             }
         }
@@ -135,7 +136,7 @@ impl WorkContext {
 
     /// Cleans up after unassigned work, then removes it from the ledger.
     pub(super) async fn clean(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
-        let mut pause = INITIAL_RETRY_DELAY;
+        let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
             let cleaned = tokio::select! {
                 biased;
@@ -152,7 +153,7 @@ impl WorkContext {
                     }
                 }
             }
-            if !wait(&mut pause, &cancel).await {
+            if !wait(&mut backoff, &cancel).await {
                 return Outcome::Stopped;
             }
         }
@@ -468,10 +469,9 @@ fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
 }
 
 /// Sleeps with exponential backoff. Returns false if cancelled.
-async fn wait(pause: &mut Duration, cancel: &CancellationToken) -> bool {
+async fn wait(backoff: &mut Backoff, cancel: &CancellationToken) -> bool {
     // Jitter, so that tasks that failed together do not retry together.
-    let now = pause.mul_f64(rand::random_range(0.5..1.0));
-    *pause = (*pause * 2).min(MAX_RETRY_DELAY);
+    let now = backoff.next_delay().mul_f64(rand::random_range(0.5..1.0));
     tokio::select! {
         () = cancel.cancelled() => false,
         () = tokio::time::sleep(now) => true,

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use fluvial_model::backoff::Backoff;
 use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_transfer::backend::limited::{Limit, Rate};
@@ -197,15 +198,14 @@ async fn probe(mut client: RelayServiceClient, operation: &str) -> Result<bool, 
 
 /// Puts a connection to use as soon as it answers.
 async fn open(client: RelayServiceClient, operation: String, open: Arc<Open>) {
-    let mut pause = FIRST_PROBE_DELAY;
+    let mut backoff = Backoff::new(FIRST_PROBE_DELAY, MAX_PROBE_DELAY);
     loop {
         match probe(client.clone(), &operation).await {
             Ok(true) => return open.add(client),
             Ok(false) => return,
             Err(status) => tracing::debug!(operation, %status, "cannot open a further connection of the relay"),
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(MAX_PROBE_DELAY);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

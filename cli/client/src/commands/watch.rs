@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use fluvial_base::backoff::Backoff;
 use http::Method;
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -98,13 +99,13 @@ fn key(object: &Value) -> (String, String) {
 impl Watch<'_> {
     async fn follow(&mut self) -> Result<()> {
         self.list().await?;
-        let mut pause = PAUSES.0;
+        let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
         loop {
             let started = Instant::now();
             // A watch without a version would not report what was deleted meanwhile, so list until that succeeds.
             let ended = if self.version.is_empty() { self.list().await } else { self.stream().await };
             if started.elapsed() > PAUSES.1 {
-                pause = PAUSES.0;
+                backoff.reset();
             }
             match ended {
                 // A watch ends after half an hour: the next one resumes from there.
@@ -116,8 +117,7 @@ impl Watch<'_> {
                     _ => return Err(error),
                 },
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

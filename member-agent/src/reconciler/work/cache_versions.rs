@@ -5,6 +5,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use fluvial_engine::{CacheRequest, EngineError, Loaded};
+use fluvial_model::backoff::Backoff;
 use fluvial_model::desired::{CacheWork, PinnedVersion};
 use fluvial_model::lending::{Access, NOT_LENT};
 use fluvial_model::manifest::RelativePath;
@@ -142,10 +143,9 @@ impl WorkContext {
 
     /// Repeats [`Self::fill_versions`] until none is left.
     pub(super) async fn retry_versions(&self, mut versions: Vec<CacheRequest>) -> Result<(), WorkError> {
-        let mut pause = INITIAL_RETRY_DELAY;
+        let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
         while !versions.is_empty() {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_RETRY_DELAY);
+            tokio::time::sleep(backoff.next_delay()).await;
             self.fill_versions(&mut versions).await?;
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::backoff::Backoff;
 use reqwest::Method;
 use reqwest::redirect::Policy;
 use tokio::sync::Notify;
@@ -95,7 +96,7 @@ pub(super) async fn retried<T, F>(mut request: impl FnMut() -> F) -> Result<T, T
 where
     F: Future<Output = Result<T, TransferError>>,
 {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
     let mut tried = 1;
     loop {
         let began = tokio::time::Instant::now();
@@ -115,8 +116,7 @@ where
         }
         signals::send(if error.is_throttled() { Signal::Throttled } else { Signal::Failed });
         tracing::debug!(error = &error as &dyn std::error::Error, tried, "request failed, trying again");
-        tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
-        pause = (pause * 2).min(MAX_PAUSE);
+        tokio::time::sleep(backoff.next_delay().mul_f64(rand::random_range(0.5..1.5))).await;
         tried += 1;
     }
 }

@@ -13,6 +13,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use fluvial_base::backends;
+use fluvial_base::backoff::Backoff;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -206,7 +207,7 @@ impl Azure {
 
     /// Waits for a copy as long as it makes progress, and returns the new blob if it succeeds.
     async fn copied(&self, key: &str, id: &str) -> Result<Option<Object>, TransferError> {
-        let (mut pause, mut progress, mut since) = (FIRST_PAUSE, None, Instant::now());
+        let (mut backoff, mut progress, mut since) = (Backoff::new(FIRST_PAUSE, MAX_PAUSE), None, Instant::now());
         while since.elapsed() < COMPLETE_LIMIT {
             let reply = self.request("copy", Method::HEAD, key).send().await?;
             match reply.header("x-ms-copy-status") {
@@ -219,8 +220,7 @@ impl Azure {
             if now != progress {
                 (progress, since) = (now, Instant::now());
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
         let abort = self.request("copy", Method::PUT, key).flag("comp=copy").query("copyid", id);
         abort.header("x-ms-copy-action", "abort").send().await.map(|_| None)

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::backoff::Backoff;
 use futures::StreamExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::sync::{Semaphore, mpsc};
@@ -77,7 +78,7 @@ impl Drop for Sessions {
 impl Context {
     /// Runs sessions with a node until the pass stops or the node has left the cluster.
     async fn keep_asking(self: Arc<Self>, node: String) {
-        let (mut pause, mut logged) = (FIRST_PAUSE, None);
+        let (mut backoff, mut logged) = (Backoff::new(FIRST_PAUSE, MAX_PAUSE), None);
         loop {
             let Some(Ok(seat)) = self.stop.run_until_cancelled(self.seats.acquire()).await else { return };
             let (orders, receiver) = mpsc::channel(MESSAGE_QUEUE);
@@ -95,11 +96,10 @@ impl Context {
                 tracing::warn!(node, to = self.target, why, "a node is left out of a copy");
                 logged = Some(why);
             }
-            let is_stopped = self.stop.run_until_cancelled(sleep(pause)).await.is_none();
+            let is_stopped = self.stop.run_until_cancelled(sleep(backoff.next_delay())).await.is_none();
             if is_stopped || !self.pool.cluster.nodes().contains(&node) {
                 return;
             }
-            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 
