@@ -14,7 +14,7 @@
 //! | [`denied`] | the certificate deny list | |
 //! | [`nodes`] | the other machines of the cluster: their assignments and reports | 1 for each node |
 //! | [`workers`] | which nodes keep a dataset for the cluster | |
-//! | [`share`] | exchanges ranges of cached files with the other nodes | |
+//! | [`peer_cache`] | exchanges ranges of cached files with the other nodes | |
 //! | `copies` | lets the nodes take part in the copies of the cluster's agent | 1 for each node and copy |
 //! | [`relay`] | sources served to, and read through, other agents | |
 //! | [`uplink`] | keeps a session with some hub: desired state into the ledger, reports out of it | 1 |
@@ -60,6 +60,7 @@ pub mod metrics;
 pub mod mounts;
 pub mod nodes;
 pub mod own_files;
+pub mod peer_cache;
 pub mod platform;
 pub mod processes;
 pub mod rates;
@@ -67,7 +68,6 @@ pub mod reads;
 pub mod reconciler;
 pub mod relay;
 pub mod run;
-pub mod share;
 pub mod stores;
 pub mod uplink;
 pub mod usage;

@@ -4,7 +4,7 @@
 //! | service | allowed callers |
 //! |---|---|
 //! | relay | any cluster agent, limited by its assignment ([`crate::relay`]). On a node: only this cluster's agent. On a PVC exporter: this cluster's agent and nodes |
-//! | share | this cluster's agent and nodes; its reader pods, for their own dataset ([`crate::share`]) |
+//! | share | this cluster's agent and nodes; its reader pods, for their own dataset ([`crate::peer_cache`]) |
 //! | copy | on a node: this cluster's agent |
 //! | agent | on the cluster agent: this cluster's nodes and joined pods |
 //! | join | anyone, if nodes join through this agent: the request carries its own credential |

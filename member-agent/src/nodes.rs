@@ -21,10 +21,10 @@ use fluvial_model::engines::NodeReport;
 use fluvial_model::features;
 use fluvial_model::health::Machine;
 use fluvial_model::kinds::NodeUsage;
+use fluvial_model::peer_cache::Node;
 use fluvial_model::report::{
     AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, VolumeWriters, merge, merge_loads,
 };
-use fluvial_model::share::Node;
 use fluvial_transfer::BlockStore;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::Instant;

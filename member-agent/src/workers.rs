@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use fluvial_model::desired::CacheWork;
-use fluvial_model::share::{self, Node, WorkerRequirements};
+use fluvial_model::peer_cache::{self, Node, WorkerRequirements};
 use tokio::sync::watch;
 
 /// The dataset placement rules that each node fails, by node.
@@ -117,7 +117,7 @@ impl Workers {
             node.unmet = unmet.get(&node.name).cloned().unwrap_or_default();
         }
         let before = self.nodes.borrow();
-        share::assign_exclusive_nodes(nodes, if is_settled { &before } else { &[] }, &self.by_dataset.borrow());
+        peer_cache::assign_exclusive_nodes(nodes, if is_settled { &before } else { &[] }, &self.by_dataset.borrow());
     }
 
     fn requirements_of(&self, uid: &str) -> WorkerRequirements {
@@ -127,14 +127,14 @@ impl Workers {
     /// The dataset's workers among the connected nodes.
     #[must_use]
     pub fn of(&self, uid: &str) -> Vec<Node> {
-        share::workers(&self.nodes.borrow(), uid, &self.requirements_of(uid)).into_iter().cloned().collect()
+        peer_cache::workers(&self.nodes.borrow(), uid, &self.requirements_of(uid)).into_iter().cloned().collect()
     }
 
     /// The connected nodes that meet the requirements, in the dataset's order of preference.
     #[must_use]
     pub fn ranked(&self, uid: &str, requirements: WorkerRequirements) -> Vec<Node> {
         let all = WorkerRequirements { replicas: Some(usize::MAX), ..requirements };
-        share::workers(&self.nodes.borrow(), uid, &all).into_iter().cloned().collect()
+        peer_cache::workers(&self.nodes.borrow(), uid, &all).into_iter().cloned().collect()
     }
 
     /// Records the first worker of a dataset's external engine, or forgets it.
@@ -157,7 +157,7 @@ impl Workers {
     pub fn count(&self, uid: &str) -> usize {
         let requirements = self.requirements_of(uid);
         let max = requirements.replicas.unwrap_or(usize::MAX);
-        share::candidates(&self.nodes.borrow(), uid, &requirements).take(max).count()
+        peer_cache::candidates(&self.nodes.borrow(), uid, &requirements).take(max).count()
     }
 
     /// Whether this node is a worker for the dataset.
@@ -170,7 +170,7 @@ impl Workers {
         }
         // A partial list is safe: a node that ranks among the first overall also does in any subset.
         requirements.replicas != Some(0)
-            && (!nodes.iter().any(is_own) || share::workers(&nodes, uid, &requirements).into_iter().any(is_own))
+            && (!nodes.iter().any(is_own) || peer_cache::workers(&nodes, uid, &requirements).into_iter().any(is_own))
     }
 
     /// Waits until this node's worker status for the dataset equals `kept`.
@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn node_is_a_worker_until_it_learns_of_better_candidates() {
         let all = ["a", "b", "c"].map(node).to_vec();
-        let worker = share::workers(&all, "set", &some(1))[0].name.clone();
+        let worker = peer_cache::workers(&all, "set", &some(1))[0].name.clone();
         for own in &all {
             let nodes = watch::Sender::default();
             let workers = Workers::new(&own.name, nodes.subscribe());
@@ -297,7 +297,7 @@ mod tests {
     #[tokio::test]
     async fn waiter_wakes_on_constraint_and_node_changes() {
         let all = ["a", "b"].map(node).to_vec();
-        let other = all.iter().find(|node| node.name != share::workers(&all, "set", &some(1))[0].name).unwrap();
+        let other = all.iter().find(|node| node.name != peer_cache::workers(&all, "set", &some(1))[0].name).unwrap();
         let nodes = watch::Sender::default();
         let workers = Workers::new(&other.name, nodes.subscribe());
         workers.requirements("set", some(0));

@@ -14,12 +14,12 @@ use fluvial_engine::{Contents, Engine, EngineError, InFlight, NodeCache, NodeCac
 use fluvial_member_agent::denied::Denials;
 use fluvial_member_agent::dial::Dialler;
 use fluvial_member_agent::listener::{self, AgentHandler, Port, Rules};
+use fluvial_member_agent::peer_cache::{RangeServer, Sharing};
 use fluvial_member_agent::relay::ReverseConnections;
-use fluvial_member_agent::share::{RangeServer, Sharing};
 use fluvial_member_agent::workers::Workers;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::share::Node;
+use fluvial_model::peer_cache::Node;
 use fluvial_proto::v1;
 use fluvial_proto::v1::share_service_server::{ShareService, ShareServiceServer};
 use jiff::Timestamp;

@@ -2,7 +2,7 @@
 //!
 //! Reading order follows a dataset's path: [`kinds`] (① API objects), [`access`] (① authorization), [`store`],
 //! [`catalog`] and [`audit`] (② storage), [`placement`], [`ranking`], [`route`], [`dependency`], [`schedule`],
-//! [`migration`], [`bandwidth`], [`backup`], [`prefetch`] and [`dataset_controller`] (③ decisions), [`desired`] (④ assignments),
+//! [`migration`], [`bandwidth`], [`backup`], [`load`] and [`dataset_controller`] (③ decisions), [`desired`] (④ assignments),
 //! [`manifest`] (⑤ dataset versions), [`report`] (⑦ agent reports) and [`liveness`] (⑧ cluster health).
 //!
 //! This crate has the decisions. It re-exports the API kinds from `fluvial-api`, and from `fluvial-base` the types that the
@@ -25,28 +25,28 @@ pub mod engines;
 pub mod enrolment;
 pub mod expiry;
 pub mod features;
-pub mod job;
+pub mod flow;
 mod json;
 pub mod kept;
 pub mod kueue;
 pub mod lending;
 pub mod liveness;
+pub mod load;
 pub mod metrics;
 pub mod migration;
 pub mod notification;
+pub mod peer_cache;
 pub mod placement;
-pub mod prefetch;
 mod pricing;
+pub mod process;
 pub mod ranking;
 pub mod reads;
 pub mod report;
 pub mod rotation;
 pub mod route;
 pub mod schedule;
-pub mod share;
 pub mod sites;
 pub mod versions;
-pub mod workflow;
 pub mod writes;
 
 use fluvial_api::substitution;

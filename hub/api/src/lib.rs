@@ -38,7 +38,7 @@ pub mod reviews;
 mod scale;
 pub mod selection;
 mod shared_mounts;
-mod special;
+mod sql;
 mod state;
 mod table;
 mod trust;
@@ -84,8 +84,8 @@ pub fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
         ("/readyz", any(ready)),
         ("/version", any(version)),
         ("/version/", any(version)),
-        (special::QUERY_PATH, any(query)),
-        (special::SCHEMA_PATH, any(query_schema)),
+        (sql::QUERY_PATH, any(query)),
+        (sql::SCHEMA_PATH, any(query_schema)),
         ("/api", any(serve)),
         ("/api/", any(serve)),
         ("/api/{*rest}", any(serve)),
@@ -135,7 +135,7 @@ async fn query(State(state): State<ApiState>, request: Request) -> Response {
         let (parts, body) = request.into_parts();
         let bytes = body::read(body).await?;
         let (caller, rights) = caller(&parts.extensions);
-        special::query(&state, &parts.headers, &bytes, &RowFilter::of(&rights, &caller)).await
+        sql::query(&state, &parts.headers, &bytes, &RowFilter::of(&rights, &caller)).await
     };
     answer.await.unwrap_or_else(ApiError::into_response)
 }
@@ -144,7 +144,7 @@ async fn query_schema(State(state): State<ApiState>, request: Request) -> Respon
     let extensions = request.into_parts().0.extensions;
     let (caller, rights) = caller(&extensions);
     match allowed(&extensions, Verb::Query, QUERY_RESOURCE, None) {
-        Ok(()) => special::schema(&state, &RowFilter::of(&rights, &caller)).await,
+        Ok(()) => sql::schema(&state, &RowFilter::of(&rights, &caller)).await,
         Err(error) => error.into_response(),
     }
 }

@@ -6,12 +6,12 @@ use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::dataset_controller::{self, Inputs, JobInput, Plan};
 use fluvial_model::desired::Work;
-use fluvial_model::job::NO_DATASET;
 use fluvial_model::kinds::{
     CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement,
 };
 use fluvial_model::meta::{Condition, OwnerReference};
 use fluvial_model::placement::Decision;
+use fluvial_model::process::NO_DATASET;
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::KeyValue;

@@ -22,5 +22,5 @@ pub use engine::{
     CacheRequest, Contents, Engine, EngineError, Filling, Loaded, OpenFile, PrefetchProgress, PrefetchRequest,
     UncachedFile,
 };
-pub use nodecache::share::{FromPeer, Peers, SharedRange};
+pub use nodecache::peer_cache::{FromPeer, Peers, SharedRange};
 pub use nodecache::{InFlight, NodeCache, NodeCacheConfig, PART_BYTES, PIECE_BYTES, RANGE_BYTES, Tier, Watermarks};

@@ -17,7 +17,7 @@
 //!
 //! Deliberately absent: evicting placed datasets, pinned or not. One that does not fit is `Partial`, and the planner,
 //! which sees the whole fleet, decides what to remove. Also absent: mounts, retries and choosing a range's owner
-//! ([`share`] only requests ranges).
+//! ([`peer_cache`] only requests ranges).
 
 mod access_order;
 mod blocking;
@@ -33,11 +33,11 @@ mod origin;
 mod pagecache;
 mod partial;
 mod pattern_prefetch;
+pub mod peer_cache;
 mod prefetch;
 mod provenance;
 mod ranges;
 mod serve;
-pub mod share;
 mod state;
 mod store;
 mod uncached;
@@ -57,7 +57,7 @@ use tokio::sync::{Semaphore, watch};
 use self::blocking::blocking;
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
 use self::context::FetchContext;
-use self::share::{PartHashes, Peers, SharedRange};
+use self::peer_cache::{PartHashes, Peers, SharedRange};
 use self::state::{MaintenanceTask, Shared};
 use self::store::Store;
 use crate::cached_file::CachedFile;

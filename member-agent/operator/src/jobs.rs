@@ -44,7 +44,7 @@ pub(crate) fn job_name(process: &DataProcess) -> String {
 /// The Job that runs a process with this PVC mounted.
 pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     let (meta, spec) = (&process.metadata, &process.spec);
-    let processor = fluvial_model::job::processor(spec);
+    let processor = fluvial_model::process::processor(spec);
     let mut pod = match (&processor.script, &processor.job) {
         (Some(script), _) => script_pod(script),
         (None, job) => json!(job.as_ref().and_then(|JobProcessor { pod_spec }| pod_spec.clone()).unwrap_or_default()),

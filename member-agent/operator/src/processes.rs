@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use fluvial_model::dependency;
 use fluvial_model::field::FieldErrors;
-use fluvial_model::job::DATASET_CHANGED;
 use fluvial_model::kinds::dataprocess::PODS_END;
 use fluvial_model::kinds::{DataProcess, DataProcessStatus, EventKind, Operation as _, OperationKind, OperationPhase};
+use fluvial_model::process::DATASET_CHANGED;
 use fluvial_model::resource::Resource as _;
 use futures::StreamExt as _;
 use k8s_openapi::api::batch::v1::Job;

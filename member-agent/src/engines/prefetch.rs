@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use fluvial_engine::PrefetchProgress;
 use fluvial_model::manifest::{BlockHash, Entry, RelativePath};
-use fluvial_model::share::RANGE_BYTES;
+use fluvial_model::peer_cache::RANGE_BYTES;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend as _};

@@ -29,8 +29,8 @@ use super::tree::Trees;
 use crate::blocks::HubLink;
 use crate::ledger::Secrets;
 use crate::locate;
+use crate::peer_cache::Sharing;
 use crate::reconciler::work::{CachedAt, WorkContext};
-use crate::share::Sharing;
 use crate::usage::Meter;
 use crate::writes::Writes;
 

@@ -23,7 +23,7 @@ use super::RelayBackend;
 use super::connections::Connections;
 use super::export_request::ExportRequest;
 use super::serve::ENGINE_EXPORT;
-use crate::share::{Sharing, UNRESPONSIVE_BACKOFF};
+use crate::peer_cache::{Sharing, UNRESPONSIVE_BACKOFF};
 
 /// How long a reader waits for an exporter.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use fluvial_certs::Reloadable;
+use fluvial_model::peer_cache::Node;
 use fluvial_model::report::AgentReport;
-use fluvial_model::share::Node;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;

@@ -11,11 +11,11 @@ use fluvial_hub_core::quota;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
 use fluvial_model::field::FieldErrors;
+use fluvial_model::flow::{self, Inputs, StepLaunch};
 use fluvial_model::kinds::operation::AWAITS_REFERENCES;
 use fluvial_model::kinds::{DataFlow, StepKind};
 use fluvial_model::meta::{ObjectMeta, OwnerReference};
 use fluvial_model::resource::Resource as _;
-use fluvial_model::workflow::{self, Inputs, StepLaunch};
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
 
@@ -64,12 +64,12 @@ impl Handler for DataFlow {
             }
         }
         let now = context.clock.now();
-        let mut next = workflow::step(&Inputs { flow: self, operations: &operations, now });
+        let mut next = flow::step(&Inputs { flow: self, operations: &operations, now });
         let mut change = Change::default();
         if let Some(begin) = &next.begin
             && let Err(refused) = make(context, &mut change, self, begin).await?
         {
-            workflow::refuse(&mut next.status, begin, &refused.why, refused.permanent, now);
+            flow::refuse(&mut next.status, begin, &refused.why, refused.permanent, now);
         }
         for step in next.cancel.iter().filter_map(|(kind, name)| find(*kind, name)) {
             change.cancel(context, &*step.object, step.revision)?;

@@ -6,7 +6,7 @@ use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::dataset_controller::rescan;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::{DataLoad, OperationKind};
-use fluvial_model::prefetch::{self, Inputs};
+use fluvial_model::load::{self, Inputs};
 use fluvial_model::reads;
 
 use super::dependencies;
@@ -18,7 +18,7 @@ impl Handler for DataLoad {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let known = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
-        let version = known.and_then(|known| prefetch::pinned_version(self, known).ok()?);
+        let version = known.and_then(|known| load::pinned_version(self, known).ok()?);
         let is_version_gone = dataset
             .as_ref()
             .zip(version.and_then(|version| version.root.parse().ok()))
@@ -40,7 +40,7 @@ impl Handler for DataLoad {
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
         let pending_scan = known.and_then(|known| rescan::pending_scan(known, &informer.clusters));
-        let next = prefetch::step(&Inputs {
+        let next = load::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             clusters: &informer.clusters.keys().cloned().collect(),

@@ -6,12 +6,12 @@ use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::dataset_controller::cache_status;
 use fluvial_model::desired::Work;
-use fluvial_model::job::{self, Inputs};
 use fluvial_model::kinds::cachelocation::CacheLocationSpec;
 use fluvial_model::kinds::{
     CacheLocation, ClusterChoice, DataProcess, Dataset, DatasetMount, DatasetMountSpec, Operation as _, OperationKind,
 };
 use fluvial_model::meta::OwnerReference;
+use fluvial_model::process::{self, Inputs};
 use fluvial_model::ranking;
 use fluvial_model::report::{ProcessPhase, Report};
 use fluvial_model::resource::Resource as _;
@@ -53,7 +53,7 @@ impl Handler for DataProcess {
         let prefix = mount_name(self, 0);
         let from = informer.mounts.range((self.metadata.namespace.clone(), prefix.clone())..);
         let mounts: Vec<_> = from.take_while(|((_, name), _)| name.starts_with(&prefix)).map(|(_, at)| at).collect();
-        let next = job::step(&Inputs {
+        let next = process::step(&Inputs {
             operation: self,
             datasets: &datasets,
             clusters: &informer.clusters,

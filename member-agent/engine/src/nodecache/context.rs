@@ -9,7 +9,7 @@ use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::config::PART_BYTES;
-use super::share::{PartHashes, Peers};
+use super::peer_cache::{PartHashes, Peers};
 use super::store::Store;
 use crate::engine::{CacheRequest, EngineError};
 

@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 use super::config::PART_BYTES;
 use super::context::{FetchContext, Sources};
 use super::index::{ListedFile, Missing};
-use super::share::SharedRange;
+use super::peer_cache::SharedRange;
 use crate::engine::EngineError;
 
 /// The dataset version that a file belongs to.

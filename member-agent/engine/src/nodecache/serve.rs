@@ -11,7 +11,7 @@ use fluvial_base::manifest::RelativePath;
 use super::blocking::blocking;
 use super::config::{PART_BYTES, RANGE_BYTES};
 use super::open::open_for_peer;
-use super::share::{SharedRange, hashes_of};
+use super::peer_cache::{SharedRange, hashes_of};
 use super::state::Shared;
 use crate::engine::{Contents, EngineError, OpenFile};
 

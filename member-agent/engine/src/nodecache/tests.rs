@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::share::{FromPeer, SharedRange};
+use super::peer_cache::{FromPeer, SharedRange};
 use super::*;
 use crate::contract::{self, Bed};
 use crate::engine::Contents;

@@ -1,8 +1,8 @@
 //! ⑤ Notices when a dataset changes under a process that was created in the cluster. The hub does not know such a process,
 //! and so keeps no version for it.
 
-use fluvial_model::job::version_change;
 use fluvial_model::kinds::dataset::history::VersionId;
+use fluvial_model::process::version_change;
 use serde_json::Value;
 
 use crate::context::Context;

@@ -16,7 +16,7 @@ use fluvial_transfer::listing::OpenMount;
 use super::super::report::{self, WorkError};
 use super::context::WorkContext;
 use crate::ledger::Secrets;
-use crate::share::NodesBackend;
+use crate::peer_cache::NodesBackend;
 use crate::{blocks, locate};
 
 const NO_SPACE: &str = "NoSpace";

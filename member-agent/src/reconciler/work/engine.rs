@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use fluvial_model::engines::{EngineReport, EngineWork, NodeReport, Topology};
+use fluvial_model::peer_cache::WorkerRequirements;
 use fluvial_model::report::{Problem, Report};
-use fluvial_model::share::WorkerRequirements;
 use fluvial_operator::engines::{EnginePods, PodHistory};
 use fluvial_operator::runtime::NO_NODE_MATCHES;
 use tokio::sync::watch;

@@ -14,7 +14,7 @@ use super::super::report::WorkError;
 use super::context::WorkContext;
 use crate::ledger::Secrets;
 use crate::locate;
-use crate::share::Sharing;
+use crate::peer_cache::Sharing;
 
 /// Where a cluster caches a version.
 pub(crate) enum CachedAt {

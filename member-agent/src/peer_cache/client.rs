@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_certs::Identity;
 use fluvial_engine::{FromPeer, Peers, SharedRange};
-use fluvial_model::share::{self, Node};
+use fluvial_model::peer_cache::{self, Node};
 use fluvial_proto::clients::ShareServiceClient;
 use fluvial_proto::v1;
 use tokio::time::Instant;
@@ -76,8 +76,8 @@ impl Sharing {
             keep.filter(|node| answers(node) && !known.left_out.contains_key(&node.name)).collect()
         };
         let digest = range.digest.as_ref().map(|digest| digest.as_bytes());
-        let file = share::file_key(digest, &range.uid, &range.root.to_string(), range.path.as_str());
-        share::owner(&asked, &file, range.offset).filter(|node| node.name != self.own).cloned()
+        let file = peer_cache::file_key(digest, &range.uid, &range.root.to_string(), range.path.as_str());
+        peer_cache::owner(&asked, &file, range.offset).filter(|node| node.name != self.own).cloned()
     }
 
     fn channel(&self, node: &Node) -> Option<Channel> {

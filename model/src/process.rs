@@ -1,4 +1,4 @@
-//! ③ The DataProcess (job) state machine.
+//! ③ The DataProcess state machine.
 //!
 //! Pending → Executing → Complete, Failed or Cancelled. The cluster is chosen once: the named one, or the one that has
 //! the dataset or can get it soonest ([`crate::ranking`]). On a host, the dataset is first mounted through a

@@ -1,4 +1,4 @@
-//! ③ The DataLoad (prefetch) state machine.
+//! ③ The DataLoad state machine.
 //!
 //! Pending → Executing → Complete, Failed or Cancelled. The files are fetched by the named cluster, or by every cluster
 //! that holds the dataset when the load starts. If the version changes meanwhile, the new one is loaded. A load needs

@@ -1,4 +1,4 @@
-//! ③ The workflow (DataFlow) state machine: starts the steps' operations and computes the overall status.
+//! ③ The DataFlow state machine: starts the steps' operations and computes the overall status.
 //!
 //! Each step is an ordinary operation owned by the flow; the flow itself moves no data. A step's start is recorded in
 //! the status in the transaction that creates its operation, so no step is lost or duplicated across leader changes. A

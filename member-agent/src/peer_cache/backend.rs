@@ -12,7 +12,7 @@ use fluvial_engine::{PART_BYTES, RANGE_BYTES, SharedRange};
 use fluvial_model::causes::chain;
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::manifest::{Entry, File, ReadError, RelativePath, Root, lookup, walk};
-use fluvial_model::share::range_end;
+use fluvial_model::peer_cache::range_end;
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::{Detail, Found, Tag};
 use fluvial_transfer::{BlockStore, TransferError};
