@@ -381,7 +381,7 @@ fn benchmarks_build_dependencies_with_the_features_of_the_program() {
 fn release_builds_exclude_simulation_hooks() {
     let workspace = workspace();
     // The hooks and known bugs need debug assertions, which profiles inheriting `release` lack by default.
-    for file in ["seams/src/lib.rs", "raft/src/lib.rs"] {
+    for file in ["common/runtime/src/lib.rs", "raft/src/lib.rs"] {
         let text = std::fs::read_to_string(repo_root().join(file)).unwrap();
         let (before, _) = text.split_once("mod simulation;").unwrap();
         let attribute = before.trim_end_matches("pub ").trim_end().lines().last();

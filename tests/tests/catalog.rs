@@ -12,7 +12,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 const PAGE: &str = "docs/catalog.md";
-const GENERATED: &str = "<!-- The rest of this page is generated from api/src/catalog. -->\n";
+const GENERATED: &str = "<!-- The rest of this page is generated from model/kinds/src/catalog. -->\n";
 
 /// The rows that answer the page's questions in [`fleet`].
 const ANSWERS: [&str; 10] = [

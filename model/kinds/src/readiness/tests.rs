@@ -92,7 +92,7 @@ fn check(kind: &Kind, server: Server) {
 fn every_kind_with_a_status_is_judged_by_kstatus_as_its_controller_judges_it() {
     // A Namespace's status is Kubernetes' own.
     for kind in KINDS.iter().filter(|it| (it.info.status && !it.info.group.is_empty()) || applies_to(it.info.kind)) {
-        assert!(applies_to(kind.info.kind), "{} needs a rule in api/src/readiness/rules.rs", kind.info.kind);
+        assert!(applies_to(kind.info.kind), "{} needs a rule in model/kinds/src/readiness/rules.rs", kind.info.kind);
         let schema = schema(kind);
         for field in ["conditions", "observedGeneration"] {
             assert!(schema["properties"]["status"]["properties"][field].is_object(), "{}: {field}", kind.info.kind);
