@@ -84,7 +84,7 @@ release *ARGS:
 fuzz TARGET SECONDS='600':
     FLUVIAL_FUZZ_SECONDS={{SECONDS}} cargo test --release --locked -p fluvial-tests --test system -- --exact --nocapture fuzz::{{TARGET}}
 
-# A real Kubernetes cluster with a real node, joined to a hub, until Ctrl-C (docs/kubernetes.md). Needs root.
+# A real Kubernetes cluster with a real node, joined to a hub, until Ctrl-C (docs/guides/kubernetes.md). Needs root.
 cluster:
     tests/bed/install kubernetes
     cargo build --locked -p fluvial -p fluvial-tests --bin fluvial --bin cluster

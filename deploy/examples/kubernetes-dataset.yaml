@@ -9,7 +9,7 @@ spec:
       name: poems
       path: /
 ---
-# The native cache. Fluid's runtime kinds work too (docs/engines.md).
+# The native cache. Fluid's runtime kinds work too (docs/guides/engines.md).
 apiVersion: fluvial.io/v1alpha1
 kind: NodeCacheRuntime
 metadata:

@@ -74,6 +74,13 @@ groups:
         annotations:
           summary: "Work of the kind {{ $labels.kind }} keeps failing at {{ $labels.instance }}."
           description: "`fluvial status` has the reasons."
+      - alert: FluvialEngineRestarts
+        expr: increase(fluvial_agent_engine_restarts_total[15m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A cache engine at {{ $labels.instance }} has crashed or was killed."
+          description: "The dataset's events and the agent's log say why."
   - name: fluvial-fleet
     rules:
       - alert: FluvialClusterUnreachable

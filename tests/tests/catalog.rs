@@ -11,7 +11,7 @@ use fluvial_tests::steps::file_uri;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-const PAGE: &str = "docs/catalog.md";
+const PAGE: &str = "docs/reference/catalog.md";
 const GENERATED: &str = "<!-- The rest of this page is generated from model/kinds/src/catalog. -->\n";
 
 /// The rows that answer the page's questions in [`fleet`].

@@ -110,7 +110,7 @@ fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
     minio.create_bucket("tour");
     let mut script = blocks("docs/getting-started/first-steps.md");
     let stop = script.pop().unwrap();
-    script.extend(blocks("docs/cli.md"));
+    script.extend(blocks("docs/guides/cli.md"));
     script.extend([read("cli/tests/first_hour/after-the-tour.sh"), stop, read("cli/tests/first_hour/defaults.sh")]);
     let variables = [
         ("S3_ENDPOINT", minio.endpoint.as_str()),
@@ -127,7 +127,7 @@ fn the_operations_manual_runs_as_pasted() {
     let etcd = Etcd::start(1, true);
     etcd.wait();
     let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| etcd.file(name).display().to_string());
-    let mut script = blocks("docs/operations.md");
+    let mut script = blocks("docs/guides/operations.md");
     // An agent and a hub get SIGHUP early on, and must last until the manual stops them.
     let started = script.iter().position(|block| block.contains("agent=$!")).unwrap();
     let hangup = "until fluvial cluster list | grep Ready; do sleep 0.1; done\nkill -HUP $agent $hub3\n";
@@ -144,7 +144,7 @@ fn the_operations_manual_runs_as_pasted() {
 
 #[test]
 fn the_sync_guide_runs_as_pasted() {
-    let page = "docs/sync.md";
+    let page = "docs/guides/sync.md";
     run(commands(page) + "diff -r source new/train\n" + &apply(&blocks_in("yaml", page)[0]), &[]);
 }
 

@@ -1,4 +1,4 @@
-//! Cloud accounts: where a store is, and what signs its requests (`docs/credentials.md`).
+//! Cloud accounts: where a store is, and what signs its requests (`docs/reference/credentials.md`).
 //!
 //! Opening an account chooses exactly one source of credentials. If that source fails, no other is tried, so a request
 //! is never made under an identity that nobody intended. The agent's variables, files, programs and metadata services

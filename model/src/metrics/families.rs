@@ -1,4 +1,4 @@
-//! Every metric that hubs and agents export. `docs/metrics.md` is generated from this file.
+//! Every metric that hubs and agents export. `docs/reference/metrics.md` is generated from this file.
 
 use super::family::{Family, Kind};
 

@@ -33,7 +33,7 @@ def run_page(page):
 
 @needs_root
 def test_manual():
-    directory = run_page("docs/python.md")["fleet"].data_dir
+    directory = run_page("docs/guides/python.md")["fleet"].data_dir
     assert not directory.exists()
     until(lambda: not any(str(directory) in str(one.info) for one in psutil.process_iter(["cmdline", "cwd"])))
 

@@ -88,6 +88,6 @@ pub fn editor(admin: &Api, folder: &Path) -> Api {
 
 /// The manual's first code block in this language.
 pub fn documented(language: &str) -> String {
-    let page = fs::read_to_string(repo_root().join("docs/cloud-accounts.md")).unwrap();
+    let page = fs::read_to_string(repo_root().join("docs/guides/cloud-accounts.md")).unwrap();
     page.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0.to_owned()
 }

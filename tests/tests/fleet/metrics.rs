@@ -18,7 +18,7 @@ fn the_reference_page_is_generated_from_the_code_and_names_follow_the_convention
         "code", "from", "kind", "medium", "member", "phase", "protocol", "result", "role", "state", "storage",
         "version",
     ];
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     let page = fs::read_to_string(&path).unwrap();
     let mut expected = format!("{}{MARKER}", page.split_once(MARKER).unwrap().0);
     for (title, families) in [("Every process", COMMON), ("Hub", HUB), ("Fleet", FLEET), ("Agent and node", AGENT)] {
@@ -36,7 +36,7 @@ fn the_reference_page_is_generated_from_the_code_and_names_follow_the_convention
     if std::env::var_os("FLUVIAL_UPDATE_DOCS").is_some() {
         return fs::write(path, expected).unwrap();
     }
-    assert!(page == expected, "docs/metrics.md is out of date: run this test with FLUVIAL_UPDATE_DOCS=1");
+    assert!(page == expected, "docs/reference/metrics.md is out of date: run this test with FLUVIAL_UPDATE_DOCS=1");
 }
 
 /// Waits for a scrape with every one of `families` and `lines`.
