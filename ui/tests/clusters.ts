@@ -1,5 +1,6 @@
 // Clusters join from the page. The controls that approve and deny them are in src/screens/join-requests.tsx.
-import { assertAccessible, button, fleet, link, pageTest, shows, table } from './context.ts';
+import assert from 'node:assert/strict';
+import { assertAccessible, button, fleet, link, pageTest, panel, shows, table } from './context.ts';
 import { fluvial } from './fleet.ts';
 
 pageTest('the command that the page shows lets a cluster join', async (page) => {
@@ -14,4 +15,23 @@ pageTest('the command that the page shows lets a cluster join', async (page) => 
   await fluvial(...words.slice(1, -1), `${fleet.folder}/new`);
   await button(dialog, 'Close').click();
   await shows(table(page, 'Clusters').getByRole('row'), /new.*Pending/);
+});
+
+pageTest('clusters that ask to join are approved or denied', async (page) => {
+  const words = (await fluvial('token', 'create', '--reusable')).trim().split(' ').slice(1, -1);
+  const join = (name: string) => fluvial(...words, `${fleet.folder}/${name}`, '--cluster', name, '--timeout', '1s');
+  await link(page, 'Clusters').click();
+  for (const [name, verb] of [
+    ['welcome', 'Approve'],
+    ['stranger', 'Deny'],
+  ] as const) {
+    await assert.rejects(join(name), /is not approved yet/);
+    const request = panel(page, 'Awaiting approval').getByRole('listitem').filter({ hasText: name });
+    await shows(request, 'jointoken/');
+    await button(request, verb).click();
+    await button(page.getByRole('dialog'), verb).click();
+    await request.waitFor({ state: 'detached' });
+  }
+  await join('welcome');
+  await assert.rejects(join('stranger'), /was denied or removed/);
 });

@@ -83,7 +83,10 @@ async fn manual_has_the_hubs_answer_for_every_source_and_engine() {
         table += "\n";
     }
     table.extend((1..).zip(reasons).map(|(number, reason)| format!("\n{number}. {reason}")));
-    assert!(include_str!("../../../../docs/guides/engines.md").contains(&table), "docs/guides/engines.md must contain:\n{table}");
+    assert!(
+        include_str!("../../../../docs/guides/engines.md").contains(&table),
+        "docs/guides/engines.md must contain:\n{table}"
+    );
 }
 
 #[tokio::test]
