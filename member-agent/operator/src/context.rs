@@ -76,10 +76,10 @@ pub(crate) struct Context {
 /// Converts a cluster object into the model's Dataset.
 pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
     let mut dataset = Dataset::from_value(&serde_json::to_value(object)?)?;
-    // The API server's default stands for no status.
-    dataset.status.take_if(|status| {
-        status.observed_generation == fluvial_model::readiness::UNOBSERVED && status.conditions.is_empty()
-    });
+    // The API server's default stands for no status. Fluid's controllers may have added theirs to it.
+    if object.data["status"] == serde_json::json!({ "observedGeneration": fluvial_model::readiness::UNOBSERVED }) {
+        dataset.status = None;
+    }
     Ok(dataset)
 }
 
