@@ -249,6 +249,9 @@ fn cluster(_: Server, object: &Value) -> Finding {
         "Ready" => (Health::Ready, "its agent is connected"),
         "Suspect" => (Health::Reconciling, "its agent has missed heartbeats"),
         "Unreachable" => (Health::Stalled, "its agent is silent: check that it runs and reaches the hubs"),
+        _ if status["applicant"].is_object() && object["spec"]["approval"] != "Approved" => {
+            (Health::Reconciling, "its agent has asked to join, and waits for `fluvial cluster approve`")
+        }
         _ => (Health::Reconciling, "waiting for its agent to connect"),
     };
     Finding::new(Readiness::new(health, state, message), &status["observedGeneration"], &status["stateSince"])
