@@ -679,6 +679,8 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
         let lacks_nodes = |it: &Value| it["status"] == "False" && it["message"].to_string().contains("no node matches");
         all.as_array().unwrap().iter().any(|it| it["type"] == "WorkersReady" && lacks_nodes(it))
     });
+    cluster.kubectl(&["label", "node/n2", "disk=ssd", "--overwrite"]).unwrap();
+    cluster.wait_until("alluxioruntime", "set", "/status/workerNumberReady", |ready| *ready == 1);
 
     scale(0);
     keep(0);

@@ -15,8 +15,8 @@ use fluvial_tests::wait::wait_for;
 fn the_reference_page_is_generated_from_the_code_and_names_follow_the_conventions() {
     const MARKER: &str = "<!-- Generated from model/src/metrics/families.rs; do not edit below. -->\n";
     const BOUNDED: &[&str] = &[
-        "code", "from", "kind", "medium", "member", "phase", "protocol", "result", "role", "state", "storage",
-        "version",
+        "code", "engine", "from", "kind", "medium", "member", "phase", "protocol", "result", "role", "state",
+        "storage", "version",
     ];
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     let page = fs::read_to_string(&path).unwrap();
@@ -98,11 +98,14 @@ fn hubs_and_agents_serve_metrics_to_authorized_callers() {
         r#"fluvial_agent_connection_state{state="connected"} 1"#,
         r#"fluvial_agent_failing_assignments{kind="mount"} 1"#,
     ];
-    wait_for_metrics(|| agent("first"), &[COMMON, AGENT].concat(), &lines);
+    // Only an engine has restarts.
+    let mut families = [COMMON, AGENT].concat();
+    families.retain(|family| family.labels != ["engine"]);
+    wait_for_metrics(|| agent("first"), &families, &lines);
     fs::write(&token_file, "second").unwrap();
     for wrong in ["", "first"] {
         assert!(agent(wrong).unwrap_err().contains("401"));
     }
     federation.kill_hub(1);
-    wait_for_metrics(|| agent("second"), AGENT, &[r#"fluvial_agent_connection_state{state="connected"} 0"#]);
+    wait_for_metrics(|| agent("second"), &families, &[r#"fluvial_agent_connection_state{state="connected"} 0"#]);
 }
