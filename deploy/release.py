@@ -28,6 +28,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 SDK = ROOT / "sdk/python"
 BILL = "fluvial.spdx.json"
+# By their directories in deploy/.
+CHARTS = {"chart": "fluvial", "hub-chart": "fluvial-hub", "multicluster": "fluvial-multicluster"}
 LICENCE_FILES = re.compile(r"^(licen[cs]e|copying|notice|copyright|unlicense)", re.IGNORECASE)
 
 
@@ -183,9 +185,9 @@ def main() -> None:
     major, minor = oldest_glibc(program)
     tag = f"py3-none-manylinux_{major}_{minor}_{machine}"
     image, tarball = out / f"{name}-image.tar", out / f"{name}.tar.gz"
-    wheel_file, chart = out / f"fluvial-{version}-{tag}.whl", out / f"fluvial-chart-{version}.tgz"
-    hub_chart = out / f"fluvial-hub-chart-{version}.tgz"
-    made = [image, tarball, wheel_file, chart, hub_chart]
+    wheel_file = out / f"fluvial-{version}-{tag}.whl"
+    charts = {out / f"{chart}-chart-{version}.tgz": (directory, chart) for directory, chart in CHARTS.items()}
+    made = [image, tarball, wheel_file, *charts]
     for path in made:
         path.unlink(missing_ok=True)
 
@@ -201,8 +203,8 @@ def main() -> None:
     packed = [(f"{name}/fluvial", program, 0o755), *((f"{name}/{text}", content, 0o644) for text, content in texts)]
     write_tarball(tarball, packed, given.compression)
     wheel(wheel_file, version, tag, program, documents, given.compression)
-    write_tarball(chart, chart_files("chart", "fluvial"), given.compression)
-    write_tarball(hub_chart, chart_files("hub-chart", "fluvial-hub"), given.compression)
+    for path, (directory, chart) in charts.items():
+        write_tarball(path, chart_files(directory, chart), given.compression)
 
     sums = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in made]
     (out / "SHA256SUMS").write_text("".join(sums), encoding="utf-8")

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use crate::kinds::cluster::Approval;
 use crate::kinds::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::resource::Resource as _;
@@ -71,9 +72,12 @@ fn imported_from(cluster: &Cluster) -> Option<&String> {
     cluster.metadata.annotations.get(IMPORTED_FROM)
 }
 
-/// Whether an agent has redeemed a token for the cluster, which sets its platform.
+/// Whether an agent has redeemed a token for the cluster, which sets its platform, or was approved for it.
 fn has_joined(cluster: &Cluster) -> bool {
-    cluster.status.as_ref().is_some_and(|status| !status.platform.is_empty() || status.last_seen.is_some())
+    cluster.status.as_ref().is_some_and(|status| {
+        let is_admitted = status.applicant.is_some() && cluster.spec.approval == Some(Approval::Approved);
+        is_admitted || !status.platform.is_empty() || status.last_seen.is_some()
+    })
 }
 
 fn keys(labels: &Labels) -> String {
