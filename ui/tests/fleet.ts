@@ -34,6 +34,8 @@ export async function startFleet() {
     await fluvial('down', '--data-dir', join(folder, 'fleet'));
     rmSync(home, { recursive: true, force: true });
   };
+  // The fleet is detached, and would outlive an interrupted run.
+  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void stop().finally(() => process.exit(1)));
   await fluvial('demo', '--keep', '--data-dir', folder).catch(async (error: unknown) => {
     await stop();
     throw error;

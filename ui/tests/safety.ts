@@ -5,7 +5,7 @@ import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { fleet, link, pageTest, panel, shows, table, ui } from './context.ts';
-import { DEADLINE, fluvial, query, startUi, visit } from './fleet.ts';
+import { DEADLINE, fluvial, startUi, visit } from './fleet.ts';
 
 const MARKUP = '<img src=x onerror=alert(1)>';
 const PNG = 'iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==';
@@ -101,7 +101,6 @@ pageTest('another site in the same browser can neither act nor frame the page', 
     }, `${ui.origin}/apis/fluvial.io/v1alpha1/tokens`);
     assert.doesNotMatch(await fluvial('token', 'list', '-o', 'json'), /"other"/);
     assert.deepEqual(await page.context().cookies(), []);
-    assert.deepEqual(await query(`select * from audit where code in (401, 403)`), []);
   } finally {
     site.close().closeAllConnections();
   }

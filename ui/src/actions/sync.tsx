@@ -45,14 +45,14 @@ async function dryRun(dataset: DatasetName, spec: object, signal: AbortSignal, r
 
 export function SyncDialog({ dataset: { metadata, status }, close }: Closable & { dataset: Dataset }) {
   const { namespace, name } = metadata;
-  const [search, setSearch] = useState('');
+  const [search, setSearch] = useState<string>();
   const [target, setTarget] = useState<Storage>();
   const [path, setPath] = useState('');
   const [limit, setLimit] = useState('');
   const [follows, setFollows] = useState(false);
   const [activity, setActivity] = useState<string>();
 
-  const words = useSettled(search);
+  const words = useSettled(search ?? '');
   const storages = useSql<Storage>(
     `select name, cloud, region, cluster, price_per_gb_month as price from storages${where(words && contains(['name', 'cloud', 'region'], words))} order by cloud, name limit ${MAX_STORAGES}`,
     ONCE,
@@ -88,8 +88,8 @@ export function SyncDialog({ dataset: { metadata, status }, close }: Closable & 
       }
     >
       <p class="dim">Choose a Storage to see the plan and its price. Nothing is copied until you start.</p>
-      {(search || storages.data?.length === 0 || storages.data?.length === MAX_STORAGES) && (
-        <Field label="Storage" value={search} change={setSearch} />
+      {(search !== undefined || storages.data?.length === 0 || storages.data?.length === MAX_STORAGES) && (
+        <Field label="Storage" value={search ?? ''} change={setSearch} />
       )}
       <Problem error={storages.error} />
       <fieldset class="choices" aria-label="Target">
