@@ -226,7 +226,7 @@ fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -
     for version in status.kept_versions() {
         let keeps = |home: &Home| matches!(keeping_in(dataset, home, version), Some(Keeping::Kept(_)));
         let stays = status.homes.iter().any(|home| !leaving.contains(home) && keeps(home))
-            || (version.tags.is_empty() && versions::at_sources(status) == Some(version));
+            || (version.tags.is_empty() && status.version_at_sources() == Some(version));
         if let Some(last) = leaving.iter().find(|home| !stays && keeping_in(dataset, home, version).is_some()) {
             return Err(Refusal::KeepsVersion(last.uri.clone(), kept::label(version)));
         }

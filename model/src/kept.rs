@@ -9,7 +9,6 @@ use crate::kinds::{DatasetStatus, Home, HomeState, Storage};
 use crate::manifest::short_hash;
 use crate::report::Inventory;
 use crate::uri::Uri;
-use crate::versions::at_sources;
 
 /// The directory of a Storage that has the areas.
 pub const DIRECTORY: &str = ".fluvial-versions";
@@ -30,7 +29,7 @@ pub(crate) fn is_requested(status: &DatasetStatus, root: &str) -> bool {
 /// Whether it is the current version, or becomes that when the rollback ends.
 pub(crate) fn is_latest(status: &DatasetStatus, root: &str) -> bool {
     status.root.as_deref() == Some(root)
-        || (status.rollback.is_some() && at_sources(status).is_some_and(|version| version.root == root))
+        || (status.rollback.is_some() && status.version_at_sources().is_some_and(|version| version.root == root))
 }
 
 /// Whether any home holds the current version, also as a kept one.

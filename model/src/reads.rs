@@ -14,7 +14,7 @@ use crate::kinds::dataset::history::{UnknownVersion, Version};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
 use crate::route::{self, Source};
-use crate::{features, kept, versions};
+use crate::{features, kept};
 
 /// The version of a dataset that a read refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,7 +150,7 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Ro
     let mut sources = route::copies(status, storages, &root, outlasts_passes);
     if (is_current && status.rollback.is_none())
         || status.scanned_root.as_ref() == Some(&root)
-        || (version.is_some() && version == versions::at_sources(status))
+        || (version.is_some() && version == status.version_at_sources())
     {
         sources.extend(route::own_sources(dataset, storages));
     }

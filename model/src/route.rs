@@ -20,7 +20,7 @@ use crate::endpoint::{Identity, secrets};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, Storage};
 use crate::lending::{self, Access};
 use crate::uri::Uri;
-use crate::{dialect, kept, registration, versions};
+use crate::{dialect, kept, registration};
 
 /// Somewhere that a whole version of the dataset can be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,7 +132,7 @@ pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let Some(status) = &dataset.status else { return own_sources(dataset, storages) };
     let mut found = status.root.as_ref().map(|root| copies(status, storages, root, false)).unwrap_or_default();
-    if status.rollback.is_none() || versions::at_sources(status).is_some_and(|it| it.number == status.version) {
+    if status.rollback.is_none() || status.version_at_sources().is_some_and(|it| it.number == status.version) {
         found.extend(own_sources(dataset, storages));
     }
     found

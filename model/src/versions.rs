@@ -11,4 +11,4 @@ mod tests;
 
 pub(crate) use self::keeping::keeping_in;
 pub use self::keeping::{Keeping, keeping};
-pub use self::record::{Found, add_alias, at_sources, make_current, record, record_rewrite, start_history};
+pub use self::record::{Found, add_alias, make_current, record, record_rewrite, start_history};

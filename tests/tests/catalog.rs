@@ -98,6 +98,11 @@ fn the_manual_answers_the_usual_questions() {
     run(api, "dataset tag images baseline", &[]);
     fs::write(up.folder().join("images/train/big_dog.jpg"), vec![1; 2_000_000]).unwrap();
     run(api, "sync images --to disk --wait", &[]);
+    answers(
+        api,
+        "select kind, version from copies where dataset = 'images' and current order by 1",
+        "mirror,2 source,2",
+    );
     run(api, "repository create vault --cluster a --password secret --uri", &[&file_uri(&up.folder().join("vault"))]);
     run(api, "backup images --repository vault --name safe --wait", &[]);
     let job = "process images --name train --mount-path /mnt --volume model=/media --wait --";

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::record::at_sources;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, Home, HomeState};
 use crate::uri::contains;
@@ -34,7 +33,7 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     if !storages.is_empty() {
         return Keeping::Kept(storages.into_iter().collect());
     }
-    let is_at_sources = at_sources(status).is_some_and(|it| it.number == version.number);
+    let is_at_sources = status.version_at_sources().is_some_and(|it| it.number == version.number);
     pending.or(obstacle).unwrap_or_else(|| match status.operation_ref.values().next() {
         Some(names) if is_at_sources => {
             Keeping::Pending(format!("{NO_COPY} yet; it is kept if {names} copies it before the source changes"))

@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 
 use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Cause, Version};
+use crate::kinds::dataset::history::{Cause, Version, listing_hash};
 use crate::report;
 
 /// A manifest that an agent has made.
@@ -19,10 +19,6 @@ pub struct Found<'a> {
     pub time: Timestamp,
 }
 
-fn short(root: &str) -> String {
-    root.chars().take(16).collect()
-}
-
 /// Gives a dataset that has a version from before histories were kept its first entry.
 pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
     let Some(root) = status.root.clone().filter(|_| status.versions.is_empty()) else { return };
@@ -31,7 +27,7 @@ pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
     status.versions.push(Version {
         number: 1,
         time: status.scanned_time.unwrap_or(now),
-        listing: short(scanned.as_ref().unwrap_or(&root)),
+        listing: listing_hash(scanned.as_ref().unwrap_or(&root)),
         root,
         aliases: scanned.into_iter().collect(),
         digested: status.digested,
@@ -42,28 +38,15 @@ pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
     });
 }
 
-/// The version with this listing: the current one, or else the newest.
-fn listed_as<'a>(status: &'a DatasetStatus, root: &str) -> Option<&'a Version> {
-    let listing = short(root);
-    status.current_version().into_iter().chain(status.versions.iter().rev()).find(|it| it.listing == listing)
-}
-
-/// The version that the sources had when they were last listed.
-#[must_use]
-pub fn at_sources(status: &DatasetStatus) -> Option<&Version> {
-    let scanned = status.scanned_root.as_deref()?;
-    listed_as(status, scanned).or_else(|| status.version_of(scanned))
-}
-
 /// The version that has the manifest's content.
 fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version> {
     let report::Version { root, totals, digested } = found.manifest;
     if !digested {
         // A scan adds digests only where a listing would hide a change, and then its root is no version's listing.
-        return listed_as(status, root).or_else(|| status.version_of(root));
+        return status.version_listed_as(root).or_else(|| status.version_of(root));
     }
     let similar = match found.listed_as {
-        Some(listing) => listed_as(status, listing),
+        Some(listing) => status.version_listed_as(listing),
         // An older agent does not say, so only the totals can be compared.
         None if matches!(found.cause, Cause::Migration | Cause::Restore) => {
             status.current_version().filter(|it| (it.files, it.bytes) == (totals.files, totals.bytes))
@@ -83,7 +66,7 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         version.aliases.extend((!is_named).then(|| root.clone()));
         return version.number;
     }
-    if listed_as(status, found.listed_as.unwrap_or(root)).is_some() {
+    if status.version_listed_as(found.listed_as.unwrap_or(root)).is_some() {
         record_rewrite(status);
     }
     let number = status.versions.last().map_or(1, |last| last.number + 1);
@@ -91,7 +74,7 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         number,
         time: found.time,
         root: root.clone(),
-        listing: short(found.listed_as.unwrap_or(root)),
+        listing: listing_hash(found.listed_as.unwrap_or(root)),
         digested: *digested,
         files: totals.files,
         directories: totals.directories,

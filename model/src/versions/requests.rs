@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use super::keeping::{Keeping, keeping};
-use super::record::{at_sources, switch_to};
+use super::record::switch_to;
 use crate::display::human_bytes;
 use crate::kinds::dataset::history::{Rollback, UnknownVersion, Version, VersionInfo, reference_problem};
 use crate::kinds::{Dataset, DatasetMount, DatasetStatus};
@@ -37,7 +37,7 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
     let status = dataset.status.as_ref();
     let is_readable = |status: &DatasetStatus| {
         status.homes.iter().any(|home| home.holds(&version.root))
-            || (status.is_scanned() && at_sources(status) == Some(version))
+            || (status.is_scanned() && status.version_at_sources() == Some(version))
     };
     let mut info = VersionInfo {
         version: version.clone(),
@@ -143,7 +143,7 @@ pub fn roll_back(
 /// Ends a rollback: what the sources last had is current again. Returns its number.
 pub fn release(status: &mut DatasetStatus, now: Timestamp) -> u64 {
     if status.rollback.take().is_some() {
-        match at_sources(status) {
+        match status.version_at_sources() {
             Some(version) => show(status, version.number, now),
             // The next scan must not count as unchanged.
             None => status.scanned_root = None,

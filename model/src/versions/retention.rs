@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::record::at_sources;
 use crate::kinds::DatasetStatus;
 use crate::kinds::dataset::annotations::{keep_versions, keep_versions_for};
 use crate::kinds::dataset::history::Version;
@@ -16,7 +15,7 @@ const DEFAULT_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
 /// The versions that nothing needs. The last one is needed for its number, from which the next follows.
 fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
     let in_homes = status.homes.iter().filter_map(|home| status.version_of(&home.root));
-    let latest = [status.current_version(), at_sources(status), status.versions.last()].into_iter().flatten();
+    let latest = [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
     let needed: BTreeSet<u64> = status.kept_versions().chain(in_homes).chain(latest).map(|it| it.number).collect();
     status.versions.iter().filter(move |version| !needed.contains(&version.number))
 }

@@ -97,7 +97,9 @@ fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> S
 
 fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     let (first, root) = (dataset.sources().first()?, status.scanned_root.as_ref()?);
-    let copy = holding(&dataset.metadata, status, root);
+    // After a sync, that is the root of its listing, which no version has as its own.
+    let listed = status.version_at_sources().filter(|version| !version.has_root(root));
+    let copy = holding(&dataset.metadata, status, listed.map_or(root, |version| &version.root));
     // After a cutover the source is a mirror, and must not count twice.
     let is_same = |home: &Home| {
         home.uri == first.mount_point && status.version_of(&home.root).map(|it| it.number) == copy.version

@@ -333,6 +333,20 @@ impl DatasetStatus {
         current.or_else(|| self.versions.iter().find(|version| version.has_root(root)))
     }
 
+    /// The version with this listing: the current one, or else the newest.
+    #[must_use]
+    pub fn version_listed_as(&self, root: &str) -> Option<&Version> {
+        let listing = history::listing_hash(root);
+        self.current_version().into_iter().chain(self.versions.iter().rev()).find(|it| it.listing == listing)
+    }
+
+    /// The version that the sources had when they were last listed.
+    #[must_use]
+    pub fn version_at_sources(&self) -> Option<&Version> {
+        let scanned = self.scanned_root.as_deref()?;
+        self.version_listed_as(scanned).or_else(|| self.version_of(scanned))
+    }
+
     /// The versions whose bytes are to be kept: tagged, in use, or rolled back to.
     pub fn kept_versions(&self) -> impl Iterator<Item = &Version> {
         let held = self.rollback.as_ref().map(|rollback| rollback.version);

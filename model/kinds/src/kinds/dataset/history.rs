@@ -52,6 +52,12 @@ pub struct Version {
     pub made_by: Vec<Producer>,
 }
 
+/// [`Version::listing`] for the root of a manifest without digests.
+#[must_use]
+pub fn listing_hash(root: &str) -> String {
+    root.chars().take(16).collect()
+}
+
 impl Version {
     /// Its root, then its aliases.
     pub fn roots(&self) -> impl Iterator<Item = &str> {
