@@ -39,6 +39,7 @@ impl Inspector {
             unreachable: failures.into_iter().flatten().collect(),
             nodes,
             silent_nodes,
+            disconnected_nodes: self.nodes.disconnected(),
             time: Timestamp::now(),
             ..own
         }

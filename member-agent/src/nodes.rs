@@ -26,6 +26,7 @@ use fluvial_model::report::{
     AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, VolumeWriters, merge, merge_loads,
 };
 use fluvial_transfer::BlockStore;
+use jiff::Timestamp;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -97,6 +98,8 @@ struct Shared {
 struct Table {
     sessions: u64,
     nodes: BTreeMap<String, NodeState>,
+    /// When each node that is missing from `nodes` left, for a day.
+    disconnected: BTreeMap<String, Timestamp>,
     /// PVC exporter pods, by session.
     exporters: BTreeMap<u64, Node>,
     /// The dataset uid of each reader pod, by session.

@@ -1,17 +1,40 @@
-//! Asks every connected node about its machine.
+//! Asks every connected node about its machine, and remembers the nodes that have left.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fluvial_model::health::Machine;
+use jiff::{SignedDuration, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::Nodes;
+use super::{Nodes, Table};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node is missed. It may have been removed on purpose, which nobody tells this agent.
+const MISSED_FOR: SignedDuration = SignedDuration::from_hours(24);
+
+impl Table {
+    pub(super) fn record_disconnection(&mut self, node: &str) {
+        self.forget_old_disconnections();
+        self.disconnected.insert(node.to_owned(), Timestamp::now());
+    }
+
+    fn forget_old_disconnections(&mut self) {
+        let now = Timestamp::now();
+        self.disconnected.retain(|_, since| now.duration_since(*since) < MISSED_FOR);
+    }
+}
 
 impl Nodes {
+    /// The nodes that left in the last day and have not returned, and when they left.
+    #[must_use]
+    pub fn disconnected(&self) -> BTreeMap<String, Timestamp> {
+        let mut table = self.table();
+        table.forget_old_disconnections();
+        table.disconnected.clone()
+    }
+
     /// Where the connected nodes listen.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {

@@ -316,6 +316,7 @@ impl Session {
                 }
                 let known = NodeState { session: self.number, report, reports: HashMap::new() };
                 table.nodes.insert(name.clone(), known);
+                table.disconnected.remove(name);
             }
         }
         drop(table);
@@ -341,6 +342,7 @@ impl Session {
             if table.nodes.get(&self.node).is_none_or(|known| known.session != self.number) {
                 return;
             }
+            table.record_disconnection(&self.node);
             table.nodes.remove(&self.node).map(|known| known.reports.into_keys().collect::<Vec<_>>())
         };
         self.nodes.share();

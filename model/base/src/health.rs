@@ -1,5 +1,7 @@
 //! The state of the machine of a hub, an agent or a node, and what `fluvial doctor` finds wrong with it.
 
+use std::collections::BTreeMap;
+
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +35,8 @@ pub struct Machine {
     /// Of a cluster's agent: its nodes, and those of them that did not answer.
     pub nodes: Vec<Machine>,
     pub silent_nodes: Vec<String>,
+    /// The nodes that have lost their connection to it lately, and when.
+    pub disconnected_nodes: BTreeMap<String, Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,6 +145,10 @@ impl Machine {
         for node in &self.silent_nodes {
             add(Warning, "nodes", format!("node {node} did not answer"), "upgrade it if it is older; else see its log");
         }
+        for (node, since) in &self.disconnected_nodes {
+            let advice = "start its agent; if you removed the node, this warning ends after a day";
+            add(Warning, "nodes", format!("node {node} has been disconnected since {since:.0}"), advice);
+        }
         match self.mounts {
             Some(Mounts { has_fuse: false, .. }) => {
                 let advice = "run `modprobe fuse`; in a container, pass the device";
@@ -202,6 +210,7 @@ mod tests {
             (Machine { disks: disks(20, 100), ..sound() }, (Error, "disk")),
             (Machine { disks: disks(0, 0), ..sound() }, (Error, "disk")),
             (Machine { unreachable: vec!["hub:1".into()], ..sound() }, (Warning, "reachability")),
+            (Machine { disconnected_nodes: [("n1".into(), at(0))].into(), ..sound() }, (Warning, "nodes")),
             (Machine { mounts: Some(Mounts::default()), ..sound() }, (Warning, "fuse")),
             (Machine { kernel: "5.15.0-91-generic".into(), ..sound() }, (Note, "kernel")),
         ] {

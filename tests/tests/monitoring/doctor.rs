@@ -51,6 +51,15 @@ fn doctor_asks_every_machine_and_its_archive_has_no_secret() {
     assert!(all.contains("photos") && all.contains("fluvial_hub_term") && all.contains("walled"), "{all}");
     assert!(!all.contains("hunter2") && !all.contains("PRIVATE KEY"), "{all}");
 
+    let misses_node = |expected: bool| {
+        let report = api.fluvial(&["doctor"])?;
+        if report.contains("node sound has been disconnected since") == expected { Ok(()) } else { Err(report) }
+    };
+    fleet.kill_node("sound");
+    wait_for(DEADLINE, "the node to be missed", || misses_node(true));
+    fleet.run_node("sound");
+    wait_for(DEADLINE, "the node to be back", || misses_node(false));
+
     fleet.kill_hub(1);
     assert!(api.fluvial(&["doctor", "--bundle", &archive]).unwrap_err().contains("found 1 error"));
     assert!(packed(&[]).contains("cannot be reached"));
