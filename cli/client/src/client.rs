@@ -12,6 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use fluvial_base::backoff::Backoff;
 use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use kube::client::Body;
@@ -32,6 +33,8 @@ use crate::output;
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to retry while the hub is busy or has no leader: a few elections.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pauses between attempts, unless the hub asks for a longer one.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), MAX_PAUSE);
 /// The longest pause between two attempts.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
@@ -226,7 +229,7 @@ impl Call<'_> {
         let Failure::Refused(status) = failure else { return None };
         let again = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
         let retry_after = status.details.as_ref().map_or(0, |details| u64::from(details.retry_after_seconds));
-        let pause = Duration::from_millis(100 << attempt.min(5)).max(Duration::from_secs(retry_after));
+        let pause = BACKOFF.delay_after(attempt).max(Duration::from_secs(retry_after));
         again.then(|| pause.min(MAX_PAUSE))
     }
 }

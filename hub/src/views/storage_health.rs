@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use fluvial_model::backoff::Backoff;
 use fluvial_model::kinds::Storage;
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::readiness::READY;
@@ -21,15 +22,16 @@ use super::storage;
 
 /// How often the leader looks for Storages that are due. `fluvial storage create` has usually checked by then.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The longest pause between the checks of a Storage that its agent cannot write, and of one that no agent has tried.
-const MAX_PAUSE: Duration = Duration::from_secs(120);
-const MAX_PAUSE_WITHOUT_AGENT: Duration = Duration::from_secs(4);
+/// The pauses between the checks of a Storage that its agent cannot write.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
+/// The pause if no agent could try it, which costs no request.
+const PAUSE_WITHOUT_AGENT: Duration = Duration::from_secs(3);
 /// Checks at a time.
 const CONCURRENCY: usize = 16;
 
 /// The checks of one generation of one Storage.
 struct Attempts {
-    pause: Duration,
+    backoff: Backoff,
     /// `None` while one runs.
     next: Option<Instant>,
 }
@@ -46,8 +48,8 @@ pub fn keep_storages_checked(state: ViewsState) -> BoxFuture<'static, ()> {
             tokio::select! {
                 Some((id, was_tried)) = running.next() => {
                     if let Some(known) = attempts.get_mut(&id) {
-                        known.pause = (known.pause * 2).min(if was_tried { MAX_PAUSE } else { MAX_PAUSE_WITHOUT_AGENT });
-                        known.next = Some(Instant::now() + known.pause);
+                        let pause = if was_tried { known.backoff.next_delay() } else { PAUSE_WITHOUT_AGENT };
+                        known.next = Some(Instant::now() + pause);
                     }
                     continue;
                 }
@@ -64,7 +66,7 @@ pub fn keep_storages_checked(state: ViewsState) -> BoxFuture<'static, ()> {
             let mut before = std::mem::take(&mut attempts);
             for storage in &listed.1 {
                 let (id, now) = ((storage.metadata.uid.clone(), storage.metadata.generation), Instant::now());
-                let mut known = before.remove(&id).unwrap_or(Attempts { pause: INTERVAL, next: Some(now) });
+                let mut known = before.remove(&id).unwrap_or(Attempts { backoff: BACKOFF, next: Some(now) });
                 if running.len() < CONCURRENCY && known.next.take_if(|next| *next <= now).is_some() {
                     let (state, storage, id) = (&state, storage.clone(), id.clone());
                     running.push(Box::pin(async move { (id, storage::check_own(state, &storage).await) }));

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_model::backoff::Backoff;
 use fluvial_model::causes::chain;
 use fluvial_model::engines::{
     self, Component, ComponentReport, Definition, EngineWork, Exits, Node, NodeReport, Plan, Role, Usage,
@@ -40,7 +41,9 @@ const QUOTE_AFTER: Duration = Duration::from_secs(5);
 /// The restart history of a component.
 struct Restart {
     at: Instant,
-    backoff: Duration,
+    /// How long after `at` it may start again.
+    delay: Duration,
+    backoff: Backoff,
     /// Its last log line when it last exited.
     cause: Option<String>,
 }
@@ -308,11 +311,12 @@ impl<'a> Supervisor<'a> {
         if let Some(cause) = &cause {
             self.record_exit(role, cause);
         }
-        let first = Restart { at: Instant::now(), backoff: Duration::ZERO, cause: None };
+        let backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
+        let first = Restart { at: Instant::now(), delay: Duration::ZERO, backoff, cause: None };
         let restart = self.restarts.entry(role).or_insert(first);
         restart.cause = cause.or(restart.cause.take());
-        if restart.at.elapsed() >= restart.backoff {
-            (restart.at, restart.backoff) = (Instant::now(), (restart.backoff * 2).clamp(FIRST_BACKOFF, MAX_BACKOFF));
+        if restart.at.elapsed() >= restart.delay {
+            (restart.at, restart.delay) = (Instant::now(), restart.backoff.next_delay());
             process::start(&self.directory, component)?;
         }
         Err(io::Error::other("it is starting"))

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use fluvial_model::backoff::Backoff;
+
 /// Minimum backoff.
 const SHORTEST: Duration = Duration::from_millis(200);
 /// Maximum backoff.
@@ -10,8 +12,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15);
 /// Exponential backoff with full jitter after `failures` consecutive failures, never below the minimum.
 #[must_use]
 pub fn after(failures: u32, chance: f64) -> Duration {
-    let doubled = 2u32.checked_pow(failures).and_then(|factor| SHORTEST.checked_mul(factor));
-    doubled.unwrap_or(MAX_BACKOFF).min(MAX_BACKOFF).mul_f64(chance.clamp(0.0, 1.0)).max(SHORTEST)
+    Backoff::new(SHORTEST, MAX_BACKOFF).delay_after(failures).mul_f64(chance.clamp(0.0, 1.0)).max(SHORTEST)
 }
 
 /// Applies ±25% jitter.

@@ -23,6 +23,12 @@ impl Backoff {
         delay
     }
 
+    /// The delay after this many earlier ones, for a caller that keeps the count itself.
+    #[must_use]
+    pub fn delay_after(&self, earlier: u32) -> Duration {
+        self.first.saturating_mul(2u32.saturating_pow(earlier)).min(self.longest)
+    }
+
     /// Starts again with the first delay, after a success.
     pub const fn reset(&mut self) {
         self.next = self.first;
@@ -42,6 +48,7 @@ mod tests {
     fn delays_double_up_to_the_longest() {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
         assert_eq!([(); 5].map(|()| backoff.next_delay().as_secs()), [1, 2, 4, 5, 5]);
+        assert_eq!([0, 1, 2, 3, u32::MAX].map(|earlier| backoff.delay_after(earlier).as_secs()), [1, 2, 4, 5, 5]);
         backoff.raise_to(Duration::MAX);
         assert_eq!([(); 2].map(|()| backoff.next_delay()), [Duration::MAX, Duration::from_secs(5)]);
         backoff.reset();

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::workload::SKIP_LOAD;
+use crate::backoff::Backoff;
 use crate::desired::{CacheWork, PinnedVersion};
 use crate::display::human_bytes;
 use crate::kinds::dataload::MAX_TARGETS;
@@ -18,8 +19,8 @@ use crate::report::{CachePhase, CacheReport};
 const MISSING_GRACE: Duration = Duration::from_secs(10);
 /// How long a Workload holds its quota without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// The delay of the first retry and the longest one, in seconds. Each is twice the one before.
-const BACKOFF: (u64, u64) = (15, 600);
+/// The delays of retries.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(600));
 /// Retries after which a Workload is rejected: about an hour's worth.
 const MAX_RETRIES: u64 = 10;
 /// Other loads may have taken the space, but each attempt evicts what others have cached.
@@ -154,7 +155,7 @@ pub fn decide(findings: &[(&str, Finding)], waited: Waited) -> (State, String) {
     }
     let lines = findings.iter().map(|(claim, finding)| format!("{claim}: {}", finding.message()));
     let message = lines.collect::<Vec<_>>().join("; ");
-    let retry = State::Retry((BACKOFF.0 << waited.retries.min(MAX_RETRIES)).min(BACKOFF.1));
+    let retry = State::Retry(BACKOFF.delay_after(u32::try_from(waited.retries).unwrap_or(u32::MAX)).as_secs());
     let allowed_retries = findings.iter().filter_map(|(_, finding)| match finding {
         Finding::Failed(_, retries) => Some(*retries),
         Finding::Missing(_) if waited.in_all >= MISSING_GRACE => Some(MAX_RETRIES),

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use fluvial_base::backoff::Backoff;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quick_cache::sync::Cache;
@@ -27,9 +28,8 @@ const LAST_RESORT: Duration = Duration::from_secs(30);
 const REREAD: Duration = Duration::from_mins(5);
 /// The life of a credential that seems over on arrival. The clock may be wrong, so the store decides.
 const DOUBTFUL_LIFE: Duration = Duration::from_secs(10);
-/// The pause after a failed exchange. It doubles up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// The pauses after failed exchanges.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// A store that refuses every credential causes no more than one exchange in this time.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -148,8 +148,8 @@ enum Step {
 #[derive(Default)]
 struct State {
     lease: Option<Lease>,
-    /// The last exchange if it failed: why, when, and the pause after it.
-    failed: Option<(Failure, SystemTime, Duration)>,
+    /// The last exchange if it failed: why, when, and how many failed before it.
+    failed: Option<(Failure, SystemTime, u32)>,
     /// When a store's refusal last ended a lease.
     refused: Option<Instant>,
 }
@@ -158,7 +158,7 @@ impl State {
     fn step(&self, now: SystemTime) -> Step {
         // After the clock was set back, nothing is known of an age.
         let since = |time: SystemTime| now.duration_since(time).unwrap_or(Duration::MAX);
-        let pausing = self.failed.as_ref().filter(|(_, at, pause)| since(*at) < *pause);
+        let pausing = self.failed.as_ref().filter(|(_, at, earlier)| since(*at) < BACKOFF.delay_after(*earlier));
         if let Some(Lease { secret, obtained, life }) = &self.lease {
             let age = since(*obtained);
             let margin =
@@ -186,8 +186,8 @@ impl State {
             Err(failure) => {
                 // Keys that were taken from the agent must not serve for ever.
                 self.lease.take_if(|lease| lease.life.is_none() && failure.kind == Kind::Refused);
-                let pause = self.failed.as_ref().map_or(FIRST_PAUSE, |(.., pause)| MAX_PAUSE.min(*pause * 2));
-                self.failed = Some((failure.clone(), now, pause));
+                let earlier = self.failed.as_ref().map_or(0, |(.., earlier)| earlier.saturating_add(1));
+                self.failed = Some((failure.clone(), now, earlier));
                 if let Step::Use(old) = self.step(now) { Ok(old) } else { Err(failure) }
             }
         }
