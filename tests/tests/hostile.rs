@@ -317,11 +317,14 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     for (what, content_type, body, expected) in cases {
         let path = if what.starts_with("a query") { "/apis/fluvial.io/v1alpha1/query" } else { DATASETS };
         let reply = connection.call(post(path, content_type, body)).await;
-        let Ok(reply) = reply else {
+        let reply = match reply {
+            Ok(reply) => reply,
             // Rejected while the body was still being sent.
-            connection = Connection::open(&target.address, tls, Protocol::Http2).await.unwrap();
-            assert_eq!(expected, 413, "{what}");
-            continue;
+            Err(error) => {
+                assert_eq!(expected, 413, "{what}: {error:#}");
+                connection = Connection::open(&target.address, tls, Protocol::Http2).await.unwrap();
+                continue;
+            }
         };
         let output = String::from_utf8_lossy(&reply.body[..reply.body.len().min(300)]).into_owned();
         assert_eq!(reply.status.as_u16(), expected, "{what}: {output}");

@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 pub use self::files::{FileIndex, run_indexer};
-use self::guard::GuardedConnection;
+use self::guard::{GuardedConnection, MAX_SQL_BYTES};
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
 use self::query::{Deadline, lock};
 pub use self::row_filter::RowFilter;
@@ -116,6 +116,10 @@ impl QueryEngine {
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
+        // SQLite would notice only after the statement has been rewritten, which no deadline bounds.
+        if sql.len() > MAX_SQL_BYTES as usize {
+            return Err(QueryError::Limit { limit: format!("it has {} bytes, more than {MAX_SQL_BYTES}", sql.len()) });
+        }
         let permit = tokio::time::timeout(self.limits.wait, Arc::clone(&self.permits).acquire_owned()).await;
         let busy = QueryError::Busy { running: self.limits.connections, waited: self.limits.wait };
         let Ok(Ok(permit)) = permit else { return Err(busy) };

@@ -25,9 +25,12 @@ const CACHE_KIB: i32 = 4096;
 /// How long a statement waits for a lock of the writer.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(2);
 
+/// The longest statement.
+pub(super) const MAX_SQL_BYTES: u32 = 64 * 1024;
+
 /// SQLite's limits, each far above what a legitimate query needs.
 const LIMITS: &[(Limit, i32)] = &[
-    (Limit::SQLITE_LIMIT_SQL_LENGTH, 64 * 1024),
+    (Limit::SQLITE_LIMIT_SQL_LENGTH, MAX_SQL_BYTES.cast_signed()),
     (Limit::SQLITE_LIMIT_COLUMN, 256),
     (Limit::SQLITE_LIMIT_EXPR_DEPTH, 100),
     (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 50),

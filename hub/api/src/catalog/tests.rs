@@ -227,7 +227,7 @@ async fn expensive_query_fails_naming_the_limit() {
         (deep, "too large"),
         (wide, "too many columns"),
         (compound, "too many terms"),
-        (long, "a value or row"),
+        (long, "it has 70009 bytes, more than 65536"),
     ] {
         let engine = if named == "ran for" { &hasty } else { &engine };
         let started = Instant::now();
