@@ -53,9 +53,16 @@ pub struct Readiness {
 }
 
 impl Readiness {
+    /// A long message is shortened: several conditions repeat it, and the rest of the status has all of it.
     #[must_use]
     pub fn new(health: Health, reason: &str, message: impl Into<String>) -> Self {
-        Self { health, reason: reason.to_owned(), message: message.into() }
+        const MAX_MESSAGE_BYTES: usize = 1024;
+        let mut message = message.into();
+        if message.len() > MAX_MESSAGE_BYTES {
+            message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+            message.push('…');
+        }
+        Self { health, reason: reason.to_owned(), message }
     }
 }
 
