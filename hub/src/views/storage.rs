@@ -6,6 +6,7 @@ use axum::extract::{Path, Query, State};
 use fluvial_model::kinds::{Cluster, Storage};
 use fluvial_model::lending::{self, Access};
 use fluvial_model::readiness::{Health, Readiness};
+use fluvial_model::report::Problem;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::storage_check::CheckReport;
 use fluvial_model::store::{Txn, TxnOutcome};
@@ -25,6 +26,8 @@ use crate::status::{ApiError, Subject};
 
 /// The reason of a Storage that no agent could try.
 const NOT_CHECKED: &str = "NotChecked";
+/// The reason of a Storage in which a check has left a file.
+pub(super) const CANNOT_DELETE: &str = "CannotDelete";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -70,6 +73,7 @@ fn readiness(answer: &Value) -> Readiness {
     let message = answer["message"].as_str().unwrap_or_default();
     match answer["writable"].as_bool() {
         Some(true) => Readiness::new(Health::Ready, "Writable", "its agent has written and deleted a file"),
+        Some(false) if answer["cannotDelete"] == true => Readiness::new(Health::Stalled, CANNOT_DELETE, message),
         Some(false) => Readiness::new(Health::Stalled, "NotWritable", message),
         None => Readiness::new(Health::Reconciling, NOT_CHECKED, message),
     }
@@ -117,7 +121,7 @@ async fn ask_agent(
     }
     let secrets = secrets(&state.objects, &endpoints).await?;
     let question = CheckStorage { endpoint: json!(endpoints[0]).to_string().into_bytes().into(), secrets, full };
-    let mut report = CheckReport::default();
+    let (mut report, mut cannot_delete) = (CheckReport::default(), false);
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
             // An older agent only writes and deletes, and answers with nothing.
@@ -125,12 +129,14 @@ async fn ask_agent(
                 report =
                     serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?;
             }
+            cannot_delete = !report.left_behind.is_empty();
             let problem = report.problem();
             (Some(problem.is_none()), problem.unwrap_or_default())
         }
         // Older agents do not support the request.
         Err(AgentRequestError::Problem { problem, .. }) if problem.reason == "Unsupported" => (None, problem.message),
         Err(AgentRequestError::Problem { problem, .. }) => {
+            cannot_delete = problem.reason == Problem::NOT_CLEANED_UP;
             (Some(false), format!("{}: {}", problem.reason, problem.message))
         }
         Err(AgentRequestError::NoAgent) => (None, format!("the agent of cluster \"{cluster}\" is not connected")),
@@ -139,6 +145,6 @@ async fn ask_agent(
     let lent_on: Vec<_> = lent_on.iter().map(|it| &it.metadata.name).collect();
     Ok(json!({
         "cluster": cluster, "writable": writable, "message": message,
-        "calls": report.calls, "leftBehind": report.left_behind, "lentOn": lent_on,
+        "calls": report.calls, "leftBehind": report.left_behind, "cannotDelete": cannot_delete, "lentOn": lent_on,
     }))
 }

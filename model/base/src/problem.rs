@@ -24,7 +24,7 @@ pub struct Problem {
 impl Problem {
     /// The reason when a source no longer has the version that was asked for.
     pub const SOURCE_CHANGED: &str = "SourceChanged";
-    /// The reason when an agent has given up removing the output of a cancelled copy.
+    /// The reason when an agent has given up removing the output of a cancelled copy, or of a check.
     pub const NOT_CLEANED_UP: &str = "NotCleanedUp";
     /// The reason when some files could not be copied.
     pub const INCOMPLETE: &str = "Incomplete";

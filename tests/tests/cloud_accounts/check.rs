@@ -80,13 +80,17 @@ fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
     for (number, (without, passes)) in cases.into_iter().enumerate() {
         let name = format!("case{number}");
         restricted_storage(&up.api, &minio, &name, without);
+        // The hub's own check does not repeat itself where it would leave a file each time.
+        let probes = minio.keys("archive").into_iter().filter(|key| key.starts_with(&name)).collect::<Vec<_>>();
+        let reason = up.api.get("storage", &name).unwrap()["status"]["conditions"][0]["reason"].clone();
+        assert_eq!((reason == "CannotDelete", probes.len()), (number == 3, usize::from(number == 3)), "{reason}");
         let (passed, result) = check(&up.api, &name);
         let mut named: Vec<_> =
             result["calls"].as_array().unwrap().iter().filter_map(|call| call["permission"].as_str()).collect();
         named.sort_unstable();
         named.dedup();
         assert_eq!((passed, &named[..]), (passes, without), "{result:#}");
-        let left = minio.keys("archive").into_iter().filter(|key| key.starts_with(&name));
+        let left = minio.keys("archive").into_iter().filter(|key| key.starts_with(&name) && !probes.contains(key));
         assert_eq!(result["leftBehind"], left.map(|key| format!("s3://archive/{key}")).collect::<Value>());
         assert_eq!(minio.uploads(), [""; 0]);
     }
@@ -99,6 +103,7 @@ fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
         ),
     );
     refused(try_run(&up.api, "storage check wrong"), "the credentials were refused");
+    assert_eq!(minio.keys("archive").iter().filter(|key| key.contains(".fluvial-probe-")).count(), 1);
 }
 
 #[test]

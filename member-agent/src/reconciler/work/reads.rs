@@ -5,9 +5,10 @@ use std::sync::Arc;
 use fluvial_engine::Engine;
 use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, RemoveWork, Work};
 use fluvial_model::reads::DatasetVersion;
+use fluvial_model::report::Problem;
 use fluvial_model::storage_check::CheckReport;
-use fluvial_transfer::Access;
 use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::{Access, TransferError};
 
 use super::super::folders;
 use super::super::report::WorkError;
@@ -69,7 +70,21 @@ impl WorkContext {
     /// Writes and deletes a small file at a location.
     pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
         self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        Ok(fluvial_transfer::probe(&locate::location(target, &secrets)?, Access::Write).await?)
+        match fluvial_transfer::probe(&locate::location(target, &secrets)?, Access::Write).await {
+            Err(
+                error @ (TransferError::Denied { op: "remove", .. }
+                | TransferError::Refused { op: "remove", .. }
+                | TransferError::Server { op: "remove", .. }),
+            ) => {
+                let message = format!("a file .fluvial-probe-ID was written and could not be deleted: {error}");
+                Err(WorkError::Problem(Problem {
+                    reason: Problem::NOT_CLEANED_UP.to_owned(),
+                    message,
+                    retrying: false,
+                }))
+            }
+            other => Ok(other?),
+        }
     }
 
     /// Tries every call at a location.
