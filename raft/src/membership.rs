@@ -5,20 +5,23 @@
 //! Invariants: one change at a time; a change ends in a uniform configuration or returns an error; an id's address
 //! never changes. The caller must never reuse an id, even after its node was removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fluvial_proto::v1;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{BasicNode, ChangeMembers};
+use openraft::{BasicNode, ChangeMembers, RaftMetrics};
 use tokio::time::Instant;
 
 use crate::context::Inner;
 use crate::propose::leader;
-use crate::types::{StoredMembership, TypeConfig};
+use crate::types::{LogId, StoredMembership, TypeConfig};
 
-/// How long a new hub may take to catch up. After a timeout it stays a learner, and adding it again resumes from there.
-const CATCH_UP: Duration = Duration::from_secs(300);
+/// How long one call waits for a new hub, and so holds up other changes. The hub goes on catching up as a learner.
+const CATCH_UP: Duration = Duration::from_secs(30);
+/// A learner has caught up if it gets the leader's last entry within this time.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 /// How often a leader whose lease has lapsed repeats a change, and the delay in between: some heartbeats in all.
 const LEASE_RETRIES: u32 = 40;
 const LEASE_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -52,7 +55,7 @@ pub enum MembershipError {
     NotAMember { id: u64 },
     #[error("node {id} is the only voter: removing it would make the store unusable")]
     LastVoter { id: u64 },
-    #[error("node {id} did not catch up in time: it is now a learner; add it again to continue")]
+    #[error("node {id} is a learner that has not caught up yet: add it again to make it a voter")]
     TooSlow { id: u64 },
     #[error("there is no leader to change the membership")]
     NoLeader,
@@ -150,22 +153,41 @@ pub(crate) async fn change_here(inner: &Inner, change: Change) -> Result<(), Mem
 }
 
 async fn add(inner: &Inner, id: u64, address: String) -> Result<(), MembershipError> {
-    let members = list(&inner.membership(), None);
-    if let Some(known) = members.iter().find(|member| member.id == id) {
-        if known.address != address {
+    let known = list(&inner.membership(), None).into_iter().find(|member| member.id == id);
+    match &known {
+        Some(known) if known.address != address => {
             return Err(MembershipError::IdInUse { id, address: known.address.clone() });
         }
-        if known.role == Role::Voter {
-            return finish(inner).await;
+        Some(known) if known.role == Role::Voter => return finish(inner).await,
+        _ => {}
+    }
+    let learn = async {
+        if known.is_none() {
+            let added = with_lease(inner, || inner.raft.add_learner(id, BasicNode::new(&address), false)).await;
+            added.map_err(|error| MembershipError::Failed { reason: error.to_string() })?;
+        }
+        until_caught_up(inner, id).await
+    };
+    tokio::time::timeout(CATCH_UP, learn).await.map_err(|_| MembershipError::TooSlow { id })??;
+    run(inner, ChangeMembers::AddVoterIds(BTreeSet::from([id])), true).await
+}
+
+/// Waits until a learner follows the log closely, because writes may have to wait for it once it votes. openraft's own
+/// wait ends at `replication_lag_threshold`, which can be gigabytes behind.
+async fn until_caught_up(inner: &Inner, id: u64) -> Result<(), MembershipError> {
+    loop {
+        let (started, last) = (Instant::now(), inner.raft.metrics().borrow_watched().last_log_index);
+        let has_last = |metrics: &RaftMetrics<TypeConfig>| {
+            let matched = |all: &BTreeMap<u64, Option<LogId>>| Some(all.get(&id)?.as_ref()?.index);
+            metrics.replication.as_ref().is_none_or(|all| matched(all) >= last)
+        };
+        let reached = inner.raft.wait(None).metrics(has_last, "a learner to catch up").await;
+        // Only a leader replicates.
+        reached.ok().and_then(|metrics| metrics.replication).ok_or(MembershipError::NoLeader)?;
+        if started.elapsed() <= CAUGHT_UP_WITHIN {
+            return Ok(());
         }
     }
-    let learn = with_lease(inner, || inner.raft.add_learner(id, BasicNode::new(&address), true));
-    match tokio::time::timeout(CATCH_UP, learn).await {
-        Ok(Ok(_)) => {}
-        Ok(Err(error)) => return Err(MembershipError::Failed { reason: error.to_string() }),
-        Err(_) => return Err(MembershipError::TooSlow { id }),
-    }
-    run(inner, ChangeMembers::AddVoterIds(BTreeSet::from([id])), true).await
 }
 
 async fn remove(inner: &Inner, id: u64) -> Result<(), MembershipError> {

@@ -195,6 +195,26 @@ async fn members_can_be_added_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn writes_continue_while_a_new_node_has_not_caught_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = cluster(1, dir.path(), steady).await.remove(0);
+    let absent = Node::new(2, dir.path(), steady).await.stop().await;
+    let (store, address) = (first.store.clone(), absent.address.clone());
+    let adding = tokio::spawn(async move { store.add_member(2, &address).await });
+    within("the learner", || async { (first.store.members().len() == 2).then_some(()) }).await;
+    for number in 0..20 {
+        commit(&first.store, put(format!("meanwhile/{number}"), "x")).await.unwrap();
+    }
+    assert_eq!(first.store.members()[1].role, Role::Learner);
+    let second = Node::restart(absent).await;
+    adding.await.unwrap().unwrap();
+    assert_eq!(first.store.members()[1].role, Role::Voter);
+    assert_eq!(all(&second.store, Consistency::Linearizable).await.len(), 20);
+    second.stop().await;
+    first.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_acknowledged_without_a_majority() {
     let dir = tempfile::tempdir().unwrap();
     let quick = |config: &mut Config| config.timings.request = Duration::from_secs(2);
