@@ -65,7 +65,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Plans whenever this hub leads, until cancelled.
 pub fn run(context: PlannerContext, cancel: CancellationToken) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        while let Some(outcome) = cancel.run_until_cancelled(one_term(&context)).await {
+        while let Some(outcome) = cancel.run_until_cancelled(Box::pin(one_term(&context))).await {
             let Err(error) = outcome else { continue };
             if context.objects.store.leadership().borrow().is_self {
                 warn!(error = %chain(&error), "planning was interrupted");

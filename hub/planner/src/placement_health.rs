@@ -1,26 +1,30 @@
 //! ⑧ Judges a Placement by its CacheLocations.
 //!
-//! A Placement may have a million of them. They are read again only after one has changed, and with pauses that keep
-//! the reading to a small share of the planner's time.
+//! A Placement may have a million of them. Those that the informer cache knows to hold the whole dataset are not read.
+//! The others are read again only after one has changed, and with pauses that keep this to a small share of the planner's time.
 
 use std::time::Instant;
 
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::placement::EXPIRED;
-use fluvial_model::kinds::{CacheLocation, Placement, PlacementStatus};
+use fluvial_model::kinds::{CacheLocation, CacheLocationStatus, Placement, PlacementStatus};
 use fluvial_model::placement::Decision;
 use fluvial_model::placement::health::{self, Inputs};
 use fluvial_model::readiness::{Health, READY, Readiness};
+use fluvial_model::report::CachePhase;
 use fluvial_model::resource::Resource as _;
 
 use super::context::PlannerContext;
 use super::gather;
-use super::informer::{DatasetName, InformerCache, NamespacedName};
+use super::informer::{DatasetName, InformerCache, Locations, NamespacedName};
 
 /// Locations read at a time. The reading ends with the first batch that has a problem.
 const BATCH: usize = 256;
 /// The pause after a reading, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 20;
+
+/// Datasets, each with a cluster.
+type Caches<'a> = Box<dyn Iterator<Item = (&'a DatasetName, &'a String)> + Send + 'a>;
 
 /// Sets the conditions in a Placement's next status.
 pub(super) async fn update(
@@ -59,7 +63,8 @@ pub(super) async fn update(
     } else {
         let started = Instant::now();
         let datasets = informer.datasets.chosen(&key.0, &placement.spec.datasets).names();
-        let problem = first_problem(context, placement, &datasets, &status.clusters).await?;
+        let doubtful = doubtful(&informer.locations, placement, &datasets, &status.clusters);
+        let problem = first_problem(context, placement, doubtful).await?;
         let check = informer.cache_checks.entry(key.clone()).or_default();
         (check.is_wanted, check.is_judged) = (false, true);
         check.not_before = Some(Instant::now() + started.elapsed() * PAUSE_FACTOR);
@@ -69,17 +74,36 @@ pub(super) async fn update(
     Ok(())
 }
 
+/// The datasets and clusters whose locations must be read to know whether they satisfy the Placement.
+fn doubtful<'a>(
+    locations: &'a Locations,
+    placement: &Placement,
+    datasets: &'a [DatasetName],
+    clusters: &'a [String],
+) -> Caches<'a> {
+    let is_enough = |phase: &CachePhase| {
+        let status = CacheLocationStatus { phase: phase.as_str().to_owned(), ..CacheLocationStatus::default() };
+        health::cache_problem(placement, ("", ""), Some(status)).is_none()
+    };
+    let enough: Vec<CachePhase> = [CachePhase::OnDemand, CachePhase::Ready].into_iter().filter(is_enough).collect();
+    let pairs = datasets.iter().flat_map(move |dataset| clusters.iter().map(move |cluster| (dataset, cluster)));
+    Box::new(pairs.filter(move |(dataset, cluster)| {
+        let phase = locations.in_cluster(dataset, cluster).and_then(|located| located.whole_phase);
+        phase.is_none_or(|phase| !enough.contains(&phase))
+    }))
+}
+
 async fn first_problem(
     context: &PlannerContext,
     placement: &Placement,
-    datasets: &[DatasetName],
-    clusters: &[String],
+    mut doubtful: Caches<'_>,
 ) -> Result<Option<Readiness>, ObjectError> {
     let prefix = CacheLocation::INFO.prefix();
-    for start in (0..datasets.len() * clusters.len()).step_by(BATCH) {
-        let end = (start + BATCH).min(datasets.len() * clusters.len());
-        let pairs: Vec<_> =
-            (start..end).map(|at| (&datasets[at / clusters.len()], &clusters[at % clusters.len()])).collect();
+    loop {
+        let pairs: Vec<_> = doubtful.by_ref().take(BATCH).collect();
+        if pairs.is_empty() {
+            return Ok(None);
+        }
         let keys: Vec<String> = pairs.iter().map(|(dataset, cluster)| format!("{prefix}{dataset}.{cluster}")).collect();
         let mut sorted = keys.clone();
         sorted.sort_unstable();
@@ -94,5 +118,39 @@ async fn first_problem(
             return Ok(Some(problem));
         }
     }
-    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::store::Revision;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_locations_that_may_fall_short_are_read() {
+        let mut locations = Locations::default();
+        for (dataset, status) in [
+            ("ready", json!({ "phase": "Ready" })),
+            ("lazy", json!({ "phase": "OnDemand" })),
+            ("some", json!({ "phase": "Ready", "paths": ["train"] })),
+            ("failed", json!({ "phase": "Failed" })),
+        ] {
+            let location =
+                json!({ "metadata": { "namespace": "ns", "name": format!("{dataset}.a") }, "status": status });
+            locations.put(&CacheLocation::from_value(&location).unwrap(), Revision(1));
+        }
+        let datasets = ["ready", "lazy", "some", "failed", "absent"].map(|name| DatasetName::new("ns", name));
+        let read = |spec: Value, cluster: &str| {
+            let (placement, clusters) =
+                (Placement::from_value(&json!({ "spec": spec })).unwrap(), [cluster.to_owned()]);
+            let names = doubtful(&locations, &placement, &datasets, &clusters).map(|(dataset, _)| dataset.name());
+            names.collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(read(json!({}), "a"), "lazy some failed absent");
+        assert_eq!(read(json!({ "paths": ["test"] }), "a"), "lazy some failed absent");
+        assert_eq!(read(json!({ "onDemand": true }), "a"), "some failed absent");
+        assert_eq!(read(json!({ "version": "v1" }), "a"), "ready lazy some failed absent");
+        assert_eq!(read(json!({}), "b"), "ready lazy some failed absent");
+    }
 }

@@ -1,10 +1,11 @@
-//! The stored CacheLocations, kept as fingerprints because the planner only checks whether they are up to date.
+//! The stored CacheLocations, kept as a fingerprint and a phase: the planner mostly asks whether they are up to date and filled.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
 
 use fluvial_model::kinds::{CacheLocation, CacheLocationStatus};
+use fluvial_model::report::CachePhase;
 use fluvial_model::store::Revision;
 
 use super::names::DatasetName;
@@ -13,6 +14,8 @@ use super::names::DatasetName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Located {
     pub(crate) revision: Revision,
+    /// Its phase, if that describes the whole dataset and not just some paths.
+    pub(crate) whole_phase: Option<CachePhase>,
     fingerprint: u64,
 }
 
@@ -24,10 +27,12 @@ pub(crate) struct Locations {
 }
 
 impl Locations {
-    pub(super) fn put(&mut self, location: &CacheLocation, revision: Revision) {
+    pub(crate) fn put(&mut self, location: &CacheLocation, revision: Revision) {
         let key = format!("{}/{}", location.metadata.namespace, location.metadata.name);
         let fingerprint = self.fingerprint(location.status.as_ref());
-        self.known.insert(key.into(), Located { revision, fingerprint });
+        let whole = location.status.as_ref().filter(|status| status.paths.is_empty());
+        let whole_phase = whole.and_then(|status| CachePhase::parse(&status.phase));
+        self.known.insert(key.into(), Located { revision, whole_phase, fingerprint });
     }
 
     /// Removes a location and returns its dataset.
@@ -38,6 +43,10 @@ impl Locations {
 
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Located> {
         self.known.get(&*format!("{namespace}/{name}"))
+    }
+
+    pub(crate) fn in_cluster(&self, dataset: &DatasetName, cluster: &str) -> Option<&Located> {
+        self.known.get(&*[dataset.as_str(), ".", cluster].concat())
     }
 
     /// A dataset's locations, with their names.

@@ -73,6 +73,8 @@ pub(crate) struct WorkQueue {
     pub(super) orphans: BTreeSet<String>,
     first: RoundRobinQueue,
     later: RoundRobinQueue,
+    /// Every dataset is queued, and none has been taken since.
+    has_all_datasets: bool,
     pub(super) storages: BTreeSet<String>,
     pub(super) clusters: BTreeSet<String>,
     pub(super) repositories: BTreeSet<String>,
@@ -95,12 +97,16 @@ impl WorkQueue {
     }
     /// Enqueues datasets, at low priority if there are many.
     pub(crate) fn datasets(&mut self, names: Vec<DatasetName>) {
-        let turns = if names.len() <= SMALL_BATCH { &mut self.first } else { &mut self.later };
-        turns.waiting.extend(names);
+        if names.len() <= SMALL_BATCH {
+            self.first.waiting.extend(names);
+        } else if !self.has_all_datasets {
+            self.later.waiting.extend(names);
+        }
     }
-    /// Enqueues datasets at low priority.
+    /// Enqueues all datasets at low priority.
     pub(super) fn all_datasets(&mut self, mut names: BTreeSet<DatasetName>) {
         self.later.waiting.append(&mut names);
+        self.has_all_datasets = true;
     }
     pub(crate) fn placement(&mut self, name: NamespacedName) {
         self.placements.insert(name);
@@ -139,6 +145,7 @@ impl WorkQueue {
     }
     /// Takes up to `max` high-priority datasets, or low-priority ones if there are none.
     pub(crate) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
+        self.has_all_datasets = false;
         let turns = if self.first.waiting.is_empty() { &mut self.later } else { &mut self.first };
         turns.take(max)
     }
@@ -170,6 +177,16 @@ mod tests {
         assert_eq!(turns.take(3), names(&["c", "d", "a"]));
         assert_eq!(turns.take(3), names(&["b"]));
         assert!(turns.take(3).is_empty());
+    }
+
+    #[test]
+    fn bulk_change_requeues_what_was_taken_of_a_resync() {
+        let all: Vec<_> = (0..=SMALL_BATCH).map(|n| DatasetName::new("ns", &format!("{n:05}"))).collect();
+        let mut work_queue = WorkQueue::default();
+        work_queue.all_datasets(all.iter().cloned().collect());
+        assert_eq!(work_queue.take_datasets(10).len(), 10);
+        work_queue.datasets(all.clone());
+        assert_eq!(work_queue.backlog_len(), all.len());
     }
 
     #[test]
