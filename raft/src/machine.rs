@@ -95,7 +95,11 @@ impl Catalog {
                 return Err(MachineError::Lost { path });
             }
             if newest.is_some() {
-                tracing::info!(path = %path.display(), "the catalog was not closed cleanly, so it is rebuilt");
+                tracing::warn!(
+                    path = %path.display(),
+                    "the catalog was not closed cleanly: rebuilding it from the snapshot and log, which takes minutes \
+                     with a million datasets"
+                );
                 generation += 1;
             }
         }
