@@ -92,7 +92,7 @@ pub enum ApiError {
     TooSlow { seconds: u64 },
     #[error("{message}")]
     UnsupportedMediaType { message: String },
-    #[error("{} \"{}\" is invalid: {}", qualified(.subject.kind, .subject.group), .subject.name, listed(.errors))]
+    #[error("{}", invalid_message(.subject, .errors))]
     Invalid { subject: Subject, errors: FieldErrors },
     #[error("the patch cannot be applied to the object: {message}")]
     PatchDoesNotFit { subject: Subject, message: String },
@@ -111,11 +111,14 @@ pub enum ApiError {
     Refused { code: StatusCode, reason: String, message: String },
 }
 
-fn listed(errors: &FieldErrors) -> String {
-    match errors.0.as_slice() {
+fn invalid_message(subject: &Subject, errors: &FieldErrors) -> String {
+    let listed = match errors.0.as_slice() {
+        // A query is no object, and has no name to show.
+        [one] if subject.kind == "Query" => return one.message.clone(),
         [one] => one.to_string(),
         many => format!("[{}]", many.iter().map(FieldError::to_string).collect::<Vec<_>>().join(", ")),
-    }
+    };
+    format!("{} \"{}\" is invalid: {listed}", qualified(subject.kind, subject.group), subject.name)
 }
 
 impl ApiError {

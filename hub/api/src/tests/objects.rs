@@ -302,6 +302,8 @@ async fn query_sees_earlier_writes() {
     ] {
         assert_eq!(hub.post(path, &body).await.code, code, "{body}");
     }
+    let refused = hub.post(path, &json!({ "sql": "SELECT zeroblob(100000000)" })).await.ok(422);
+    assert!(refused["message"].as_str().unwrap().starts_with("the statement exceeds a limit: "), "{refused}");
     assert_eq!(hub.get(path).await.code, 405);
     let schema = hub.get(&format!("{path}/schema")).await.ok(200);
     assert_eq!(schema["tables"][0]["name"], "clusters");
