@@ -5,6 +5,7 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Next, State};
+use crate::backoff::Backoff;
 use crate::dataset_controller::changes;
 use crate::desired::Follows;
 use crate::kinds::datamigrate::FOLLOWING;
@@ -68,8 +69,9 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &st
         reason.clone_into(&mut status.operation.reason);
     }
     // A few bad files must not slow down the others.
-    let doublings = if reason == Problem::INCOMPLETE { 0 } else { follow.failures.saturating_sub(1).min(10) };
-    let rested = now.checked_add(pause.saturating_mul(1 << doublings).min(MAX_PAUSE).max(pause)).ok();
+    let earlier = if reason == Problem::INCOMPLETE { 0 } else { follow.failures.saturating_sub(1) };
+    let backoff = Backoff::new(pause.unsigned_abs(), MAX_PAUSE.max(pause).unsigned_abs());
+    let rested = now.checked_add(backoff.delay_after(earlier)).ok();
     // Notifications can be lost, so their passes do not postpone the full one.
     follow.full_pass_time = follow.full_pass_time.filter(|_| follows.is_some_and(Follows::is_partial)).or(rested);
     follow.copied_changes = follows.map(|follows| follows.listed_changes);
