@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use crate::disk::Disk;
 use crate::world::{self, Options};
 
-/// A seed fails after this timeout. A normal one takes up to a minute of CPU time.
-const LIMIT: Duration = Duration::from_secs(300);
+/// A seed fails after this timeout. A normal one takes up to a minute of CPU time, but in CI it has a low priority and may
+/// get almost none for minutes.
+const LIMIT: Duration = Duration::from_secs(900);
 
 /// The result of one seed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
