@@ -83,6 +83,17 @@ impl Network {
         machine
     }
 
+    /// Links `machine` directly to machine `theirs` of another network, which it cannot reach otherwise.
+    #[track_caller]
+    pub fn connect(&self, machine: usize, other: &Self, theirs: usize) {
+        let ends = [(self.space(machine), self.address(machine)), (other.space(theirs), other.address(theirs))];
+        ip(&format!("-n {} link add wan type veth peer name wan netns {}", ends[0].0, ends[1].0));
+        for ((space, own), (_, peer)) in ends.iter().zip(ends.iter().rev()) {
+            ip(&format!("-n {space} addr add {own} peer {peer} dev wan"));
+            ip(&format!("-n {space} link set wan up"));
+        }
+    }
+
     fn bridge(&self) -> String {
         format!("fv{}", self.id)
     }

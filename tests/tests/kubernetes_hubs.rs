@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 
 const LONG: Duration = Duration::from_secs(240);
 const NODE_PORT: u16 = 30461;
+/// The machine number of a cluster's first node.
+const NODE: usize = 2;
 
 struct Bed {
     node: Node,
@@ -21,6 +23,12 @@ struct Bed {
 }
 
 impl Bed {
+    /// A cluster with one node.
+    fn start() -> Self {
+        let mut cluster = Cluster::start();
+        Self { node: cluster.node("one"), cluster }
+    }
+
     fn helm(&self, release: &str, chart: &str, more: &[&str]) {
         let mut helm = Command::new(bed_bin("helm"));
         helm.args(["upgrade", "--install", release, &deployed(chart), "--reuse-values", "--timeout=4m"]);
@@ -83,9 +91,8 @@ fn voters(api: &Api, count: usize) -> Vec<Value> {
 fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path();
-    let mut cluster = Cluster::start();
-    let bed = Bed { node: cluster.node("one"), cluster };
-    load_fluvial(&bed.node, folder);
+    let bed = Bed::start();
+    let image = load_fluvial(&bed.node, folder);
     for claim in ["data-hub-0", "data-hub-1", "data-hub-2", "snapshots"] {
         bed.volume(claim);
     }
@@ -103,22 +110,29 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
     fs::write(&api.kubeconfig, bed.admin_kubeconfig()).unwrap();
     api.fluvial(&["status", "--wait", "--hubs=3"]).unwrap();
 
-    // The cluster registers with its service account, and a machine with a reusable token.
-    let keys = bed.cluster.read("/openid/v1/jwks").unwrap();
-    let spec = json!({ "issuer": "https://kubernetes.default.svc", "keys": keys });
-    let issuer = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "ClusterIssuer", "metadata": { "name": "lab" }, "spec": spec });
-    api.apply(&issuer.to_string()).unwrap();
+    // Two clusters with the same values and issuer register with their service accounts, and a machine with a reusable token.
+    let edge = Bed::start();
+    edge.node.load(&image);
+    edge.cluster.network.connect(NODE, &bed.cluster.network, NODE);
     let values = format!("--set=hub=https://{public},hubPin={}", api.fluvial(&["hub", "pin"]).unwrap().trim());
-    bed.helm("fluvial", "chart", &[&values, "--namespace=fluvial-system", "--create-namespace"]);
-    api.wait_long(LONG, "cluster", "lab", "/spec/approval", |approval| approval == "Pending");
-    api.fluvial(&["cluster", "approve", "lab"]).unwrap();
+    for (name, member) in [("lab", &bed), ("edge", &edge)] {
+        let keys = member.cluster.read("/openid/v1/jwks").unwrap();
+        let spec = json!({ "issuer": "https://kubernetes.default.svc", "keys": keys });
+        let issuer = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "ClusterIssuer", "metadata": { "name": name }, "spec": spec });
+        api.apply(&issuer.to_string()).unwrap();
+        member.helm("fluvial", "chart", &[&values, "--namespace=fluvial-system", "--create-namespace"]);
+    }
+    for name in ["lab", "edge"] {
+        api.wait_long(LONG, "cluster", name, "/spec/approval", |approval| approval == "Pending");
+        api.fluvial(&["cluster", "approve", name]).unwrap();
+    }
     let token = api.fluvial(&["token", "create", "--reusable", "--approve=*"]).unwrap();
     let data_dir = folder.join("host").display().to_string();
     api.fluvial(&["member", "join", "--hub", &public, "--token", &token, "--cluster=host", "--data-dir", &data_dir])
         .unwrap();
     let mut agent = Command::new(fluvial_bin());
     let _agent = Process::start(agent.args(["member", "run", "--data-dir", &data_dir]), &folder.join("host.log"));
-    for name in ["lab", "host"] {
+    for name in ["lab", "edge", "host"] {
         api.wait_long(LONG, "cluster", name, "/status/state", |state| state == "Ready");
     }
 
@@ -143,6 +157,13 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
     });
     assert_eq!(tree::difference(&source, &copy.join("set")), "");
     api.kubectl(&["--tls-server-name=hub.example", "get", "dataset", "set"]).unwrap();
+
+    // The other cluster reaches only the public address, and has found the new pods behind it.
+    let dataset = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: from-edge}, \
+                   spec: {mounts: [{name: data, mountPoint: 'local:///data'}]}}";
+    edge.cluster.apply(dataset).unwrap();
+    wait_for(LONG, "the hubs to learn of it", || api.kubectl(&["get", "dataset", "from-edge"]));
+    drop(edge);
 
     // The first pod, which created the fleet, joins it after losing its volume.
     bed.lose("hub-0");

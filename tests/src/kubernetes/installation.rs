@@ -1,6 +1,6 @@
 //! A real cluster that joins the way users do: with one command that installs the agent image.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::Node;
@@ -13,14 +13,15 @@ use crate::output::stdout_of;
 /// The agent image name.
 pub const IMAGE: &str = "docker.io/local/fluvial:1";
 
-/// Builds [`IMAGE`] as `image.tar` in `folder`, and gives it to the node.
+/// Builds [`IMAGE`] as `image.tar` in `folder`, gives it to the node, and returns its path.
 #[track_caller]
-pub fn load_fluvial(node: &Node, folder: &Path) {
+pub fn load_fluvial(node: &Node, folder: &Path) -> PathBuf {
     // Strip debug symbols, which are most of the binary.
     let (program, archive) = (folder.join("fluvial"), folder.join("image.tar"));
     succeed(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
     succeed(Command::new(&program).args(["member", "image", "--image", IMAGE]).arg(&archive));
     node.load(&archive);
+    archive
 }
 
 /// A cluster with one real node, which has the image, and a hub that the cluster's pods reach.
