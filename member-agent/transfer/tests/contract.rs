@@ -136,6 +136,8 @@ async fn holds_behind(
     assert_ne!(&new, old);
     let changed = backend.read(&path("a"), Some(old), 0, 1).await;
     assert!(matches!(changed, Err(TransferError::Changed { .. })), "{changed:?}");
+    let emptied = backend.read(&path("zero"), Some(old), 0, 1).await;
+    assert!(matches!(emptied, Err(TransferError::Changed { .. })), "{emptied:?}");
     let missing = backend.read(&path("not/there"), None, 0, 1).await;
     assert!(matches!(missing, Err(TransferError::NotFound { .. })), "{missing:?}");
 

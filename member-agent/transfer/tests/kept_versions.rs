@@ -66,6 +66,24 @@ async fn only_differing_contents_are_set_aside_handed_over_and_collected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_open_reader_finds_a_file_that_was_emptied_or_shortened() {
+    let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
+    for target in [minio.location("m"), azurite.location("m"), local(&disk.path("m"))] {
+        let bench = Bench::new();
+        let (source, blocks) = (bench.path("source"), bench.blocks());
+        let files = [("emptied", ""), ("shortened", "s")];
+        files.iter().for_each(|(name, _)| write(&source, name, name.as_bytes(), 0o644, 1));
+        let first = sync(&bench, &target, &[]).await.root;
+        let reader = open(first, &target, &blocks);
+        assert_readable(&reader, first, &blocks).await;
+
+        files.iter().for_each(|(name, data)| write(&source, name, data.as_bytes(), 0o644, 1));
+        sync(&bench, &target, &[first]).await;
+        assert_readable(&reader, first, &blocks).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_replaced_only_once_it_is_set_aside_and_a_lost_one_is_named() {
     let bench = Bench::new();
     let (source, target, area) = (bench.path("source"), local(&bench.path("m")), bench.path("m-area"));

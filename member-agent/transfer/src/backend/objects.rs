@@ -240,7 +240,12 @@ impl StorageBackend for Objects {
             return Ok(Bytes::new());
         }
         let data = self.service.read(&self.key(path), version, offset, length).await?;
-        if size.is_some() { self.whole(data, length) } else { Ok(data) }
+        match size {
+            // The version has this range, so a store that refuses it has another.
+            Some(_) if data.is_empty() => Err(self.changed(path)),
+            Some(_) => self.whole(data, length),
+            None => Ok(data),
+        }
     }
 
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {

@@ -83,8 +83,11 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
     let (sender, _receiver) = mpsc::channel(1);
     let gone = missing.open().unwrap().list(Detail::Full, sender).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
-    let other = backend.read(&path("plain.txt"), tag, 0, 1000).await;
-    assert!(matches!(other, Err(TransferError::Changed { .. })), "{other:?}");
+    // Also if the other version ends before the range begins.
+    for (name, offset) in [("plain.txt", 0), ("plain.txt", 5000), ("zero", 0)] {
+        let other = backend.read(&path(name), tag, if ranges { offset } else { 0 }, 1000).await;
+        assert!(matches!(other, Err(TransferError::Changed { .. })), "{name} at {offset}: {other:?}");
+    }
     if backends::of_uri(&location.uri).unwrap().is_writable() {
         return;
     }
