@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::response::Response;
 use fluvial_base::causes::chain;
-use fluvial_hub_core::status::{ApiError, Subject, json_response};
+use fluvial_hub_core::status::{ApiError, json_response};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
@@ -73,10 +73,7 @@ impl From<QueryError> for ApiError {
     fn from(error: QueryError) -> Self {
         match error {
             QueryError::Busy { .. } => Self::TooManyRequests { message: error.to_string() },
-            QueryError::Limit { .. } => {
-                let subject = Subject { group: "fluvial.io", kind: "Query", plural: "query", name: String::new() };
-                Self::invalid(subject, "sql", error.to_string())
-            }
+            QueryError::Limit { .. } => Self::QueryLimit { message: error.to_string() },
             QueryError::Refused { .. } | QueryError::Sql { .. } => Self::BadRequest(error.to_string()),
             QueryError::Open { .. } | QueryError::Manifest { .. } => {
                 Self::Unavailable { message: chain(&error), retry_after_seconds: 1 }

@@ -94,6 +94,8 @@ pub enum ApiError {
     UnsupportedMediaType { message: String },
     #[error("{}", invalid_message(.subject, .errors))]
     Invalid { subject: Subject, errors: FieldErrors },
+    #[error("{message}")]
+    QueryLimit { message: String },
     #[error("the patch cannot be applied to the object: {message}")]
     PatchDoesNotFit { subject: Subject, message: String },
     #[error("{message}")]
@@ -113,8 +115,6 @@ pub enum ApiError {
 
 fn invalid_message(subject: &Subject, errors: &FieldErrors) -> String {
     let listed = match errors.0.as_slice() {
-        // A query is no object, and has no name to show.
-        [one] if subject.kind == "Query" => return one.message.clone(),
         [one] => one.to_string(),
         many => format!("[{}]", many.iter().map(FieldError::to_string).collect::<Vec<_>>().join(", ")),
     };
@@ -159,7 +159,9 @@ impl ApiError {
             Self::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge"),
             Self::TooSlow { .. } => (StatusCode::REQUEST_TIMEOUT, "Timeout"),
             Self::UnsupportedMediaType { .. } => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType"),
-            Self::Invalid { .. } | Self::PatchDoesNotFit { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "Invalid"),
+            Self::Invalid { .. } | Self::QueryLimit { .. } | Self::PatchDoesNotFit { .. } => {
+                (StatusCode::UNPROCESSABLE_ENTITY, "Invalid")
+            }
             Self::TooManyRequests { .. } => (StatusCode::TOO_MANY_REQUESTS, "TooManyRequests"),
             Self::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
             Self::Timeout { .. } | Self::FutureVersion { .. } => (StatusCode::GATEWAY_TIMEOUT, "Timeout"),
@@ -187,7 +189,9 @@ impl ApiError {
     pub fn status(&self) -> Value {
         let (code, reason) = self.code_and_reason();
         let mut details = serde_json::Map::new();
+        let query = Subject { group: "fluvial.io", kind: "Query", plural: "query", name: String::new() };
         let subject = match self {
+            Self::QueryLimit { .. } => Some((&query, query.kind)),
             Self::Forbidden { subject: Some(subject), .. } => Some((subject, subject.plural)),
             Self::NotFound(subject) | Self::AlreadyExists(subject) | Self::Conflict { subject, .. } => {
                 Some((subject, subject.plural))
@@ -206,6 +210,10 @@ impl ApiError {
             Self::Invalid { errors, .. } => {
                 let causes: Vec<Value> = errors.0.iter().map(cause).collect();
                 details.insert("causes".into(), Value::Array(causes));
+            }
+            Self::QueryLimit { message } => {
+                let error = FieldError { field: "sql".to_owned(), cause: Cause::Invalid, message: message.clone() };
+                details.insert("causes".into(), json!([cause(&error)]));
             }
             Self::NoSuchVersion { .. } => {
                 details.insert("causes".into(), json!([{ "reason": "NoSuchVersion", "message": self.to_string() }]));
