@@ -171,15 +171,14 @@ async fn write_statuses(
 ) -> Result<bool, ObjectError> {
     let located: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
     let is_changed = |location: &CacheLocation| {
-        let known = informer.locations.get(name.namespace(), &location.metadata.name);
+        let known = informer.locations.get(name, &location.spec.cluster);
         known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
     };
     let mut changed: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
     let is_all = changed.len() <= LOCATION_BATCH;
     changed.truncate(LOCATION_BATCH);
     changed.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
-    let is_known =
-        |location: &&CacheLocation| informer.locations.get(name.namespace(), &location.metadata.name).is_some();
+    let is_known = |location: &&CacheLocation| informer.locations.get(name, &location.spec.cluster).is_some();
     let keys: Vec<String> = changed.iter().filter(is_known).map(Resource::key).collect();
     let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
     let mut reported = Change::default();

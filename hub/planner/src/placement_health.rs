@@ -7,11 +7,10 @@ use std::time::Instant;
 
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::placement::EXPIRED;
-use fluvial_model::kinds::{CacheLocation, CacheLocationStatus, Placement, PlacementStatus};
+use fluvial_model::kinds::{CacheLocation, Placement, PlacementStatus};
 use fluvial_model::placement::Decision;
 use fluvial_model::placement::health::{self, Inputs};
 use fluvial_model::readiness::{Health, READY, Readiness};
-use fluvial_model::report::CachePhase;
 use fluvial_model::resource::Resource as _;
 
 use super::context::PlannerContext;
@@ -77,19 +76,14 @@ pub(super) async fn update(
 /// The datasets and clusters whose locations must be read to know whether they satisfy the Placement.
 fn doubtful<'a>(
     locations: &'a Locations,
-    placement: &Placement,
+    placement: &'a Placement,
     datasets: &'a [DatasetName],
     clusters: &'a [String],
 ) -> Caches<'a> {
-    let is_enough = |phase: &CachePhase| {
-        let status = CacheLocationStatus { phase: phase.as_str().to_owned(), ..CacheLocationStatus::default() };
-        health::cache_problem(placement, ("", ""), Some(status)).is_none()
-    };
-    let enough: Vec<CachePhase> = [CachePhase::OnDemand, CachePhase::Ready].into_iter().filter(is_enough).collect();
     let pairs = datasets.iter().flat_map(move |dataset| clusters.iter().map(move |cluster| (dataset, cluster)));
     Box::new(pairs.filter(move |(dataset, cluster)| {
-        let phase = locations.in_cluster(dataset, cluster).and_then(|located| located.whole_phase);
-        phase.is_none_or(|phase| !enough.contains(&phase))
+        let phase = locations.get(dataset, cluster).and_then(|located| located.whole_phase);
+        phase.is_none_or(|phase| !health::is_satisfied_by(placement, phase))
     }))
 }
 

@@ -81,6 +81,16 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
     Some(Readiness::new(health, "TooFewClusters", [chosen].into_iter().chain(reasons).collect::<Vec<_>>().join("; ")))
 }
 
+/// Whether a cache that holds a whole dataset in this phase satisfies the Placement, whatever else its status says.
+#[must_use]
+pub fn is_satisfied_by(placement: &Placement, phase: CachePhase) -> bool {
+    placement.spec.version.is_empty() && phase >= needed_phase(placement)
+}
+
+fn needed_phase(placement: &Placement) -> CachePhase {
+    if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready }
+}
+
 /// What the cache of one of its datasets in one of its clusters lacks. `status` is that of the CacheLocation.
 #[must_use]
 pub fn cache_problem(
@@ -89,9 +99,8 @@ pub fn cache_problem(
     status: Option<CacheLocationStatus>,
 ) -> Option<Readiness> {
     let status = status.and_then(|status| status.for_placement(placement)).unwrap_or_default();
-    let enough = if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready };
     let (health, reason) = match CachePhase::parse(&status.phase) {
-        Some(phase) if phase >= enough => return None,
+        Some(phase) if phase >= needed_phase(placement) => return None,
         Some(CachePhase::Failed) => (Health::Stalled, "CacheFailed"),
         Some(CachePhase::Partial) => (Health::Stalled, "CacheIncomplete"),
         _ => (Health::Reconciling, "Filling"),

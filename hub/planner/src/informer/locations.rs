@@ -30,7 +30,7 @@ impl Locations {
     pub(crate) fn put(&mut self, location: &CacheLocation, revision: Revision) {
         let key = format!("{}/{}", location.metadata.namespace, location.metadata.name);
         let fingerprint = self.fingerprint(location.status.as_ref());
-        let whole = location.status.as_ref().filter(|status| status.paths.is_empty());
+        let whole = location.status.as_ref().filter(|status| status.covers(&[]));
         let whole_phase = whole.and_then(|status| CachePhase::parse(&status.phase));
         self.known.insert(key.into(), Located { revision, whole_phase, fingerprint });
     }
@@ -41,11 +41,7 @@ impl Locations {
         Some(dataset(key).into())
     }
 
-    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Located> {
-        self.known.get(&*format!("{namespace}/{name}"))
-    }
-
-    pub(crate) fn in_cluster(&self, dataset: &DatasetName, cluster: &str) -> Option<&Located> {
+    pub(crate) fn get(&self, dataset: &DatasetName, cluster: &str) -> Option<&Located> {
         self.known.get(&*[dataset.as_str(), ".", cluster].concat())
     }
 
@@ -109,7 +105,7 @@ mod tests {
             locations.of(&DatasetName::new("ns", dataset)).map(|(name, _)| name.to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(names(&locations, "d"), ["d.a", "d.b"]);
-        let known = *locations.get("ns", "d.a").unwrap();
+        let known = *locations.get(&DatasetName::new("ns", "d"), "a").unwrap();
         let status = |bytes, second| {
             let reported_time = Timestamp::from_second(second).ok();
             CacheLocationStatus { cached_bytes: bytes, reported_time, ..CacheLocationStatus::default() }
