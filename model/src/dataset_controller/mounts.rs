@@ -8,15 +8,17 @@ use super::writes::{self, Refusal};
 use crate::desired::{DatasetKey, Endpoint, MountWork, PausedWork, Work};
 use crate::engines::Access;
 use crate::features;
-use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetMountStatus};
+use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetMountPhase, DatasetMountStatus};
 use crate::report::{MountReport, Report};
 use crate::route;
 use crate::uri::{Uri, redacted};
 
 /// Assigns each live mount with its version, and computes the status of every mount.
 pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
-    let mut dataset = inputs.dataset.clone();
-    dataset.status = Some(next.status.clone());
+    if inputs.mounts.is_empty() {
+        return;
+    }
+    let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
     let sources = route::sources(&dataset, inputs.storages);
     for mount in inputs.mounts {
         let cluster = &mount.spec.cluster;
