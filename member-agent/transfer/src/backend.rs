@@ -38,6 +38,7 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
 pub use self::attributes::Attributes;
+pub(crate) use self::types::if_present;
 pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, is_md5_tag, written_mode};
 use crate::TransferError;
 use crate::location::Access;
@@ -142,6 +143,12 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// A file's content headers, user metadata and tags.
     async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
         Ok(Attributes::default())
+    }
+
+    /// The mode and time that Fluvial has stored with an object, which its tag need not cover. `None` if another tool wrote
+    /// it, and where files have a mode and time of their own.
+    async fn written_as(&self, _path: &RelativePath) -> Result<Option<File>, TransferError> {
+        Ok(None)
     }
 
     /// A sentence on what writes leave out of these attributes or respell, and on what could not be read. Ask after the

@@ -364,22 +364,12 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
     }
 }
 
-async fn put(minio: &Minio, key: &str, body: &'static [u8]) {
-    let url = format!("http://127.0.0.1:{}", minio.port).parse().unwrap();
-    let bucket = rusty_s3::Bucket::new(url, rusty_s3::UrlStyle::Path, BUCKET, "us-east-1").unwrap();
-    let credentials = rusty_s3::Credentials::new("tester", "tester-secret");
-    let put = rusty_s3::S3Action::sign(&bucket.put_object(Some(&credentials), key), std::time::Duration::from_secs(60));
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let answer = reqwest::Client::new().put(put).body(body).header("content-length", body.len()).send().await.unwrap();
-    assert!(answer.status().is_success(), "{key}: {}", answer.status());
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_another_tool_are_plain_files() {
     let minio = Minio::start();
     let bench = Bench::new();
-    put(&minio, "x/a b/c", b"1").await;
-    put(&minio, "x/d+e%20", b"22").await;
+    minio.put("x/a b/c", b"1").await;
+    minio.put("x/d+e%20", b"22").await;
     let report = copy(job("1", minio.location("x"), local(&bench.path("t"))), bench.context()).await.unwrap();
     assert_eq!((report.totals.files, report.totals.dirs, report.totals.bytes), (2, 1, 3));
     assert_eq!(fs::read(bench.path("t").join("a b/c")).unwrap(), b"1");
@@ -429,7 +419,7 @@ async fn objects_of_another_writer_in_a_shared_target_are_kept() {
     // A first attempt finds the target empty and fails.
     let missing = CopyJob { sources: at_root(local(&bench.path("missing"))), ..job.clone() };
     copy(missing, bench.context()).await.unwrap_err();
-    put(&minio, "x/directory/theirs", b"2").await;
+    minio.put("x/directory/theirs", b"2").await;
 
     let failed = copy(job, bench.context()).await;
     assert!(matches!(&failed, Err(TransferError::TargetMismatch { .. })), "{failed:?}");
@@ -464,7 +454,7 @@ async fn finished_copy_is_completed_on_a_new_server() {
     }
     let to = |server: &Minio| job("1", local(&bench.path("source")), server.location("x"));
     copy(to(&old), bench.context()).await.unwrap();
-    put(&new, "x/a", b"half").await;
+    new.put("x/a", b"half").await;
     copy(to(&new), bench.context()).await.unwrap();
     copy(job("2", new.location("x"), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("back"));

@@ -70,10 +70,11 @@ async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
     for target in buckets.into_iter().chain([local(&disk.path("mirror"))]) {
         let (bench, none) = (Bench::new(), Attributes::default());
         let (root, source) = (bench.path("source"), local(&bench.path("source")));
-        for name in ["same", "edited", "gone", "taken", "old/small", "single"] {
+        for name in ["edited", "gone", "taken", "old/small", "single"] {
             write(&root, name, name.as_bytes(), 0o644, 1);
         }
         write(&root, "old/large", &bytes(1, 9 << 20), 0o644, 1);
+        write(&root, "same", b"same", 0o644, 5);
         put(&target, "same", b"same", &none).await;
         put(&target, "edited", b"stale!", &none).await;
         put(&target, "old/theirs", b"theirs", &none).await;
@@ -112,6 +113,39 @@ async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
         assert_eq!((get(&target, "same").await, get(&target, "new/large").await), (None, None));
         assert!(get(&target, "old/theirs").await.is_some() && get(&target, "taken").await.is_some());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_that_a_killed_pass_left_get_the_mode_and_time_of_the_source() {
+    let (minio, azurite, gcs, oss) = (Minio::start(), Azurite::start(), Gcs::start(), Oss::start(None));
+    let mock_stores = [gcs.location_at(gcs.port, "mirror"), oss.location_at(oss.port, "mirror")];
+    for target in [minio.location("mirror"), azurite.location("mirror")].into_iter().chain(mock_stores) {
+        let bench = Bench::new();
+        let (root, source) = (bench.path("source"), local(&bench.path("source")));
+        write(&root, "recorded", b"recorded", 0o750, 1);
+        sync(&bench, &source, &target).await;
+
+        // What a pass wrote before the source changed again, and did not record.
+        for name in ["recorded", "new"] {
+            put(&target, name, name.as_bytes(), &Attributes::default()).await;
+            fs::remove_file(root.join(name)).ok();
+            write(&root, name, name.as_bytes(), 0o750, 1);
+        }
+        sync(&bench, &source, &target).await;
+        copy(job("back", target, local(&bench.path("back"))), bench.context()).await.unwrap();
+        assert_same(&root, &bench.path("back"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_equal_object_of_another_tool_is_not_written_again() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    write(&bench.path("source"), "same", b"same", 0o750, 1);
+    minio.put("mirror/same", b"same").await;
+    let proxy = Proxy::start(minio.port, |_| Act::Pass);
+    let report = sync(&bench, &local(&bench.path("source")), &minio.location_at(proxy.port, "mirror")).await;
+    assert_eq!(counts(&report), [0, 0, 0, 0, 1]);
+    assert!(!proxy.asked.lock().unwrap().contains(&"PUT /bucket/mirror/same".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -169,6 +169,10 @@ impl StorageBackend for Limited {
         self.backend.attributes(path).await
     }
 
+    async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
+        self.backend.written_as(path).await
+    }
+
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
         self.backend.dropped_attributes(attributes)
     }

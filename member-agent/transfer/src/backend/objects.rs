@@ -252,6 +252,11 @@ impl StorageBackend for Objects {
         self.attributes_of(&self.service.stat(&self.key(path)).await?).await
     }
 
+    async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
+        let object = self.service.stat(&self.key(path)).await?;
+        Ok(object.mode.is_some().then(|| file_of(&object)))
+    }
+
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
         self.client.support.dropped(attributes)
     }

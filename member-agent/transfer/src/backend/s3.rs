@@ -462,6 +462,11 @@ impl StorageBackend for S3Backend {
         self.attributes_of(path, &head).await
     }
 
+    async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
+        let head = self.client.head(&self.key(path), path.as_str()).await?;
+        Ok(mode_of(&head).and(size_of(&head)).map(|size| file_of(&head, size)))
+    }
+
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
         self.support.dropped(attributes)
     }

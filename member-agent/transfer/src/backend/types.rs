@@ -102,7 +102,7 @@ pub(super) fn is_probe(key: &str) -> bool {
 }
 
 /// Turns "not found" into `None`.
-pub(super) fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+pub(crate) fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
     match result {
         Err(TransferError::NotFound { .. }) => Ok(None),
         result => result.map(Some),

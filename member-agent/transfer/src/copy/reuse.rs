@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use super::job::Mode;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
-use crate::backend::{Attributes, Detail, Tag, Written};
+use crate::backend::{Attributes, Detail, Tag, Written, if_present};
 use crate::flow::Step;
 use crate::journal::DoneFile;
 use crate::kept::Method;
@@ -247,6 +247,13 @@ impl Shared {
         }
         if candidates.intact().is_some_and(|done| done.entry != Entry::File(*file)) {
             return Ok(true);
+        }
+        // A killed pass may have written the same contents with another mode or time, which the journal does not know.
+        if self.job.mode != Mode::Check {
+            let written = if_present(self.target.written_as(&row.path).await)?.flatten();
+            if written.is_some_and(|written| written != File { digest: None, ..*file }) {
+                return Ok(true);
+            }
         }
         let differs = *attributes != Attributes::default() && self.target.attributes(&row.path).await? != *attributes;
         if differs && candidates.intact().is_none() {

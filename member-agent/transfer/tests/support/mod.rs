@@ -129,6 +129,18 @@ impl Minio {
         String::from_utf8_lossy(&answer.stdout).split(' ').nth(1) == Some("403")
     }
 
+    /// Writes an object as another tool does, without Fluvial's metadata.
+    pub async fn put(&self, key: &str, body: &'static [u8]) {
+        let url = format!("http://127.0.0.1:{}", self.port).parse().unwrap();
+        let bucket = rusty_s3::Bucket::new(url, rusty_s3::UrlStyle::Path, BUCKET, "us-east-1").unwrap();
+        let credentials = rusty_s3::Credentials::new("tester", "tester-secret");
+        let put = rusty_s3::S3Action::sign(&bucket.put_object(Some(&credentials), key), Duration::from_secs(60));
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let answer =
+            reqwest::Client::new().put(put).body(body).header("content-length", body.len()).send().await.unwrap();
+        assert!(answer.status().is_success(), "{key}: {}", answer.status());
+    }
+
     pub fn location(&self, prefix: &str) -> Location {
         self.location_at(self.port, prefix)
     }
