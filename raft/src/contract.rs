@@ -174,40 +174,29 @@ async fn a_listing_is_paginated_at_one_revision(store: &dyn Store) {
     for number in 0..7 {
         commit(store, put(&format!("page/{number}"), "old")).await;
     }
-    let first =
-        store.list(ListRequest { prefix: "page/".into(), limit: Some(3), ..ListRequest::default() }).await.unwrap();
+    let page = ListRequest { prefix: "page/".into(), limit: Some(3), ..ListRequest::default() };
+    let uncounted = store.list(page.clone()).await.unwrap();
+    assert_eq!((uncounted.more, uncounted.remaining), (true, None));
+    let page = ListRequest { counts_remaining: true, ..page };
+    let first = store.list(page.clone()).await.unwrap();
     let names = |items: &[KeyValue]| items.iter().map(|item| item.key.clone()).collect::<Vec<_>>();
     assert_eq!(names(&first.items), ["page/0", "page/1", "page/2"]);
-    assert_eq!((first.more, first.remaining), (true, 4));
+    assert_eq!((first.more, first.remaining), (true, Some(4)));
     // Writes between pages do not appear in them.
     commit(store, put("page/3", "new")).await;
     commit(store, Txn { compares: vec![], ops: vec![Op::Delete { key: "page/4".into() }], ..Txn::default() }).await;
     commit(store, put("page/45", "new")).await;
     let second = store
-        .list(ListRequest {
-            prefix: "page/".into(),
-            after: Some("page/2".into()),
-            limit: Some(3),
-            revision: Some(first.revision),
-            ..ListRequest::default()
-        })
+        .list(ListRequest { after: Some("page/2".into()), revision: Some(first.revision), ..page.clone() })
         .await
         .unwrap();
     assert_eq!(names(&second.items), ["page/3", "page/4", "page/5"]);
     assert!(second.items.iter().all(|item| item.value == b"old"));
-    assert_eq!((second.more, second.remaining, second.revision), (true, 1, first.revision));
-    let third = store
-        .list(ListRequest {
-            prefix: "page/".into(),
-            after: Some("page/5".into()),
-            limit: Some(3),
-            revision: Some(first.revision),
-            ..ListRequest::default()
-        })
-        .await
-        .unwrap();
+    assert_eq!((second.more, second.remaining, second.revision), (true, Some(1), first.revision));
+    let third =
+        store.list(ListRequest { after: Some("page/5".into()), revision: Some(first.revision), ..page }).await.unwrap();
     assert_eq!(names(&third.items), ["page/6"]);
-    assert_eq!((third.more, third.remaining), (false, 0));
+    assert_eq!((third.more, third.remaining), (false, Some(0)));
 }
 
 async fn an_older_revision_can_be_listed(store: &dyn Store) {

@@ -483,12 +483,7 @@ impl Store for RaftStore {
             // This replica may just be lagging.
             self.barrier().await?;
         }
-        self.inner
-            .shared
-            .read_blocking(move |db| {
-                query::list(db, &request.prefix, request.after.as_deref(), request.limit, request.revision)
-            })
-            .await
+        self.inner.shared.read_blocking(move |db| query::list(db, &request)).await
     }
 
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {

@@ -10,7 +10,7 @@ use rusqlite::{Connection, OptionalExtension as _, Row, ToSql, params};
 
 use crate::database::{signed, unsigned};
 use crate::schema::read_state;
-use crate::store::{Listing, REMAINING_CAP, StoreError};
+use crate::store::{ListRequest, Listing, REMAINING_CAP, StoreError};
 
 /// History rows read at once for a watcher that fell behind. More than the 512 writes that one revision can have, so
 /// that a page always holds a whole revision.
@@ -57,13 +57,8 @@ pub fn get_now(db: &Connection, key: &str) -> Result<Option<KeyValue>, StoreErro
 }
 
 /// One page of the keys under `prefix`, at `revision` or now.
-pub fn list(
-    db: &mut Connection,
-    prefix: &str,
-    after: Option<&str>,
-    limit: Option<usize>,
-    revision: Option<Revision>,
-) -> Result<Listing, StoreError> {
+pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, StoreError> {
+    let ListRequest { ref prefix, ref after, limit, revision, counts_remaining, .. } = *request;
     let txn = db.transaction().map_err(failed)?;
     let state = read_state(&txn).map_err(failed)?;
     let at = revision.map_or(state.revision, |revision| revision.0);
@@ -76,7 +71,7 @@ pub fn list(
     let since = if at == state.revision { Since::Nothing } else { changes_since(&txn, at).map_err(failed)? };
     let limit = limit.unwrap_or(usize::MAX >> 1);
     // The lower end is exclusive after a key and inclusive at the prefix.
-    let after = after.filter(|after| *after >= prefix);
+    let after = after.as_ref().filter(|after| *after >= prefix);
     let lower = after.unwrap_or(prefix);
     let upper = prefix_end(prefix);
     let from = if after.is_some() { ">" } else { ">=" };
@@ -86,8 +81,9 @@ pub fn list(
     let more = rows.len() > limit;
     rows.truncate(limit);
     let remaining = match rows.last() {
-        Some(last) if more => count(&txn, since, to, &last.key, upper.as_deref(), at).map_err(failed)?,
-        _ => u64::from(more),
+        _ if !counts_remaining => None,
+        Some(last) if more => Some(count(&txn, since, to, &last.key, upper.as_deref(), at).map_err(failed)?),
+        _ => Some(u64::from(more)),
     };
     Ok(Listing { items: rows, revision: Revision(at), more, remaining })
 }

@@ -230,8 +230,7 @@ impl Replica {
     /// # Errors
     /// If the revision is compacted or not yet applied.
     pub async fn list(&self, request: ListRequest) -> Result<Listing, StoreError> {
-        let ListRequest { prefix, after, limit, revision, .. } = request;
-        self.shared.read_blocking(move |db| query::list(db, &prefix, after.as_deref(), limit, revision)).await
+        self.shared.read_blocking(move |db| query::list(db, &request)).await
     }
 
     /// Watches `prefix` for events after the revision `after`, which must already be applied.

@@ -45,6 +45,8 @@ pub struct ListRequest {
     /// The state at this revision; the newest if absent.
     pub revision: Option<Revision>,
     pub consistency: Consistency,
+    /// Whether to count the keys after the page, which can cost more than the page itself.
+    pub counts_remaining: bool,
 }
 
 /// A page of keys in order.
@@ -55,8 +57,8 @@ pub struct Listing {
     pub revision: Revision,
     /// Whether keys follow after the last item.
     pub more: bool,
-    /// How many follow; counting stops at [`REMAINING_CAP`].
-    pub remaining: u64,
+    /// How many follow, if that was asked for; counting stops at [`REMAINING_CAP`].
+    pub remaining: Option<u64>,
 }
 
 /// The count of remaining items stops here, to bound the cost of a page.

@@ -192,6 +192,7 @@ pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Re
     let prefix = selection.prefix(target);
     let limit = options.limit()?;
     let mut request = start(state, &prefix, options, limit.is_some()).await?;
+    request.counts_remaining = limit.is_some() && selection.is_everything();
     let mut objects = Vec::new();
     loop {
         // Without a selector, read only as many objects as are returned.
@@ -210,8 +211,7 @@ pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Re
             if limit.is_some_and(|limit| objects.len() >= limit) && unread {
                 let continuation = Continuation { revision: page.revision, after: kv.key.clone() };
                 let next = continuation.seal(&state.objects.vault, &prefix)?;
-                let remaining = selection.is_everything().then_some(page.remaining);
-                return Ok(Listed { objects, revision: page.revision, next, remaining });
+                return Ok(Listed { objects, revision: page.revision, next, remaining: page.remaining });
             }
         }
         if !page.more {

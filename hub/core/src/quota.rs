@@ -119,14 +119,21 @@ pub async fn count(
     consistency: Consistency,
 ) -> Result<u64, ObjectError> {
     let prefix = info.namespace_prefix(namespace);
-    let mut request = ListRequest { prefix: prefix.clone(), limit: Some(1), consistency, ..ListRequest::default() };
+    let mut request = ListRequest {
+        prefix: prefix.clone(),
+        limit: Some(1),
+        consistency,
+        counts_remaining: true,
+        ..ListRequest::default()
+    };
     let mut listed = 0;
     loop {
         let page = objects.store.list(request.clone()).await;
         let mut page = page.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
         listed += page.items.len() as u64;
-        if page.remaining < REMAINING_CAP {
-            return Ok(listed + page.remaining);
+        let remaining = page.remaining.unwrap_or_default();
+        if remaining < REMAINING_CAP {
+            return Ok(listed + remaining);
         }
         request.after = page.items.pop().map(|last| last.key);
         request.limit = Some(PAGE);

@@ -164,7 +164,9 @@ proptest! {
         }
         for (revision, state) in oracle.states.iter().enumerate() {
             let revision = revision as u64;
-            let listed = query::list(&mut catalog.db, "key/", None, None, Some(Revision(revision)));
+            let at = Some(Revision(revision));
+            let request = crate::ListRequest { prefix: "key/".into(), revision: at, ..Default::default() };
+            let listed = query::list(&mut catalog.db, &request);
             if revision < oracle.compacted {
                 let refused = matches!(listed, Err(crate::StoreError::Compacted { .. }));
                 prop_assert!(refused);
