@@ -109,13 +109,13 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
     let mut backlog = informer.work_queue.backlog_len();
     loop {
         let started = Instant::now();
-        reconcile(context, &mut informer, &mut failures).await?;
+        let on_backlog = reconcile(context, &mut informer, &mut failures).await?;
         if backlog > 0 && informer.work_queue.backlog_len() == 0 {
             info!(datasets = std::mem::take(&mut backlog), took = ?leading.elapsed(), "all datasets were reconciled");
         }
         // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
-        // make obsolete.
-        let debounce_end = tokio::time::Instant::now() + started.elapsed().min(MAX_DEBOUNCE);
+        // make obsolete. The backlog does not count: waiting saves none of its work.
+        let debounce_end = tokio::time::Instant::now() + started.elapsed().saturating_sub(on_backlog).min(MAX_DEBOUNCE);
         tokio::select! {
             biased;
             // Ticks come first, so that a constant event stream cannot starve liveness checks.
@@ -168,12 +168,12 @@ async fn catch_up(
     Ok(())
 }
 
-/// Processes the work queue in dependency order.
+/// Processes the work queue in dependency order. Returns the time spent on low-priority datasets.
 async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
     failures: &mut Failures,
-) -> Result<(), ObjectError> {
+) -> Result<Duration, ObjectError> {
     for key in informer.work_queue.take_placements() {
         let outcome = placement::reconcile(context, informer, &key).await;
         failures.isolate(context, QueueItem::Placement(key), outcome).await?;
@@ -183,13 +183,17 @@ async fn reconcile(
         let outcome = repository::reconcile(context, informer, &name).await;
         failures.isolate(context, QueueItem::Repository(name), outcome).await?;
     }
-    let (started, mut requeue) = (Instant::now(), Vec::new());
+    let (started, mut requeue, mut on_backlog) = (Instant::now(), Vec::new(), Duration::ZERO);
     while started.elapsed() < TIME_SLICE {
+        let (batch_started, backlog) = (Instant::now(), informer.work_queue.backlog_len());
         let names = informer.work_queue.take_datasets(DATASETS);
         if names.is_empty() {
             break;
         }
         requeue.extend(dataset::reconcile(context, informer, failures, names).await?);
+        if informer.work_queue.backlog_len() < backlog {
+            on_backlog += batch_started.elapsed();
+        }
     }
     for name in requeue {
         informer.work_queue.dataset(name);
@@ -202,7 +206,7 @@ async fn reconcile(
         let outcome = cluster::reconcile(context, informer, &name).await;
         failures.isolate(context, QueueItem::Cluster(name), outcome).await?;
     }
-    Ok(())
+    Ok(on_backlog)
 }
 
 /// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
