@@ -82,8 +82,7 @@ impl Objects {
 
     /// Splits a tag of `path` into version and size.
     fn version_in<'a>(&self, path: &RelativePath, tag: &'a Tag) -> Result<(&'a str, u64), TransferError> {
-        let parts = tag.0.rsplit_once('-').and_then(|(version, size)| Some((version, size.parse().ok()?)));
-        parts.ok_or_else(|| self.changed(path))
+        tag.version_and_size().ok_or_else(|| self.changed(path))
     }
 
     fn whole(&self, data: Bytes, length: u64) -> Result<Bytes, TransferError> {

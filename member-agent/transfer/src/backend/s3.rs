@@ -273,10 +273,6 @@ fn etag_of(tag: &Tag) -> String {
     format!("\"{}\"", tag.0.rsplit_once('-').map_or(tag.0.as_str(), |(etag, _)| etag))
 }
 
-fn size_in(tag: &Tag) -> Option<u64> {
-    tag.0.rsplit_once('-')?.1.parse().ok()
-}
-
 fn is_link(head: &Reply) -> bool {
     head.header(KIND) == Some("symlink")
 }
@@ -451,7 +447,7 @@ impl StorageBackend for S3Backend {
         let etag = tag.map(etag_of).unwrap_or_default();
         let data = self.client.get(&self.key_to_read(path).await?, path.as_str(), &etag, offset, length).await?;
         // For an object that is empty now, MinIO refuses the range before it compares the ETag.
-        if data.is_empty() && tag.and_then(size_in).is_some_and(|size| offset < size) {
+        if data.is_empty() && tag.and_then(Tag::version_and_size).is_some_and(|(_, size)| offset < size) {
             return Err(TransferError::Changed { backend: self.name.clone(), path: path.to_string() });
         }
         Ok(data)

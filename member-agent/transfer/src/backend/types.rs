@@ -11,6 +11,14 @@ use crate::TransferError;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Tag(pub String);
 
+impl Tag {
+    /// Splits the `VERSION-SIZE` of an object store.
+    pub(super) fn version_and_size(&self) -> Option<(&str, u64)> {
+        let (version, size) = self.0.rsplit_once('-')?;
+        Some((version, size.parse().ok()?))
+    }
+}
+
 /// Bytes per second at this moment; `None` for no limit.
 pub type Rate = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
