@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::backend::s3::S3Backend;
-use fluvial_transfer::{Location, Scan, TransferError, copy};
+use fluvial_transfer::{Access, Location, Scan, TransferError, copy};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::proxy::{Act, ProxiedRequest, Proxy};
@@ -170,4 +170,51 @@ async fn web_index_tolerates_a_missing_slash_no_head_support_and_vanishing_files
     });
     let found = scanned(Location::new(format!("http://127.0.0.1:{}/set", proxy.port))).await.unwrap();
     assert_eq!((found.totals.files, found.root), (2, scanned(Location::new(format!("{url}set/"))).await.unwrap().root));
+}
+
+/// Answers the first request of each listing with no keys and a token, and the next with `keys`.
+fn after_an_empty_page(keys: &'static [&'static str]) -> impl Fn(&ProxiedRequest) -> Act + Send + Sync {
+    move |asked| {
+        if asked.object() {
+            return Act::Pass;
+        }
+        let page = if asked.target.contains("continuation-token=more") {
+            keys.iter()
+                .map(|key| format!("<Contents><Key>{key}</Key><ETag>e</ETag><Size>1</Size></Contents>"))
+                .collect()
+        } else {
+            "<IsTruncated>true</IsTruncated><NextContinuationToken>more</NextContinuationToken>".to_owned()
+        };
+        Act::Reply(200, format!("<ListBucketResult>{page}</ListBucketResult>"))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_page_with_a_token_is_not_an_empty_prefix() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    minio.put("x/file", b"1").await;
+    let proxy = Proxy::start(minio.port, after_an_empty_page(&["x/file"]));
+    let location = minio.location_at(proxy.port, "x");
+    location.open().unwrap().probe(Access::Read).await.unwrap();
+    assert_eq!(scanned(location.clone()).await.unwrap().totals.files, 1);
+    let source = at_root(location.clone())[0].open().unwrap().backend;
+    source.stat(&RelativePath::parse("x").unwrap()).await.unwrap_err();
+    assert!(!proxy.asked.lock().unwrap().contains(&"HEAD /bucket/x".to_owned()), "taken for a single object");
+
+    let backend = S3Backend::new(&location, "bucket/x").unwrap();
+    assert!(!backend.directory(&RelativePath::root()).await.unwrap().unwrap().empty);
+    assert_eq!(backend.children(&RelativePath::root()).await.unwrap().len(), 1);
+
+    write(&bench.path("source"), "file", b"2", 0o644, 1);
+    let refused = copy(job("1", local(&bench.path("source")), location), bench.context()).await;
+    assert!(matches!(refused, Err(TransferError::TargetExists { .. })), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_a_tree_never_sends_a_key_with_a_dot_segment() {
+    let minio = Minio::start();
+    let proxy = Proxy::start(minio.port, after_an_empty_page(&["home/../other/x", "home/./y", "home/..z"]));
+    let refused = minio.location_at(proxy.port, "home").open().unwrap().remove_all().await.unwrap_err();
+    assert!(refused.to_string().contains("home/../other/x"), "{refused}");
+    assert_eq!(*proxy.asked.lock().unwrap(), ["DELETE /bucket/home/..z"]);
 }

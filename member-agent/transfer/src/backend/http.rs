@@ -31,6 +31,14 @@ pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 /// How long completing an object may take: servers join parts for minutes.
 pub(super) const COMPLETE_LIMIT: Duration = Duration::from_secs(300);
 
+/// Why a key with [`has_dot_segment`] is refused.
+pub(super) const DOT_SEGMENT: &str = "its key has `.` or `..` as a component, which no URL can name";
+
+/// Whether a key must not go into a URL: that is normalized before it is sent, and would then name another object.
+pub(super) fn has_dot_segment(key: &str) -> bool {
+    key.split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
 /// A client with connections of its own, which also trusts the location's `ca_file` and `ca_cert`.
 ///
 /// # Errors

@@ -38,6 +38,8 @@ use self::client::{Client, Reply};
 use super::StorageBackend;
 use super::attributes::{AttributeSupport, Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
 use super::checksum_probe::remembered;
+use super::http::{DOT_SEGMENT, has_dot_segment};
+use super::key_ranges::KeyRange;
 use super::local::blocking;
 use super::selector::Selector;
 use super::skipped::SkipLog;
@@ -243,17 +245,22 @@ impl S3Backend {
         TransferError::Server { op: "write", backend, path, status: 404, code: "NoSuchUpload".to_owned() }
     }
 
-    /// Removes every object below the prefix.
+    /// Removes every object below the prefix. A key that no request can name fails the call, after the others are gone.
     async fn remove_objects(&self) -> Result<(), TransferError> {
-        let mut token = None;
+        let (mut range, mut left) = (KeyRange::all(&self.prefix), None);
         loop {
-            let page = self.client.list(&self.prefix, token.take(), None).await?;
-            let deletes: Vec<_> =
-                page.contents.iter().map(|object| self.client.delete(&object.key, &object.key)).collect();
+            let page = self.client.list_page(&range, None).await?;
+            let keys = page.contents.iter().map(|object| object.key.as_str());
+            if let Some(outside) = keys.clone().find(|key| !key.starts_with(&self.prefix)) {
+                return Err(self.bad_entry(outside, "the server listed a key outside the prefix"));
+            }
+            let (odd, keys): (Vec<_>, Vec<_>) = keys.partition(|key| has_dot_segment(key));
+            left = left.or_else(|| odd.first().map(|key| self.bad_entry(key, DOT_SEGMENT)));
+            let deletes: Vec<_> = keys.into_iter().map(|key| self.client.delete(key, key)).collect();
             stream::iter(deletes).buffer_unordered(CONCURRENT_DELETES).try_collect::<Vec<()>>().await?;
             match page.next_continuation_token {
-                Some(next) => token = Some(next),
-                None => return Ok(()),
+                Some(next) => range.token = next,
+                None => return left.map_or(Ok(()), Err),
             }
         }
     }
@@ -343,11 +350,9 @@ impl StorageBackend for S3Backend {
     }
 
     async fn probe(&self, access: Access) -> Result<(), TransferError> {
-        let page = self.client.list(&self.prefix, None, Some(1)).await?;
+        let is_empty = self.client.is_empty(&self.prefix).await?;
         match access {
-            Access::Read
-                if page.contents.is_empty() && !self.prefix.is_empty() && self.single_object().await?.is_none() =>
-            {
+            Access::Read if is_empty && !self.prefix.is_empty() && self.single_object().await?.is_none() => {
                 Err(TransferError::NotFound { op: "probe", backend: self.name.clone(), path: String::new() })
             }
             Access::Read => Ok(()),
@@ -647,8 +652,7 @@ impl StorageBackend for S3Backend {
 
     async fn target_state(&self) -> Result<TargetState, TransferError> {
         self.client.sender.connection.wait_for_pending_calls().await?;
-        let page = self.client.list(&self.prefix, None, Some(1)).await?;
-        Ok(if page.contents.is_empty() { TargetState::Absent } else { TargetState::Partial })
+        Ok(if self.client.is_empty(&self.prefix).await? { TargetState::Absent } else { TargetState::Partial })
     }
 
     async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {

@@ -18,7 +18,7 @@ use super::errors::Failed;
 use crate::TransferError;
 use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply};
-use crate::backend::http::{REQUEST_LIMIT, body_limit, retried};
+use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
 use crate::credentials::Account;
 
 /// The longest listing: 5,000 blobs with 8 KiB of metadata each.
@@ -258,9 +258,8 @@ impl Request<'_> {
     }
 
     fn parts(&self) -> Result<Parts, TransferError> {
-        // A URL is normalized before it is sent, and would then name another object.
-        if self.url.split('?').take(1).flat_map(|path| path.split('/')).any(|segment| matches!(segment, "." | "..")) {
-            return Err(self.client.bad_entry(self.path, "its key has `.` or `..` as a component"));
+        if self.url.split('?').take(1).any(has_dot_segment) {
+            return Err(self.client.bad_entry(self.path, DOT_SEGMENT));
         }
         let mut builder = http::Request::builder().method(self.method.clone()).uri(&self.url);
         for (name, value) in &self.headers {

@@ -70,17 +70,40 @@ impl Client {
         self.sender.connection.malformed(op, path, what)
     }
 
-    /// One page of keys.
-    pub(super) async fn list(
+    /// One page of keys, or with a `delimiter` of one level. It may be empty although more follow.
+    pub(super) async fn list_page(
         &self,
-        prefix: &str,
-        token: Option<String>,
-        limit: Option<usize>,
+        range: &KeyRange,
+        delimiter: Option<&str>,
     ) -> Result<ListObjectsV2Response, TransferError> {
-        self.list_by(&KeyRange { token: token.unwrap_or_default(), ..KeyRange::all(prefix) }, None, limit).await
+        self.list_by(range, delimiter, None).await
     }
 
-    pub(super) async fn list_by(
+    /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete markers.
+    pub(super) async fn list_first(
+        &self,
+        prefix: &str,
+        delimiter: Option<&str>,
+        count: usize,
+    ) -> Result<Vec<String>, TransferError> {
+        let (mut range, mut keys) = (KeyRange::all(prefix), Vec::new());
+        loop {
+            let page = self.list_by(&range, delimiter, Some(count)).await?;
+            keys.extend(page.contents.into_iter().map(|object| object.key));
+            keys.extend(page.common_prefixes.into_iter().map(|below| below.prefix));
+            match page.next_continuation_token {
+                Some(next) if keys.len() < count => range.token = next,
+                _ => return Ok(keys),
+            }
+        }
+    }
+
+    /// Whether no key begins with `prefix`.
+    pub(super) async fn is_empty(&self, prefix: &str) -> Result<bool, TransferError> {
+        Ok(self.list_first(prefix, None, 1).await?.is_empty())
+    }
+
+    async fn list_by(
         &self,
         KeyRange { prefix, after, token }: &KeyRange,
         delimiter: Option<&str>,
@@ -97,18 +120,12 @@ impl Client {
         let reply = self.sender.send(request).await?;
         let text =
             std::str::from_utf8(&reply.body).map_err(|_| self.malformed("list", "", "a list that is not UTF-8"))?;
-        ListObjectsV2::parse_response(&in_s3_namespace(text, "ListBucketResult"))
-            .map_err(|_| self.malformed("list", "", "a list that cannot be parsed"))
-    }
-
-    /// One page of one level: objects, and prefixes that end in `/`.
-    pub(super) async fn list_level(
-        &self,
-        prefix: &str,
-        token: Option<String>,
-        limit: Option<usize>,
-    ) -> Result<ListObjectsV2Response, TransferError> {
-        self.list_by(&KeyRange { token: token.unwrap_or_default(), ..KeyRange::all(prefix) }, Some("/"), limit).await
+        let page = ListObjectsV2::parse_response(&in_s3_namespace(text, "ListBucketResult"))
+            .map_err(|_| self.malformed("list", "", "a list that cannot be parsed"))?;
+        if page.next_continuation_token.as_ref() == Some(token) {
+            return Err(self.malformed("list", "", "the same page again"));
+        }
+        Ok(page)
     }
 
     pub(super) async fn head(&self, key: &str, path: &str) -> Result<Reply, TransferError> {

@@ -38,7 +38,7 @@ impl S3Backend {
         let name = key.rsplit('/').next().and_then(|name| RelativePath::parse(name).ok());
         let (Some(single), Some(name)) = (&self.single, name) else { return Ok(None) };
         if !single.load(Ordering::Relaxed) {
-            if !self.client.list(&self.prefix, None, Some(1)).await?.contents.is_empty() {
+            if !self.client.is_empty(&self.prefix).await? {
                 return Ok(None);
             }
             match self.client.head(key, name.as_str()).await {
@@ -65,7 +65,7 @@ impl S3Backend {
         found: &mpsc::Sender<Found>,
     ) -> Result<bool, TransferError> {
         let page = |range| async move {
-            let page = self.client.list_by(&range, None, None).await?;
+            let page = self.client.list_page(&range, None).await?;
             Ok(Page { objects: page.contents, next: page.next_continuation_token.unwrap_or_default() })
         };
         let prefixes: Vec<_> = prefixes.iter().map(|below| format!("{}{below}", self.prefix)).collect();

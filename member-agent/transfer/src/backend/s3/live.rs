@@ -7,6 +7,7 @@ use super::copy::replaced_metadata;
 use super::{DEFAULT_MODE, LINK_LIMIT, S3Backend, tag};
 use crate::TransferError;
 use crate::backend::StorageBackend;
+use crate::backend::key_ranges::KeyRange;
 use crate::backend::types::{Found, Tag};
 
 pub use super::copy::MAX_SERVER_SIDE_COPY_BYTES;
@@ -20,9 +21,9 @@ impl S3Backend {
     pub async fn children(&self, directory: &RelativePath) -> Result<Vec<Found>, TransferError> {
         let prefix = self.below(directory);
         let (mut found, mut looks) = (Vec::new(), Vec::new());
-        let (mut token, mut any) = (None, directory.is_root());
+        let (mut range, mut any) = (KeyRange::all(&prefix), directory.is_root());
         loop {
-            let page = self.client.list_level(&prefix, token.take(), None).await?;
+            let page = self.client.list_page(&range, Some("/")).await?;
             let path = |key: &str| {
                 let name = key.strip_prefix(&prefix).unwrap_or(key).trim_end_matches('/');
                 // A key that is no file name is not shown; a scan reports it.
@@ -49,7 +50,7 @@ impl S3Backend {
                 found.push(Found { path, entry: Entry::File(file), tag });
             }
             match page.next_continuation_token {
-                Some(next) => token = Some(next),
+                Some(next) => range.token = next,
                 None => break,
             }
         }
@@ -80,9 +81,9 @@ impl S3Backend {
     /// If the list request fails.
     pub async fn directory(&self, directory: &RelativePath) -> Result<Option<Level>, TransferError> {
         let prefix = self.below(directory);
-        let page = self.client.list_level(&prefix, None, Some(2)).await?;
-        let marked = page.contents.iter().any(|object| object.key == prefix);
-        let entries = page.contents.len() - usize::from(marked) + page.common_prefixes.len();
+        let keys = self.client.list_first(&prefix, Some("/"), 2).await?;
+        let marked = keys.contains(&prefix);
+        let entries = keys.len() - usize::from(marked);
         let there = directory.is_root() || marked || entries > 0;
         Ok(there.then_some(Level { marked, empty: entries == 0 }))
     }

@@ -14,7 +14,7 @@ use super::{checksum, options};
 use crate::TransferError;
 use crate::backend::advice::POLICY;
 use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply};
-use crate::backend::http::{REQUEST_LIMIT, body_limit, retried};
+use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
 use crate::credentials::{Account, Signer, s3_endpoints};
 use crate::location::Location;
 
@@ -196,6 +196,14 @@ impl Sender {
     }
 
     fn addressed(&self, request: &Request<'_>, route: &Route) -> Result<http::Request<Bytes>, TransferError> {
+        let bad_entry = |why: String| TransferError::BadEntry {
+            backend: self.backend.clone(),
+            name: request.path.escape_debug().to_string(),
+            why,
+        };
+        if has_dot_segment(request.key) {
+            return Err(bad_entry(DOT_SEGMENT.to_owned()));
+        }
         let url = String::from(route.bucket.object_url(request.key)) + &request.query;
         let mut builder = http::Request::builder().method(&request.method).uri(url);
         for (name, value) in &request.headers {
@@ -204,11 +212,7 @@ impl Sender {
         if self.requester_pays {
             builder = builder.header("x-amz-request-payer", "requester");
         }
-        builder.body(request.body.clone()).map_err(|error| TransferError::BadEntry {
-            backend: self.backend.clone(),
-            name: request.path.escape_debug().to_string(),
-            why: error.to_string(),
-        })
+        builder.body(request.body.clone()).map_err(|error| bad_entry(error.to_string()))
     }
 
     /// Maps an error response.
