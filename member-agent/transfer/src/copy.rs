@@ -28,6 +28,7 @@ mod plan;
 mod progress;
 mod record;
 mod removal;
+mod resume;
 mod reuse;
 mod shared;
 mod spool;
@@ -48,6 +49,7 @@ pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
 pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Verify};
 pub use self::nodes::{Cluster, MESSAGE_QUEUE, Order, Replies, Reply, Settings};
 pub use self::progress::{Clock, Phase, Progress};
+use self::resume::Resume;
 pub use self::spool::clear_spool;
 pub use self::worker::{NodeJob, work};
 use crate::TransferError;
@@ -131,49 +133,23 @@ async fn run(
             ctx.journal.hand_over(&kept, &job.id)?;
         }
     }
-    let known = ctx.journal.job(&job.id)?;
-    match &known {
-        Some((at, _, _)) if *at != shown => {
-            return Err(TransferError::JobDiffers { job: job.id, what: "target" });
+    let recorded = ctx.journal.job(&job.id)?;
+    match resume::decide(&job, recorded, state)? {
+        Resume::Done(report) => return Ok(*report),
+        Resume::Committed(report, json) => {
+            ctx.journal.set_stage(&job.id, &Stage::Done(json))?;
+            listings::remove_listings(&ctx.journal, &job.id);
+            ctx.journal.finish(&job.id, job.series.as_deref())?;
+            return Ok(*report);
         }
-        Some((_, root, _)) if *root != job.source_root => {
-            return Err(TransferError::JobDiffers { job: job.id, what: "source root" });
-        }
-        Some((_, _, Stage::Done(report))) => {
-            if let Ok(report) = serde_json::from_str::<CopyReport>(report)
-                && state != TargetState::Absent
-                && report.server.as_ref().is_none_or(|server| *server == job.server())
-            {
-                return Ok(report);
-            }
-            // The target is now on another server. One that is absent is reset below.
-            if state == TargetState::Partial {
-                ctx.journal.set_stage(&job.id, &Stage::Copying)?;
-            }
-        }
-        // Killed after the rename but before it was journaled.
-        Some((_, _, Stage::Committing(json))) if state == TargetState::Visible => {
-            if let Ok(report) = serde_json::from_str(json) {
-                ctx.journal.set_stage(&job.id, &Stage::Done(json.clone()))?;
-                listings::remove_listings(&ctx.journal, &job.id);
-                ctx.journal.finish(&job.id, job.series.as_deref())?;
-                return Ok(report);
-            }
-        }
-        _ => {}
-    }
-    let nothing_there = state == TargetState::Absent;
-    match (&known, state) {
-        (_, TargetState::Visible) | (None, TargetState::Partial) => {
-            return Err(TransferError::TargetExists { backend: shown });
-        }
-        (None, TargetState::Absent) => ctx.journal.start(&job.id, &shown, job.source_root)?,
-        (Some(_), TargetState::Absent) => {
+        Resume::Start => ctx.journal.start(&job.id, &shown, job.source_root)?,
+        Resume::Restart => {
             ctx.journal.set_stage(&job.id, &Stage::Copying)?;
             // A store lists nothing of unfinished uploads, so those may still be there.
             ctx.journal.forget_written(&job.id)?;
         }
-        (Some(_), TargetState::Partial) => {}
+        Resume::Reopen => ctx.journal.set_stage(&job.id, &Stage::Copying)?,
+        Resume::Continue => {}
     }
-    pass::run(job, ctx, sources, target, buffered, nothing_there).await
+    pass::run(job, ctx, sources, target, buffered, state == TargetState::Absent).await
 }

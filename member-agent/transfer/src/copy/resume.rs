@@ -1,0 +1,98 @@
+//! Decides how a job that makes a new copy goes on, from its journal and the state of its target. Pure.
+
+use fluvial_base::manifest::Root;
+
+use super::job::{CopyJob, CopyReport};
+use crate::TransferError;
+use crate::backend::TargetState;
+use crate::journal::Stage;
+
+/// What a run does before its pass, or in place of it.
+#[derive(Debug)]
+pub(super) enum Resume {
+    /// The copy is complete: return its report again.
+    Done(Box<CopyReport>),
+    /// The last run was killed after the commit: record it, with the report as JSON.
+    Committed(Box<CopyReport>, String),
+    /// The job is new.
+    Start,
+    /// What the job wrote is gone.
+    Restart,
+    /// The job was complete, but its target is now on another server.
+    Reopen,
+    Continue,
+}
+
+/// `recorded` is the job's target, source root and stage in the journal.
+pub(super) fn decide(
+    job: &CopyJob,
+    recorded: Option<(String, Option<Root>, Stage)>,
+    target: TargetState,
+) -> Result<Resume, TransferError> {
+    let exists = || TransferError::TargetExists { backend: job.target.redacted() };
+    let differs = |what| Err(TransferError::JobDiffers { job: job.id.clone(), what });
+    let stage = match recorded {
+        None if target == TargetState::Absent => return Ok(Resume::Start),
+        None => return Err(exists()),
+        Some((at, _, _)) if at != job.target.redacted() => return differs("target"),
+        Some((_, root, _)) if root != job.source_root => return differs("source root"),
+        Some((_, _, stage)) => stage,
+    };
+    let parse = |json: &str| serde_json::from_str::<Box<CopyReport>>(json).ok();
+    match (stage, target) {
+        (_, TargetState::Absent) => Ok(Resume::Restart),
+        (Stage::Done(json), _) => {
+            match parse(&json).filter(|report| report.server.as_ref().is_none_or(|server| *server == job.server())) {
+                Some(report) => Ok(Resume::Done(report)),
+                None if target == TargetState::Partial => Ok(Resume::Reopen),
+                None => Err(exists()),
+            }
+        }
+        (Stage::Committing(json), TargetState::Visible) => {
+            parse(&json).map(|report| Resume::Committed(report, json)).ok_or_else(exists)
+        }
+        (_, TargetState::Visible) => Err(exists()),
+        (_, TargetState::Partial) => Ok(Resume::Continue),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::manifest::Totals;
+
+    use super::*;
+    use crate::Location;
+
+    #[test]
+    fn each_stage_and_target_state_has_its_decision() {
+        let (job, root) = (CopyJob::new("1", Vec::new(), Location::new("s3://b/x")), "0".repeat(64));
+        let report = |server: Option<&str>| {
+            let (totals, none) = (Totals::default(), 0);
+            serde_json::json!({
+                "root": root, "totals": totals, "bytes_copied": none, "bytes_reused": none, "parts_reused": none, "server": server
+            })
+            .to_string()
+        };
+        let at = |stage| Some((job.target.redacted(), None, stage));
+        for (recorded, expected) in [
+            (None, ["Start", "TargetExists", "TargetExists"]),
+            (at(Stage::Copying), ["Restart", "Continue", "TargetExists"]),
+            (at(Stage::Kept), ["Restart", "Continue", "TargetExists"]),
+            (at(Stage::Committing(report(None))), ["Restart", "Continue", "Committed"]),
+            (at(Stage::Committing("{".into())), ["Restart", "Continue", "TargetExists"]),
+            (at(Stage::Done(report(None))), ["Restart", "Done", "Done"]),
+            (at(Stage::Done(report(Some("")))), ["Restart", "Done", "Done"]),
+            (at(Stage::Done(report(Some("other")))), ["Restart", "Reopen", "TargetExists"]),
+            (at(Stage::Done("{".into())), ["Restart", "Reopen", "TargetExists"]),
+            (Some(("s3://b/y".into(), None, Stage::Copying)), ["JobDiffers"; 3]),
+            (Some((job.target.redacted(), Some(root.parse().unwrap()), Stage::Copying)), ["JobDiffers"; 3]),
+        ] {
+            let states = [TargetState::Absent, TargetState::Partial, TargetState::Visible];
+            for (state, expected) in states.into_iter().zip(expected) {
+                let decided =
+                    decide(&job, recorded.clone(), state).map_or_else(|it| format!("{it:?}"), |it| format!("{it:?}"));
+                assert!(decided.starts_with(expected), "{recorded:?}, {state:?}: {decided}");
+            }
+        }
+    }
+}
