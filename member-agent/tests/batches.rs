@@ -81,7 +81,7 @@ impl Bed {
         let at = |name: &str| self.folder.join(name);
         let source = SourceMount { path: RelativePath::root(), location: location(&at("source")) };
         let mut job = CopyJob::new("mirror", vec![source], location(&at("target")));
-        job.mode = Mode::Mirror { previous: None, max_delete: None };
+        job.mode = Mode::Mirror { previous: None, rules: Default::default() };
         fs::write(at("target/file"), old).unwrap();
         fs::write(at("source/file"), new).unwrap();
         let state = tempfile::tempdir().unwrap();

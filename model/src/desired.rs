@@ -6,6 +6,7 @@
 //! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
 //! never has different content.
 
+mod acceptance;
 mod follows;
 mod pinned;
 
@@ -15,12 +16,14 @@ pub use fluvial_base::cache::{DatasetKey, caches_of};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use self::acceptance::{Acceptance, accept};
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
 use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
 use crate::manifest::{Digest, short_hash};
+use crate::transfer::MirrorRules;
 use crate::uri::Uri;
 
 /// The key prefix of all assignments.
@@ -265,7 +268,11 @@ pub enum Task {
     /// Continue a new copy that another operation left incomplete.
     Continue,
     /// Update a mirror, whose last pass ended with `previous_root`.
-    Mirror { previous_root: Option<String>, max_delete: Option<u64> },
+    Mirror {
+        previous_root: Option<String>,
+        #[serde(flatten)]
+        rules: MirrorRules,
+    },
     /// Compare a copy with the work's root, and repair it from the sources if there are any.
     Check,
 }
@@ -656,44 +663,5 @@ impl Work {
         let pinned = if let Self::Cache(w) = self { &w.versions[..] } else { &[] };
         let others = others.iter().chain(pinned.iter().flat_map(|version| &version.sources));
         self.sources().iter().chain(others).chain(target).chain(mounts.iter().map(|mount| &mount.endpoint))
-    }
-}
-
-/// What to do with an assignment that arrives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Acceptance {
-    /// Persist it, then act on it.
-    Accept,
-    /// Already known.
-    Duplicate,
-    /// Older than the known generation: a late message.
-    Stale,
-    /// The known generation with other content: the sender is broken, nothing is changed.
-    Contradiction,
-}
-
-/// Compares a received `(generation, content)` with the persisted one.
-#[must_use]
-pub fn accept<T: PartialEq>(known: Option<(u64, &T)>, offered: (u64, &T)) -> Acceptance {
-    match known {
-        None => Acceptance::Accept,
-        Some((generation, _)) if offered.0 > generation => Acceptance::Accept,
-        Some((generation, _)) if offered.0 < generation => Acceptance::Stale,
-        Some((_, content)) if content == offered.1 => Acceptance::Duplicate,
-        Some(_) => Acceptance::Contradiction,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_generations_are_never_accepted() {
-        assert_eq!(accept(None, (1, &"a")), Acceptance::Accept);
-        assert_eq!(accept(Some((3, &"a")), (4, &"b")), Acceptance::Accept);
-        assert_eq!(accept(Some((3, &"a")), (3, &"a")), Acceptance::Duplicate);
-        assert_eq!(accept(Some((3, &"a")), (2, &"b")), Acceptance::Stale);
-        assert_eq!(accept(Some((3, &"a")), (3, &"b")), Acceptance::Contradiction);
     }
 }

@@ -5,13 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::desired::{Endpoint, Work};
+use crate::desired::{Endpoint, Task, Work};
 use crate::kinds::Cluster;
 
 /// Writes that the hub passes on, without a mount.
 pub const DIRECT_WRITES: &str = "direct-writes";
 /// Copies that are updated in place, and their verification.
 pub const SYNC: &str = "sync";
+/// The options `allowEmpty`, `keepForeign` and `deleteBefore` of a sync.
+pub const MIRROR_RULES: &str = "mirror-rules";
 /// Files that are set aside for earlier versions, and copies of a chosen version.
 pub const KEPT_VERSIONS: &str = "kept-versions";
 /// Reads are counted and reported. No work needs it, but without it a cluster never counts as idle.
@@ -33,6 +35,7 @@ const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
     DIRECT_WRITES,
     KEPT_VERSIONS,
+    MIRROR_RULES,
     NESTED_SOURCES,
     SHARED_COPIES,
     SOURCE_FILTERS,
@@ -60,6 +63,11 @@ pub fn needed(work: &Work) -> Vec<String> {
     {
         features.insert(VERSIONS.to_owned());
         features.extend(cache.versions.iter().flat_map(|version| needed_to_read(&version.sources)));
+    }
+    if let Work::Migrate(migrate) = work.underlying()
+        && matches!(migrate.task(), Task::Mirror { rules, .. } if rules.has_options())
+    {
+        features.insert(MIRROR_RULES.to_owned());
     }
     let works_in_passes = match work.underlying() {
         Work::Migrate(migrate) => migrate.pass.is_some(),

@@ -30,7 +30,9 @@ mod location;
 mod mirror;
 pub mod order;
 mod protection;
+mod rules;
 mod running;
+mod space;
 mod start;
 
 /// Decides the next state.
@@ -113,6 +115,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Ok(report) => report,
         Err(next) => return next,
     };
+    let report = mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;
     match work.task() {
@@ -124,7 +127,8 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             Ok(_) if state.inputs.operation.spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),
             Ok(message) => {
                 let message = message + &protection::warning(state, &work);
-                follow::end_pass(state, OperationPhase::Complete, "Synced", &message)
+                let reason = if mirror::is_stale(state, &work) { mirror::SYNCED_FROM_COPY } else { rules::SYNCED };
+                follow::end_pass(state, OperationPhase::Complete, reason, &message)
             }
             Err((reason, message)) => follow::end_pass(state, OperationPhase::Failed, &reason, &message),
         },

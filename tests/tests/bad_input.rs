@@ -272,10 +272,10 @@ fn files(path: &Path) -> usize {
 }
 
 /// A small file system, unmounted on drop.
-struct Tmpfs(std::path::PathBuf);
+pub struct Tmpfs(pub std::path::PathBuf);
 
 impl Tmpfs {
-    fn mount(folder: &Path, options: &str) -> Self {
+    pub fn mount(folder: &Path, options: &str) -> Self {
         fs::create_dir_all(folder).unwrap();
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(folder).status().unwrap();
         assert!(mounted.success(), "this test mounts a tmpfs and must run as root");

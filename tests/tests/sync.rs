@@ -4,6 +4,7 @@ mod deletion;
 mod kept;
 mod live;
 mod loads;
+mod rules;
 mod volumes;
 mod writers;
 
@@ -74,7 +75,8 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     fs::remove_dir_all(&source).unwrap();
     run(api, "sync d --to one --wait", 1, "SourceUnreadable");
     run(api, "dataset cat d:9", 0, "file 9");
-    run(api, "sync d --to two --wait", 0, "took version");
+    run(api, "sync d --to two --wait", 1, "use --allow-stale");
+    assert!(!run(api, "sync d --to two --wait --allow-stale", 0, "took version").contains("up to date"));
     run(api, "migrate d --to two --mode move --wait", 0, "took version");
     assert_eq!(states(api), ["one mirror Ready", "two copy Ready", "two mirror Ready"]);
     assert!(!up.folder().join("two/d/theirs").exists());

@@ -101,10 +101,13 @@ CREATE TABLE IF NOT EXISTS parts (
   PRIMARY KEY (job, key, number)
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS intents (job TEXT NOT NULL, key BLOB NOT NULL, PRIMARY KEY (job, key)) WITHOUT ROWID;
-    CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
+CREATE TABLE IF NOT EXISTS replaced (
+  job TEXT NOT NULL, key BLOB NOT NULL, path TEXT NOT NULL, PRIMARY KEY (job, key)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
 
 /// The tables with rows for single files.
-const FILE_TABLES: [&str; 4] = ["files", "uploads", "parts", "intents"];
+const FILE_TABLES: [&str; 5] = ["files", "uploads", "parts", "intents", "replaced"];
 
 /// How long the rows of the last copy of a series are kept, some 250 bytes a file: nothing reports that a series has ended.
 const SERIES_SECONDS: i64 = 180 * 24 * 3600;

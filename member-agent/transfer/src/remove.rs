@@ -1,6 +1,7 @@
 //! Removes a home's tree.
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::transfer::MirrorRules;
 
 use crate::TransferError;
 use crate::backend::Detail;
@@ -27,7 +28,7 @@ pub async fn remove_mirror(
     previous: Option<Root>,
     ctx: CopyContext,
 ) -> Result<(), TransferError> {
-    let (journal, mode) = (ctx.journal.clone(), Mode::Mirror { previous, max_delete: Some(u64::MAX) });
+    let (journal, mode) = (ctx.journal.clone(), Mode::Mirror { previous, rules: MirrorRules::unlimited() });
     let report = copy(CopyJob { mode, ..CopyJob::new(job, Vec::new(), location.clone()) }, ctx).await?;
     let target = location.open_in_place()?;
     if report.foreign.is_empty() && target.verify_detail() == Detail::Tags {

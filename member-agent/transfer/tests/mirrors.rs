@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use fluvial_base::file_report::{self, ReportedFile};
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_base::transfer::{Changes, Limit};
+use fluvial_base::transfer::{Changes, Limit, MirrorRules};
 use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{CopyJob, CopyReport, Location, ScanHistory, Verify, copy, remove_mirror};
@@ -219,7 +219,7 @@ async fn limits_stop_a_pass_before_it_changes_anything() {
     (0..10).for_each(|n| write(&root, &format!("old/{n}"), &bytes(n, 9), 0o644, 1));
     sync(&bench, &source, &target).await;
     let limited = async |max_delete, max_bytes| {
-        let mode = Mode::Mirror { previous: None, max_delete };
+        let mode = Mode::Mirror { previous: None, rules: MirrorRules { max_delete, ..MirrorRules::default() } };
         copy(CopyJob { mode, max_bytes, ..mirror(&source, &target, None) }, bench.context()).await.unwrap().stopped_by
     };
     let inode = fs::metadata(bench.path("mirror/old/0")).unwrap().ino();
@@ -348,4 +348,111 @@ async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
     assert_eq!((get(&local(&home), "token").await, get(&local(&home.join("keys")), "key").await), (None, None));
     fluvial_transfer::remove_tree(&local(&home)).await.unwrap_err();
     assert!(home.join("notes").exists());
+}
+
+fn with_rules(rules: MirrorRules, job: CopyJob) -> CopyJob {
+    let Mode::Mirror { previous, .. } = job.mode else { panic!("not a mirror") };
+    CopyJob { mode: Mode::Mirror { previous, rules }, ..job }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_files() {
+    let (minio, none) = (Minio::start(), Attributes::default());
+    let is_broken = Arc::new(AtomicBool::new(false));
+    let broken = is_broken.clone();
+    let proxy = Proxy::start(minio.port, move |asked| {
+        let is_denied = asked.object() && asked.target.contains("merged") && broken.load(Ordering::Relaxed);
+        if is_denied { Act::Reply(403, "<Error><Code>AccessDenied</Code></Error>".into()) } else { Act::Pass }
+    });
+    // The new file is beside the old ones, in the place of their directory, or below the name of one.
+    let cases = [("merged", ["a", "b"]), ("merged", ["merged/a", "merged/b"]), ("a/merged", ["a", "b"])];
+    for (number, (new, old)) in cases.into_iter().enumerate() {
+        let (bench, name) = (Bench::new(), format!("source-{number}"));
+        let (direct, source) = (minio.location(&name), minio.location_at(proxy.port, &name));
+        let targets = [local(&bench.path("mirror")), minio.location(&format!("mirror-{number}"))];
+        for name in old.into_iter().chain(["before"]) {
+            put(&direct, name, name.as_bytes(), &none).await;
+        }
+        for target in &targets {
+            sync(&bench, &source, target).await;
+        }
+        fluvial_transfer::remove_tree(&direct).await.unwrap();
+        put(&direct, new, b"all of them", &none).await;
+        put(&direct, "after", b"before", &none).await;
+        for target in &targets {
+            is_broken.store(true, Ordering::Relaxed);
+            let failed = sync(&bench, &source, target).await;
+            let Changes { removed, held_back, renamed, .. } = failed.changes;
+            assert_eq!((failed.is_complete(), removed, held_back, renamed), (false, 0, 2, 1), "{new} {target:?}");
+            assert!(rows(&bench, &failed).contains(&format!("Unreadable {new}")));
+            for name in old {
+                assert_eq!(get(target, name).await.unwrap(), name);
+            }
+            assert_eq!(get(target, "before").await, None);
+
+            is_broken.store(false, Ordering::Relaxed);
+            let done = sync(&bench, &source, target).await;
+            assert_eq!((done.is_complete(), counts(&done), done.totals.files), (true, [1, 0, 0, 2, 0], 2));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_a_rule_keeps_them() {
+    let (minio, disk, none) = (Minio::start(), Bench::new(), Attributes::default());
+    let keeping = MirrorRules { keep_foreign: true, ..MirrorRules::default() };
+    for target in [minio.location("mirror"), local(&disk.path("mirror"))] {
+        let bench = Bench::new();
+        let (root, source) = (bench.path("source"), local(&bench.path("source")));
+        let run = async |job| copy(job, bench.context()).await.unwrap();
+        for name in ["equal", "longer", "new", "same-size"] {
+            write(&root, name, b"ours", 0o644, 5);
+        }
+        for (name, data) in [("equal", "ours"), ("longer", "theirs"), ("same-size", "them")] {
+            put(&target, name, data.as_bytes(), &none).await;
+        }
+        let job = mirror(&source, &target, None);
+        let plan = run(CopyJob { dry_run: true, ..job.clone() }).await;
+        assert_eq!((plan.changes.replaced_foreign, plan.changes.taken_over), (1, 2));
+        let named = file_report::read(plan.files.rows_root.parse().unwrap(), bench.blocks().getter());
+        assert_eq!(named.filter(|row| row.as_ref().unwrap().contains("did not write")).count(), 3);
+
+        let stopped = run(with_rules(keeping, job.clone())).await;
+        assert_eq!(rows(&bench, &stopped), ["Foreign equal", "Foreign longer", "Foreign same-size"]);
+        assert!(stopped.stopped_by.is_some() && get(&target, "new").await.is_none());
+
+        let done = run(job.clone()).await;
+        assert_eq!(rows(&bench, &done), ["Compared equal", "Changed longer", "Changed same-size"]);
+        assert_eq!((done.changes.replaced_foreign, done.changes.taken_over), (2, 1));
+
+        // An agent without the journal knows Fluvial's files by their contents.
+        write(&root, "new", b"OURS", 0o644, 6);
+        let elsewhere = CopyJob { id: "another agent".into(), ..mirror(&source, &target, Some(&done)) };
+        let again = run(with_rules(keeping, elsewhere.clone())).await;
+        assert_eq!((again.is_complete(), rows(&bench, &again)), (true, vec![]));
+
+        put(&target, "equal", b"THEM", &none).await;
+        let next = CopyJob { id: elsewhere.id, ..mirror(&source, &target, Some(&again)) };
+        assert_eq!(rows(&bench, &run(with_rules(keeping, next.clone())).await), ["Foreign equal"]);
+        assert_eq!(rows(&bench, &run(next).await), ["Changed equal"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removals_can_come_first_and_renames_still_cost_nothing() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    let (root, source) = (bench.path("source"), local(&bench.path("source")));
+    let proxy = Proxy::start(minio.port, |_| Act::Pass);
+    let target = minio.location_at(proxy.port, "mirror");
+    write(&root, "dumps/old", b"old dump", 0o644, 1);
+    write(&root, "dumps/before", b"1", 0o644, 1);
+    sync(&bench, &source, &target).await;
+    fs::rename(root.join("dumps/before"), root.join("after")).unwrap();
+    fs::remove_dir_all(root.join("dumps")).unwrap();
+    write(&root, "new", b"new dump", 0o644, 2);
+    proxy.asked.lock().unwrap().clear();
+    let rules = MirrorRules { delete_before: true, ..MirrorRules::default() };
+    let done = copy(with_rules(rules, mirror(&source, &target, None)), bench.context()).await.unwrap();
+    assert_eq!((counts(&done), done.bytes_copied), ([1, 0, 1, 1, 0], 8));
+    assert_eq!(proxy.asked.lock().unwrap()[0], "DELETE /bucket/mirror/dumps/old");
 }

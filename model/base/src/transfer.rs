@@ -51,6 +51,12 @@ pub struct Changes {
     pub compared_bytes: u64,
     /// The files of the dataset that the target had before.
     pub previous_files: u64,
+    /// Files that have left the source and stay at the target, because others could not be copied.
+    pub held_back: u64,
+    /// Of the changed files, those that replace one that Fluvial did not write.
+    pub replaced_foreign: u64,
+    /// Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
+    pub taken_over: u64,
 }
 
 impl Changes {
@@ -64,6 +70,76 @@ impl Changes {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.added + self.changed + self.renamed + self.removed == 0
+    }
+}
+
+/// What a pass may do to a mirror.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorRules {
+    /// How many files may be removed; by default half.
+    pub max_delete: Option<u64>,
+    /// The files that a follower's recent passes have removed, less those they added. They count against the same limit.
+    pub recently_removed: u64,
+    /// A source without files may empty the mirror.
+    pub allow_empty: bool,
+    /// Files that Fluvial did not write are neither replaced nor taken over.
+    pub keep_foreign: bool,
+    /// Removals come before the writes.
+    pub delete_before: bool,
+}
+
+/// The rule that a planned pass would break.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    EmptySource,
+    TooManyDeletions,
+    /// Too many only together with [`MirrorRules::recently_removed`].
+    TooManyRecentDeletions,
+    ForeignFiles,
+}
+
+impl MirrorRules {
+    /// No limit on removals.
+    #[must_use]
+    pub fn unlimited() -> Self {
+        Self { max_delete: Some(u64::MAX), allow_empty: true, ..Self::default() }
+    }
+
+    /// Whether an option is set that the first agents with mirrors would ignore.
+    #[must_use]
+    pub const fn has_options(&self) -> bool {
+        self.allow_empty || self.keep_foreign || self.delete_before
+    }
+
+    /// Why a pass with this plan must not run.
+    #[must_use]
+    pub fn refusal(&self, plan: &Changes) -> Option<Refusal> {
+        let staying = plan.added + plan.changed + plan.renamed + plan.compared + plan.unchanged;
+        if plan.removed > 0 && plan.removed >= plan.previous_files && staying == 0 {
+            if !self.allow_empty {
+                return Some(Refusal::EmptySource);
+            } else if self.max_delete.is_none() {
+                return None;
+            }
+        }
+        if plan.removes_too_many(self.max_delete) {
+            Some(Refusal::TooManyDeletions)
+        } else if plan.removed > plan.added && self.with_recent(plan).removes_too_many(self.max_delete) {
+            Some(Refusal::TooManyRecentDeletions)
+        } else {
+            (self.keep_foreign && plan.replaced_foreign + plan.taken_over > 0).then_some(Refusal::ForeignFiles)
+        }
+    }
+
+    /// By how many files the mirror shrinks in a pass and the recent ones together, and how many it had before them.
+    #[must_use]
+    pub fn with_recent(&self, plan: &Changes) -> Changes {
+        Changes {
+            removed: self.recently_removed.saturating_add(plan.removed).saturating_sub(plan.added),
+            previous_files: self.recently_removed.saturating_add(plan.previous_files),
+            ..Changes::default()
+        }
     }
 }
 
@@ -124,8 +200,50 @@ pub struct Traffic {
 pub enum Limit {
     /// It would read too much. Nothing was written.
     Bytes,
-    /// It would remove too many files. Nothing was written.
+    /// It would remove or replace files against its [`MirrorRules`], which say why. Nothing was written.
     Deletions,
     /// Files that seemed renamed were not, which left too many to remove. The others were copied.
     DeletionsAfterCopying,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_refuse_empty_sources_large_removals_and_foreign_files() {
+        use Refusal::{EmptySource, ForeignFiles, TooManyDeletions, TooManyRecentDeletions};
+        let none = MirrorRules::default();
+        let plan = |removed, added| Changes {
+            removed,
+            added,
+            unchanged: 10 - removed,
+            previous_files: 10,
+            ..Changes::default()
+        };
+        let foreign = Changes { taken_over: 1, ..plan(0, 0) };
+        for (rules, plan, expected) in [
+            (none, plan(5, 0), None),
+            (none, plan(6, 6), Some(TooManyDeletions)),
+            (none, plan(10, 0), Some(EmptySource)),
+            (none, Changes::default(), None),
+            (MirrorRules { max_delete: Some(1000), ..none }, plan(10, 0), Some(EmptySource)),
+            (MirrorRules { max_delete: Some(1000), ..none }, plan(10, 1), None),
+            (MirrorRules { allow_empty: true, ..none }, plan(10, 0), None),
+            (MirrorRules { allow_empty: true, ..none }, plan(9, 0), Some(TooManyDeletions)),
+            (MirrorRules { allow_empty: true, max_delete: Some(9), ..none }, plan(10, 0), Some(TooManyDeletions)),
+            (MirrorRules { recently_removed: 6, ..none }, plan(2, 0), None),
+            (MirrorRules { recently_removed: 6, ..none }, plan(3, 0), Some(TooManyRecentDeletions)),
+            (MirrorRules { recently_removed: 60, ..none }, plan(3, 3), None),
+            (
+                MirrorRules { recently_removed: 2, max_delete: Some(2), ..none },
+                plan(1, 0),
+                Some(TooManyRecentDeletions),
+            ),
+            (none, foreign, None),
+            (MirrorRules { keep_foreign: true, ..none }, foreign, Some(ForeignFiles)),
+        ] {
+            assert_eq!(rules.refusal(&plan), expected, "{rules:?} {plan:?}");
+        }
+    }
 }

@@ -241,7 +241,8 @@ impl<'a> State<'a> {
         } else if is_from_copy {
             text.extend(operation.scan.iter().flat_map(|scan| &scan.remark).map(|remark| format!("; {remark}")));
             // A copy lacks what the scan left out.
-            if operation.report.as_ref().is_none_or(|report| report.failed == 0) {
+            let names_foreign = self.status.changes.is_some_and(|it| it.replaced_foreign + it.taken_over > 0);
+            if !names_foreign && operation.report.as_ref().is_none_or(|report| report.failed == 0) {
                 operation.report =
                     self.known.report.clone().filter(|scan| scan.left_out > 0).or(operation.report.take());
             }

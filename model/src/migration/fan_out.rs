@@ -12,9 +12,9 @@ mod tree;
 
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
-use super::{cheapest, follow, home};
+use super::{cheapest, follow, home, mirror, rules};
 use crate::budget::{self, OVER_BUDGET};
-use crate::kinds::datamigrate::{MIGRATE_FINALIZER, TARGET_OF, TargetStatus};
+use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
 use crate::kinds::{
     DataEnd, DataMigrate, DataMigrateSpec, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase,
     Quota,
@@ -94,7 +94,7 @@ impl Round<'_> {
 
     /// Takes the statuses of the parts.
     fn observe(&mut self) {
-        let follows = self.state.inputs.operation.spec.follow.is_some();
+        let Inputs { operation, now, .. } = self.state.inputs;
         for target in self.targets.iter_mut().filter(|target| target.operation.is_some() && !target.phase.is_final()) {
             let Some(part) = part_of(self.parts, target) else {
                 end(target, OperationPhase::Cancelled, "Deleted", "its operation was deleted");
@@ -105,12 +105,12 @@ impl Round<'_> {
             (target.phase, target.reason, target.message) = (own.phase, own.reason, own.message);
             (target.progress, target.changes, target.root) = (own.progress, status.changes, status.root);
             target.plan = status.plan.or(target.plan.take());
-            match status.passes.source_problem {
-                _ if !follows || !target.phase.is_final() => {}
-                // A single sync makes do with a copy, but a follower's lag is about the sources.
-                Some(why) => end(target, OperationPhase::Failed, Problem::SOURCE_UNREADABLE, &why),
-                None if target.reason == "CutOver" => target.phase = OperationPhase::Complete,
-                None => {}
+            if operation.spec.follow.is_some() && target.phase.is_final() {
+                let follow = self.state.status.follow.get_or_insert_default();
+                rules::record(follow, &target.storage, &target.reason, target.changes, now);
+                if target.reason == "CutOver" {
+                    target.phase = OperationPhase::Complete;
+                }
             }
         }
     }
@@ -253,7 +253,12 @@ impl Round<'_> {
         }
         let root = self.targets.first().and_then(|target| target.root.clone());
         self.state.status.root = root.clone().filter(|_| self.targets.iter().all(|target| target.root == root));
-        self.finish(OperationPhase::Complete, if mode.makes_new_copy() { "Verified" } else { "Synced" }, &message)
+        let reason = match self.targets.iter().any(|target| target.reason == mirror::SYNCED_FROM_COPY) {
+            _ if mode.makes_new_copy() => "Verified",
+            true => mirror::SYNCED_FROM_COPY,
+            false => rules::SYNCED,
+        };
+        self.finish(OperationPhase::Complete, reason, &message)
     }
 
     fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str) -> Next {
@@ -311,6 +316,10 @@ impl Round<'_> {
             verify: if is_only_proof { MigrateVerify::ReadBack } else { spec.verify },
             max_cost: spec.max_cost.filter(|_| !dry_run).map(|max| self.share(at, max)),
             max_delete: spec.max_delete,
+            allow_empty: spec.allow_empty,
+            allow_stale: spec.allow_stale,
+            keep_foreign: spec.keep_foreign,
+            delete_before: spec.delete_before,
             parallelism: spec.parallelism,
             priority: spec.priority,
             dry_run,
@@ -320,6 +329,9 @@ impl Round<'_> {
         let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
         part.metadata.inherit_creator(meta);
         part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
+        if let removed @ 1.. = rules::recently_removed(&self.state, &self.targets[at].storage) {
+            part.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
+        }
         part.metadata.finalizers.push(MIGRATE_FINALIZER.to_owned());
         part.metadata.owner_references.push(OwnerReference { controller: Some(true), ..operation.as_owner() });
         (self.targets[at].operation, self.targets[at].max_cost) =

@@ -5,6 +5,7 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Next, State};
+use super::rules;
 use crate::backoff::Backoff;
 use crate::dataset_controller::changes;
 use crate::desired::Follows;
@@ -60,6 +61,9 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &st
     };
     let follow = status.follow.get_or_insert_default();
     follow.passes += 1;
+    if let Some(storage) = state.inputs.operation.target() {
+        rules::record(follow, storage, reason, status.changes, now);
+    }
     status.operation.wait(message.to_owned());
     if phase == OperationPhase::Complete {
         (follow.failures, follow.synced_time) = (0, Some(began));

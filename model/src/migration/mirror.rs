@@ -4,16 +4,19 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
 use super::context::{Next, State, failure, set_version};
 use super::running::interrupt_mirror;
-use super::start::{self, Request, TOO_MANY_DELETIONS};
-use super::{cheapest, follow, location, protection};
+use super::start::{self, Request};
+use super::{cheapest, follow, location, protection, rules};
 use crate::dataset_controller::rescan;
 use crate::desired::{Endpoint, MigrateWork, Task};
 use crate::kinds::operation::RequestedScan;
 use crate::kinds::{Dataset, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::report::{MigratePhase, MigrateReport, Problem};
 use crate::route::{self, Source};
-use crate::transfer::Limit;
+use crate::transfer::{Limit, Refusal};
 use crate::uri::Uri;
+
+/// The reason of a sync that has read a copy because it could not list the sources.
+pub(super) const SYNCED_FROM_COPY: &str = "SyncedFromCopy";
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
@@ -54,10 +57,10 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     let sources = match sources(state, dataset, target, &uri) {
         Ok(sources) => sources,
-        Err(why) => return state.wait(why),
+        Err(next) => return next,
     };
     let previous_root = home.as_ref().map(|home| home.root.clone()).filter(|root| !root.is_empty());
-    let task = Task::Mirror { previous_root, max_delete: spec.max_delete };
+    let task = Task::Mirror { previous_root, rules: rules::of(state) };
     let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
     if let Next::Assign(_, work) = &mut next
         && !work.is_dry_run()
@@ -84,8 +87,9 @@ fn may_read_copies(state: &State<'_>) -> bool {
     spec.mode == MigrateMode::Sync && spec.follow.is_none()
 }
 
-/// What the pass reads: the sources, or a copy if they are gone, out of reach or more expensive. The error says why it waits.
-fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri) -> Result<Vec<Source>, String> {
+/// What the pass reads: the sources, or a copy if they are out of reach or more expensive. A copy stands for them only if a
+/// scan has just confirmed it, or with `allowStale`.
+fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri) -> Result<Vec<Source>, Next> {
     if let Some(chosen) = &state.chosen {
         // A mirror that should have the version already cannot supply what it lacks of it.
         let is_itself = |it: &Endpoint| it.uri == *uri && it.version.as_ref().is_none_or(|version| version.is_present);
@@ -104,21 +108,58 @@ fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri
     let is_best = |own| state.known.has_unreadable_files() || !rate(&all).is_some_and(|best| prices.saves(own, best));
     let direct = rate(&own);
     if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
-        return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), Err);
+        return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), |why| Err(state.wait(why)));
     }
-    rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
-        .map_or(Ok(if direct.is_some() { all } else { copies }), Err)
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return Err(state.wait(why));
+    }
+    match rescan::problem(&state.known, inputs.clusters) {
+        None => Ok(if direct.is_some() { all } else { copies }),
+        Some(why) if inputs.operation.spec.allow_stale => {
+            state.status.passes.source_problem = Some(why);
+            sources(state, dataset, target, uri)
+        }
+        // The pass lists the sources itself, and finds out whether they are back.
+        Some(_) if direct.is_some() => Ok(own),
+        Some(why) => {
+            let message = format!("the sources could not be listed: {why}{}", advice(state));
+            Err(state.fail(Problem::SOURCE_UNREADABLE, &message))
+        }
+    }
+}
+
+fn advice(state: &State<'_>) -> String {
+    format!("; to sync from a copy of what they had at {}, use --allow-stale", rescan::version_time(&state.known))
+}
+
+/// Whether a pass could not list the sources, and a copy could be read instead.
+fn could_fall_back(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
+    failure(report).0 == Problem::SOURCE_UNREADABLE
+        && work.root.is_none()
+        && may_read_copies(state)
+        && state.dataset().is_some_and(|dataset| !candidates(state, &dataset, &work.target.uri).1.is_empty())
+}
+
+/// The report of a pass, whose failure names `allowStale` if that would help.
+pub(super) fn with_advice(state: &State<'_>, work: &MigrateWork, mut report: MigrateReport) -> MigrateReport {
+    if !state.inputs.operation.spec.allow_stale && could_fall_back(state, work, &report) {
+        report.problem.iter_mut().for_each(|problem| problem.message += &advice(state));
+    }
+    report
 }
 
 /// Whether a pass could not list the sources, and another is to read a copy instead.
 pub(super) fn falls_back(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
-    let (reason, message) = failure(report);
-    let has_copy = state.dataset().is_some_and(|dataset| !candidates(state, &dataset, &work.target.uri).1.is_empty());
-    let falls_back = reason == Problem::SOURCE_UNREADABLE && work.root.is_none() && has_copy && may_read_copies(state);
+    let falls_back = state.inputs.operation.spec.allow_stale && could_fall_back(state, work, report);
     if falls_back {
-        state.status.passes.source_problem = Some(message.to_owned());
+        state.status.passes.source_problem = Some(failure(report).1.to_owned());
     }
     falls_back
+}
+
+/// Whether a pass reads a copy in place of sources that could not be listed.
+pub(super) const fn is_stale(state: &State<'_>, work: &MigrateWork) -> bool {
+    work.root.is_some() && state.status.passes.source_problem.is_some()
 }
 
 /// Records a pass in the mirror's home. Returns its message, and with the reason if the mirror lacks anything.
@@ -130,10 +171,16 @@ pub(super) fn ended(
     let (now, spec) = (state.inputs.now, &state.inputs.operation.spec);
     let (is_complete, remarks) = (report.phase == MigratePhase::Done, state.record_result(work, report));
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    let done = start::describe(&result.changes);
-    let expects_files = spec.max_delete.is_none()
-        && state.status.version.is_none()
-        && state.inputs.dataset.is_some_and(rescan::expects_files);
+    let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
+    if result.changes.replaced_foreign + result.changes.taken_over > 0 && !remarks.contains("op report") {
+        done += &format!("; see `fluvial op report {}`", state.inputs.operation.metadata.name);
+    }
+    // With `maxDelete`, an agent takes a missing prefix for an empty one.
+    let had_files =
+        state.inputs.dataset.is_some_and(rescan::expects_files) || (spec.max_delete.is_some() && state.known.files > 0);
+    let expects_files = had_files && !spec.allow_empty && state.status.version.is_none();
+    // A chosen version may be one that another target has taken from a copy.
+    let may_be_behind = is_stale(state, work) || (spec.allow_stale && !spec.version.is_empty());
     protection::ended(state, work, report);
     let Some(home) = state.home_of(work) else {
         return Err(("StorageNotFound".to_owned(), "the dataset or the Storage was deleted meanwhile".to_owned()));
@@ -141,7 +188,10 @@ pub(super) fn ended(
     match &report.version {
         // The limit on deletions cannot catch an unmounted volume in a first pass.
         Some(version) if is_complete && version.totals.files == 0 && expects_files => {
-            return Err((Problem::SOURCE_EMPTY.to_owned(), UNEXPECTEDLY_EMPTY.to_owned()));
+            return Err((
+                Problem::SOURCE_EMPTY.to_owned(),
+                format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty"),
+            ));
         }
         Some(version) if is_complete => {
             set_version(home, version, HomeState::Ready, now);
@@ -152,7 +202,9 @@ pub(super) fn ended(
                 return Ok(format!("{} is synced: {done}{remarks}{since}", work.target.uri));
             }
             state.make_current(work, report, version);
-            return Ok(format!("{} is up to date: {done}{remarks}", work.target.uri));
+            let outcome =
+                if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
+            return Ok(format!("{} {outcome}: {done}{remarks}", work.target.uri));
         }
         // A pass that changed nothing leaves whole the version that the mirror had, and damage must still be looked for.
         Some(version) if version.root == home.root || home.state == HomeState::Damaged => {
@@ -161,11 +213,19 @@ pub(super) fn ended(
         Some(version) => set_version(home, version, HomeState::Incomplete, now),
         None => interrupt_mirror(state, work, report.kept),
     }
-    let too_many = || start::too_many_deletions(&result.changes, spec.max_delete);
+    let broken = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
+    let stopped = |effect: &str| {
+        // An older agent knows only the limit on deletions.
+        let refusal = broken.refusal(&result.changes).unwrap_or(Refusal::TooManyDeletions);
+        let (reason, why) = rules::explain(refusal, &broken, &result.changes);
+        (reason, format!("{effect}: {why}"))
+    };
     let (reason, message) = match (result.stopped_by, failure(report)) {
-        (Some(Limit::Deletions), _) => (TOO_MANY_DELETIONS, format!("nothing was changed: {}", too_many())),
-        (Some(Limit::DeletionsAfterCopying), _) => (TOO_MANY_DELETIONS, format!("nothing was removed: {}", too_many())),
-
+        (Some(Limit::Deletions), _) => stopped("nothing was changed"),
+        (Some(Limit::DeletionsAfterCopying), _) if broken.delete_before => {
+            stopped("the remaining removals were stopped")
+        }
+        (Some(Limit::DeletionsAfterCopying), _) => stopped("nothing was removed"),
         (None, (Problem::INCOMPLETE, message)) => (Problem::INCOMPLETE, format!("{message}: {done}")),
         (_, (reason, message)) => (reason, message.to_owned()),
     };

@@ -3,7 +3,7 @@
 use jiff::SignedDuration;
 
 use super::context::{Inputs, Next, State};
-use super::external;
+use super::{external, space};
 use crate::desired::{MigrateWork, Relay, Task};
 use crate::kinds::{HomeState, OperationPhase, Progress};
 use crate::report::{MigratePhase, MigrateReport, Problem};
@@ -47,7 +47,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
     let Some(report) = inputs.report.filter(is_current) else {
         state.status.operation.message = format!("waiting for the agent of {cluster}");
-        return Err(keep(stop));
+        return Err(keep(stop || (work.cancel && work.updates_mirror())));
     };
     if report.progress != Progress::default() && !work.is_dry_run() {
         state.status.operation.progress = report.progress.clone();
@@ -63,6 +63,12 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     Err(match report.phase {
         MigratePhase::Done | MigratePhase::Failed if !stop && !work.cancel => return Ok(report.clone()),
         _ if cannot_begin => return Ok(MigrateReport { phase: MigratePhase::Failed, ..report.clone() }),
+        MigratePhase::Discarded if !stop && work.updates_mirror() => {
+            interrupt_mirror(state, work, report.kept);
+            space::collect(state, cluster, work);
+            (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+            Next::Continue
+        }
         MigratePhase::Discarded => discarded(state, work, report),
         // Keep the failure reason until the copy is removed.
         _ if work.cancel && !stop => keep(true),
@@ -71,7 +77,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
             let problem = inputs.not_served.filter(|_| !stop).or(problem);
             state.status.operation.message =
                 problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
-            keep(stop)
+            keep(stop || space::should_restart(state, work, report))
         }
     })
 }

@@ -1,7 +1,7 @@
 //! ③ Starts a pass: routes it, has the agent estimate it where that matters, prices it, and checks the limits.
 
 use super::context::{Next, State, failure};
-use super::{cheapest, external, follow};
+use super::{cheapest, external, follow, rules};
 use crate::budget::{self, OVER_BUDGET};
 use crate::desired::{DatasetKey, MigrateWork, Pass, Task};
 use crate::display::human_bytes;
@@ -14,8 +14,6 @@ use crate::transfer::{Changes, Payload, Traffic};
 use crate::uri::Uri;
 use crate::{bandwidth, chosen_version, features};
 
-/// The reason when a pass would remove more than it may.
-pub(super) const TOO_MANY_DELETIONS: &str = "TooManyDeletions";
 /// What a plan says if it counts every file, though the target has some.
 pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
 
@@ -91,9 +89,8 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
             return Next::Assign(route.executor, Box::new(work));
         }
     }
-    let too_many = estimate.filter(|changes| !spec.mode.makes_new_copy() && changes.removes_too_many(spec.max_delete));
-    let refusal =
-        too_many.map(|changes| (TOO_MANY_DELETIONS, too_many_deletions(&changes, spec.max_delete))).or(too_dear);
+    let mirror = if let Task::Mirror { rules, .. } = &request.task { estimate.map(|it| (rules, it)) } else { None };
+    let refusal = mirror.and_then(|(it, changes)| rules::refusal(it, &changes)).or(too_dear);
     match refusal {
         _ if spec.dry_run => {
             let mut message = "planned only: nothing was copied".to_owned();
@@ -105,6 +102,9 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
                     .as_ref()
                     .map(|why| format!("; the files could not be listed: {why}")),
             );
+            let failed = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
+            message
+                .extend(mirror.filter(|_| refusal.is_none()).map(|(_, changes)| rules::plan_remarks(&changes, failed)));
             message.extend(refusal.map(|(_, why)| format!("; the real run would stop: {why}")));
             state.finish(OperationPhase::Complete, "DryRun", &message)
         }
@@ -144,14 +144,6 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
     state.status.changes = report.result.as_ref().map(|result| result.changes);
     state.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
     Next::Continue
-}
-
-pub(super) fn too_many_deletions(changes: &Changes, max_delete: Option<u64>) -> String {
-    let Changes { removed, previous_files, .. } = changes;
-    let limit = max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
-    format!(
-        "{removed} of {previous_files} files have left the source, which is more than {limit}; to remove them, use --max-delete {removed}"
-    )
 }
 
 /// What a pass has done, in a few words.

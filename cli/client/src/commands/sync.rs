@@ -30,6 +30,11 @@ pub struct Sync {
     /// The pause between the passes of --follow. Default: five times as long as the last pass took, from 10s to 10m.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
     interval: Option<Duration>,
+    /// If the source cannot be listed, read another copy of its last known version instead of failing.
+    #[arg(long, conflicts_with = "follow")]
+    allow_stale: bool,
+    #[command(flatten)]
+    mirror: MirrorArgs,
     #[command(flatten)]
     copy: CopyArgs,
     #[command(flatten)]
@@ -77,9 +82,32 @@ pub struct Cutover {
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
     #[command(flatten)]
+    mirror: MirrorArgs,
+    #[command(flatten)]
     copy: CopyArgs,
     #[command(flatten)]
     start: StartArgs,
+}
+
+/// What a pass may do to a mirror.
+#[derive(Debug, Args)]
+struct MirrorArgs {
+    /// Let a source without files empty the mirror.
+    #[arg(long)]
+    allow_empty: bool,
+    /// Stop rather than replace or take over a file that Fluvial did not write.
+    #[arg(long)]
+    keep_foreign: bool,
+    /// Remove the files that have left the source before copying, to make room.
+    #[arg(long)]
+    delete_before: bool,
+}
+
+impl MirrorArgs {
+    fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+        let Self { allow_empty, keep_foreign, delete_before } = *self;
+        DataMigrateSpec { allow_empty, keep_foreign, delete_before, ..spec }
+    }
 }
 
 fn seconds(duration: Duration) -> u32 {
@@ -87,10 +115,10 @@ fn seconds(duration: Duration) -> u32 {
 }
 
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
-    let Sync { dataset, to, path, follow, interval, copy, schedule, start } = arguments;
+    let Sync { dataset, to, path, follow, interval, allow_stale, mirror, copy, schedule, start } = arguments;
     let spec = copy.apply(migrate::spec(&dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync));
     let follow = follow.then(|| Follow { interval_seconds: interval.map(seconds) });
-    migrate::start(kubeconfig, DataMigrateSpec { follow, ..spec }, &schedule, &start).await
+    migrate::start(kubeconfig, DataMigrateSpec { follow, allow_stale, ..mirror.apply(spec) }, &schedule, &start).await
 }
 
 pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
@@ -100,8 +128,8 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
 }
 
 pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> Result<()> {
-    let Cutover { dataset, to, path, undo, deadline, no_wait, copy, start } = arguments;
+    let Cutover { dataset, to, path, undo, deadline, no_wait, mirror, copy, start } = arguments;
     let spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
-    let spec = DataMigrateSpec { undo, deadline_seconds: deadline.map(seconds), ..spec };
+    let spec = DataMigrateSpec { undo, deadline_seconds: deadline.map(seconds), ..mirror.apply(spec) };
     migrate::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
 }

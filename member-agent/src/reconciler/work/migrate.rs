@@ -40,6 +40,23 @@ fn job_id(work: &MigrateWork) -> String {
     }
 }
 
+/// What a user can do about a full target, with a separator before it.
+fn way_to_space(work: &MigrateWork) -> &'static str {
+    match work.task() {
+        Task::Create | Task::Continue => ", and cancelling it removes what was copied",
+        Task::Mirror { rules, .. } => match (rules.delete_before, work.keep().is_some()) {
+            (false, false) => "; a sync with --delete-before first removes the files that have left the source",
+            (false, true) => {
+                "; a sync with --delete-before first removes the files that have left the source, and `fluvial dataset untag` \
+                 frees those of a tagged version"
+            }
+            (true, true) => "; `fluvial dataset untag` frees the files of a tagged version",
+            (true, false) => "",
+        },
+        Task::Check => "",
+    }
+}
+
 /// Refuses a mirror that links lead into a source, or around one. The hub sees only the paths as written.
 fn check_overlap(work: &MigrateWork) -> Result<(), WorkError> {
     let target = Path::new(work.target.uri.path());
@@ -86,9 +103,9 @@ impl WorkContext {
         job.mode = match work.task() {
             Task::Create => Mode::Create,
             Task::Continue => Mode::Continue,
-            Task::Mirror { previous_root, max_delete } => {
+            Task::Mirror { previous_root, rules } => {
                 check_overlap(work)?;
-                Mode::Mirror { previous: self.pulled(previous_root.as_deref()).await?, max_delete: *max_delete }
+                Mode::Mirror { previous: self.pulled(previous_root.as_deref()).await?, rules: *rules }
             }
             Task::Check => Mode::Check,
         };
@@ -199,9 +216,8 @@ impl WorkContext {
         match WorkError::from(error) {
             WorkError::Problem(mut problem) if is_full => {
                 problem.retrying = true;
-                problem
-                    .message
-                    .push_str("; it continues when there is space, and cancelling it removes what was copied");
+                problem.message.push_str("; it continues when there is space");
+                problem.message.push_str(way_to_space(work));
                 WorkError::Problem(problem)
             }
             WorkError::Problem(mut problem)

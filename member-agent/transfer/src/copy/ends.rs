@@ -29,8 +29,8 @@ pub(super) async fn list_source(
     sources: &[OpenMount],
 ) -> Result<Listing, TransferError> {
     let file = |which| listing_file(&ctx.journal, &job.id, which);
-    // A prefix goes away with its last object. Only an explicit limit on deletions takes that for an empty source.
-    let may_be_empty = matches!(job.mode, Mode::Mirror { max_delete: Some(_), .. })
+    // A prefix goes away with its last object. That is an empty source to a user who expects removals.
+    let may_be_empty = job.mode.rules().is_some_and(|rules| rules.allow_empty || rules.max_delete.is_some())
         && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
     let listing = match Listing::to_read(&file("source"), sources, job.source_root, &ctx.blocks).await {
         Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {

@@ -13,6 +13,7 @@ use fluvial_base::manifest::{Digest, Entry, File};
 
 use super::buffered::deliver;
 use super::delta::Delta;
+use super::foreign;
 use super::job::Mode;
 use super::leased::Offered;
 use super::reuse::Candidates;
@@ -38,6 +39,7 @@ enum Outcome {
 /// Copies a file or symlink, or reports why it cannot.
 pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), TransferError> {
     let (candidates, listed_size) = (shared.candidates(&row)?, row.size());
+    let owner = foreign::before_write(&shared, &row, &candidates).await?;
     let mut outcome =
         Box::pin(shared.attempt(&row, &candidates)).await.map_err(|error| shared.unless_in_doubt(&row, error));
     let attempts = if row.size() > shared.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
@@ -57,8 +59,11 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
         shared.give_up_any(&row.path).await?;
         outcome = Box::pin(shared.attempt_appended(&mut row, &candidates)).await;
     }
+    if matches!(outcome, Ok(Outcome::Written | Outcome::Patched(_))) {
+        foreign::written(&shared, &row, &candidates, owner)?;
+    }
     match outcome {
-        Ok(Outcome::Reused) => return Ok(()),
+        Ok(Outcome::Reused) => return foreign::found_equal(&shared, &row, owner),
         Ok(Outcome::Written) => return shared.count_written(&row, &candidates, 0),
         Ok(Outcome::Patched(reused)) => return shared.count_written(&row, &candidates, reused),
         Err(FileError::Skipped(reason, message)) if shared.job.mode != Mode::Check || shared.job.is_read_only() => {
@@ -75,8 +80,8 @@ pub(super) async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(
         Err(_) => shared.report(&row.path, Reason::Changing, "it changed during every attempt to read it")?,
     }
     shared.give_up_any(&row.path).await?;
-    if shared.job.mode.is_in_place() {
-        shared.steps.keep_old_name(&row.path)?;
+    if shared.job.mode.is_in_place() && shared.steps.keep_old_name(&row.path)? {
+        shared.tally().held_back += 1;
     }
     Ok(())
 }

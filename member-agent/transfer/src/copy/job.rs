@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{Root, Totals};
-use fluvial_base::transfer::{Changes, Limit, Traffic};
+use fluvial_base::transfer::{Changes, Limit, MirrorRules, Traffic};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -48,8 +48,8 @@ pub enum Mode {
     Mirror {
         /// The manifest of its last pass, which says whose the files are if the journal does not.
         previous: Option<Root>,
-        /// How many files may be removed; by default half.
-        max_delete: Option<u64>,
+        /// What it may remove and replace.
+        rules: MirrorRules,
     },
     /// Compares a copy with [`CopyJob::source_root`], and repairs it from the sources if there are any. With
     /// [`Verify::Checksum`] it reads only the files whose tags are known to have changed.
@@ -61,6 +61,11 @@ impl Mode {
     #[must_use]
     pub const fn is_in_place(self) -> bool {
         matches!(self, Self::Mirror { .. } | Self::Check)
+    }
+
+    /// The rules of a mirror.
+    pub(super) const fn rules(self) -> Option<MirrorRules> {
+        if let Self::Mirror { rules, .. } = self { Some(rules) } else { None }
     }
 }
 

@@ -19,9 +19,9 @@ use super::progress::{Meter, Phase};
 use super::record::recorder;
 use super::shared::{Previous, Shared, settle};
 use super::spool::{Spool, clear_spool};
-use super::steps::Steps;
+use super::steps::{Owner, Steps};
 use super::top_modes::TopModes;
-use super::{directories, ends, plan, removal, verify};
+use super::{directories, ends, foreign, obstacles, plan, removal, verify};
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::flow::{End, Flow, Step};
@@ -110,9 +110,9 @@ fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, Transf
 async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferError> {
     let job = &shared.job;
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
-    let removes_too_many =
-        |changes: &Changes| matches!(job.mode, Mode::Mirror { max_delete, .. } if changes.removes_too_many(max_delete));
-    let mut stopped_by = if removes_too_many(&planned) {
+    planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
+    let breaks_rules = |changes: &Changes| job.mode.rules().is_some_and(|rules| rules.refusal(changes).is_some());
+    let mut stopped_by = if breaks_rules(&planned) {
         Some(Limit::Deletions)
     } else {
         job.max_bytes.filter(|max| planned.bytes + planned.compared_bytes > *max).map(|_| Limit::Bytes)
@@ -132,13 +132,20 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
         shared.journal.set_stage(&job.id, &Stage::Updating)?;
     }
     let has_written = shared.with_nodes(traffic.written, Box::pin(write(shared))).await?;
-    planned.removed += shared.steps.wrong_pairs()?;
+    let wrong_pairs = shared.steps.wrong_pairs()?;
+    (planned.removed, planned.added) = (planned.removed + wrong_pairs, planned.added + wrong_pairs);
+    shared.blocking(foreign::report_replaced).await?;
     let has_removals = !shared.steps.removals(false, None)?.is_empty();
     let files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
     check_vanished(shared, files.count(Reason::Vanished)).await?;
-    if removes_too_many(&planned) {
+    if breaks_rules(&planned) {
         stopped_by = Some(Limit::DeletionsAfterCopying);
     } else {
+        // What has left the source may live on only in a file that has failed.
+        if files.failed > 0 && job.mode.rules().is_some() {
+            let held = shared.steps.hold_back(false)?;
+            shared.tally().held_back += held;
+        }
         removal::remove(shared, false).await?;
     }
     let mut changes = Changes { previous_files: planned.previous_files, ..*shared.tally() };
@@ -191,7 +198,18 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
             shared.give_up(&upload.path, &upload.upload).await?;
         }
     }
-    removal::remove(shared, true).await?;
+    let rules = job.mode.rules();
+    let mut removes_first = rules.is_none();
+    if rules.is_some_and(|rules| rules.delete_before) {
+        Box::pin(obstacles::probe(shared)).await?;
+        removes_first = !obstacles::has_failures(shared).await?;
+        if removes_first {
+            shared.steps.remove_files_early()?;
+        }
+    }
+    if removes_first {
+        removal::remove(shared, true).await?;
+    }
     let is_new = match job.mode {
         Mode::Create | Mode::Continue => true,
         Mode::Mirror { previous, .. } => previous.is_none() || shared.at_target.page(None)?.is_empty(),
@@ -205,20 +223,29 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
         shared.target.make_directory(&RelativePath::root(), true).await?;
     }
 
+    if removes_first || !shared.steps.has_obstacles()? {
+        Box::pin(write_rows(shared, None)).await?;
+    } else {
+        Box::pin(write_rows(shared, Some(false))).await?;
+        Box::pin(obstacles::probe(shared)).await?;
+        if obstacles::has_failures(shared).await? {
+            obstacles::hold_back(shared).await?;
+        } else {
+            removal::remove(shared, true).await?;
+            Box::pin(write_rows(shared, Some(true))).await?;
+        }
+    }
+    Ok(!shared.steps.writes.page(None)?.is_empty())
+}
+
+/// Writes all planned rows, or with `obstructed` those that wait for a removal, or the others.
+async fn write_rows(shared: &Arc<Shared>, obstructed: Option<bool>) -> Result<(), TransferError> {
     let (mut set, mut after) = (JoinSet::new(), None);
-    loop {
-        let cursor = after.clone();
-        let next_page = move |shared: &Shared| {
-            let page = shared.steps.writes.page(cursor.as_ref())?;
-            if shared.job.shares_target || matches!(shared.job.mode, Mode::Mirror { .. }) {
-                let paths: Vec<_> = page.iter().map(|row| row.path.clone()).collect();
-                shared.journal.record_intents(&shared.job.id, &paths)?;
-            }
-            Ok(page)
-        };
-        let page = shared.blocking(next_page).await?;
-        let Some(last) = page.last() else { break };
-        after = Some(last.path.clone());
+    while let Some(page) = shared.next_writes(&mut after, obstructed).await? {
+        if shared.job.shares_target || shared.job.mode.rules().is_some() {
+            let paths = page.iter().map(|row| row.path.clone()).collect();
+            shared.blocking(move |shared| record_intents(shared, paths)).await?;
+        }
         let (folders, files): (Vec<_>, Vec<_>) = page.into_iter().partition(|row| row.entry.is_directory());
         let created = directories::create(shared, folders).await;
         shared.buffered.before_failing(created.as_ref().err()).await;
@@ -240,7 +267,18 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
     while let Some(joined) = set.join_next().await {
         settle(joined)?;
     }
-    Ok(after.is_some())
+    Ok(())
+}
+
+/// An intent makes a path Fluvial's, which that of somebody else's file must not be before it is replaced.
+fn record_intents(shared: &Shared, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+    let mut own = Vec::with_capacity(paths.len());
+    for path in paths {
+        if shared.steps.owner(&path)? != Owner::Other {
+            own.push(path);
+        }
+    }
+    shared.journal.record_intents(&shared.job.id, &own)
 }
 
 /// Files come and go in a source that is in use, but one that is unmounted or deleted must not become a smaller version.
@@ -313,6 +351,7 @@ async fn commit(shared: &Arc<Shared>, report: &CopyReport) -> Result<(), Transfe
         target.remove_leftovers().await?;
         directories::restrict(shared).await?;
         journal.start(&job.id, &job.target.redacted(), Some(report.root))?;
+        journal.forget_replaced(&job.id)?;
         return shared.blocking(|shared| shared.journal.finish(&shared.job.id, Some(&shared.job.id))).await;
     }
     if !report.is_complete() {

@@ -6,9 +6,10 @@ use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
 use fluvial_base::transfer::{Changes, Traffic};
 
 use super::directories::final_mode;
+use super::foreign;
 use super::job::{Mode, Verify};
 use super::shared::Shared;
-use super::steps::Resemblance;
+use super::steps::{Owner, Resemblance};
 use super::traffic::Estimate;
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
@@ -209,8 +210,8 @@ impl Planner<'_> {
         let is_in_previous = !shared.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
         if is_bad && !(is_copied || is_in_previous) {
             // It may be a file under a new name, and the old one its only readable copy.
-            if there.is_none() && self.pair(row)?.is_some() {
-                shared.steps.keep_old_name(&row.path)?;
+            if there.is_none() && self.pair(row)?.is_some() && shared.steps.keep_old_name(&row.path)? {
+                shared.tally().held_back += 1;
             }
             return Ok(false);
         } else if is_bad {
@@ -253,13 +254,27 @@ impl Planner<'_> {
                 None => self.count(row, Reason::Added, "")?,
             },
         }
-        Ok(true)
+        there.map_or(Ok(()), |there| self.overwrite(row, &there, done.as_ref())).map(|()| true)
+    }
+
+    /// Notes whose file a step replaces or takes over.
+    fn overwrite(&mut self, row: &Listed, there: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
+        let owner = foreign::owner(self.shared, there, done)?;
+        match owner {
+            Owner::Fluvial => return Ok(()),
+            Owner::Other if there.size() == row.size() => self.changes.taken_over += 1,
+            Owner::Other => self.changes.replaced_foreign += 1,
+            Owner::Unknown => {}
+        }
+        self.shared.steps.set_owner(&row.path, owner)?;
+        foreign::report_planned(self.shared, row, there, done, owner)
     }
 
     /// Looks for the old name of a new file among the removals. Also returns whether more than its size speaks for it.
     fn pair(&mut self, row: &Listed) -> Result<Option<(RelativePath, bool)>, TransferError> {
         let shared = self.shared;
-        let (Entry::File(file), 1.., Mode::Mirror { .. }) = (&row.entry, self.changes.removed, shared.job.mode) else {
+        let (Entry::File(file), 1.., Mode::Mirror { rules, .. }) = (&row.entry, self.changes.removed, shared.job.mode)
+        else {
             return Ok(None);
         };
         let has_checksum = shared.sources[row.mount].backend.tag_identifies_contents(&row.tag);
@@ -269,10 +284,10 @@ impl Planner<'_> {
                 has_checksum.then_some(Resemblance::SourceTag(&row.tag.0)),
                 match detail {
                     Detail::Full => Some(Resemblance::SizeAndTime(file.size, file.mtime_ns)),
-                    // An object in parts gets another checksum when it is copied.
-                    Detail::Tags => {
-                        (!has_checksum || file.size > shared.job.part_size).then_some(Resemblance::Size(file.size))
-                    }
+                    // An object in parts gets another checksum when it is copied. The size alone is too little to
+                    // keep a file whose space is needed.
+                    Detail::Tags => (!rules.delete_before && (!has_checksum || file.size > shared.job.part_size))
+                        .then_some(Resemblance::Size(file.size)),
                 },
             ],
         };

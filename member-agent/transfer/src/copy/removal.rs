@@ -11,11 +11,11 @@ use crate::TransferError;
 use crate::kept::Method;
 use crate::listing::Listed;
 
-/// Carries out the planned removals: those that are `in_the_way` of writes, or the others.
-pub(super) async fn remove(shared: &Arc<Shared>, in_the_way: bool) -> Result<(), TransferError> {
+/// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
+pub(super) async fn remove(shared: &Arc<Shared>, early: bool) -> Result<(), TransferError> {
     let mut before = None;
     loop {
-        let page = shared.steps.removals(in_the_way, before.as_ref())?;
+        let page = shared.steps.removals(early, before.as_ref())?;
         let Some((last, _)) = page.last() else { return Ok(()) };
         before = Some(last.clone());
         let (mut files, mut directories) = (Vec::new(), Vec::new());
@@ -73,7 +73,8 @@ async fn remove_one(
     Ok(Some(path))
 }
 
-async fn is_as_written(shared: &Arc<Shared>, there: &Listed) -> Result<bool, TransferError> {
+/// Whether a file at the target still has the contents that the journal records.
+pub(super) async fn is_as_written(shared: &Arc<Shared>, there: &Listed) -> Result<bool, TransferError> {
     let Shared { job, journal, target, .. } = &**shared;
     let done = journal.done_file(&job.id, &there.path)?;
     let Some(done) = done.filter(|done| job.mode.is_in_place() && done.target_tag != there.tag) else {

@@ -24,9 +24,9 @@ pub(super) struct Candidates {
     /// The file or link at its path in the target.
     pub(super) there: Option<Listed>,
     /// The digest of that file, once it is known; `None` if it has another size or cannot be read.
-    there_digest: OnceCell<Option<Digest>>,
+    pub(super) there_digest: OnceCell<Option<Digest>>,
     /// What the job has recorded for the path.
-    recorded: Option<DoneFile>,
+    pub(super) recorded: Option<DoneFile>,
     /// The record of the file that the plan takes for its old name.
     pub(super) old_name: Option<DoneFile>,
     /// What the previous copy of the series has at the path.
@@ -229,7 +229,12 @@ impl Shared {
         if is_verified {
             self.meter.unchanged(file.size);
             self.done(row, Entry::File(*file), written.tag).await?;
-            if equal.is_some() { self.tally().changed += 1 } else { self.tally().renamed += 1 }
+            if equal.is_some() {
+                self.tally().changed += 1;
+            } else {
+                self.steps.confirm_rename(&from.path)?;
+                self.tally().renamed += 1;
+            }
         }
         Ok(is_verified)
     }

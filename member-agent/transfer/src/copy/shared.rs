@@ -92,6 +92,30 @@ impl Shared {
         blocking(move || call(&shared)).await
     }
 
+    /// The page of planned writes after `after`, which is moved on. `obstructed` selects those that wait for a removal, or the
+    /// others.
+    pub(super) async fn next_writes(
+        self: &Arc<Self>,
+        after: &mut Option<RelativePath>,
+        obstructed: Option<bool>,
+    ) -> Result<Option<Vec<Listed>>, TransferError> {
+        let cursor = after.clone();
+        let (last, rows) = self
+            .blocking(move |shared| {
+                let page = shared.steps.writes.page(cursor.as_ref())?;
+                let (last, mut rows) = (page.last().map(|row| row.path.clone()), Vec::new());
+                for row in page {
+                    if obstructed.is_none() || obstructed == Some(shared.steps.is_obstructed(&row.path)?) {
+                        rows.push(row);
+                    }
+                }
+                Ok((last, rows))
+            })
+            .await?;
+        *after = last;
+        Ok(after.is_some().then_some(rows))
+    }
+
     pub(super) fn tally(&self) -> MutexGuard<'_, Changes> {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }

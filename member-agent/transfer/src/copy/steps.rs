@@ -11,10 +11,13 @@ use crate::listing::{Listed, Listing, PAGE, path_at, tag_in};
 
 const SCHEMA: &str = "
     CREATE TABLE removals (
-        key BLOB PRIMARY KEY, path TEXT NOT NULL, in_the_way INTEGER NOT NULL,
+        key BLOB PRIMARY KEY, path TEXT NOT NULL, is_early INTEGER NOT NULL, is_directory INTEGER NOT NULL,
         size INTEGER, mtime INTEGER, source_tag TEXT, digest BLOB, planned_for TEXT, renamed INTEGER NOT NULL DEFAULT 0
     ) WITHOUT ROWID;
     CREATE TABLE kept (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE obstacles (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE moved (key BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE owners (key BLOB PRIMARY KEY, path TEXT NOT NULL, is_foreign INTEGER NOT NULL) WITHOUT ROWID;
     CREATE INDEX by_size ON removals (planned_for, size, mtime);
     CREATE INDEX by_tag ON removals (planned_for, source_tag);
     CREATE INDEX by_digest ON removals (digest, renamed);";
@@ -26,6 +29,16 @@ pub(super) enum Resemblance<'a> {
     SourceTag(&'a str),
     SizeAndTime(u64, i64),
     Size(u64),
+}
+
+/// Who wrote the file that the target has at the path of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// Also if there is no file.
+    Fluvial,
+    Other,
+    /// Fluvial wrote a file of this size, and only the contents can show whether this is still that one.
+    Unknown,
 }
 
 /// Calls block the thread, shortly.
@@ -68,12 +81,78 @@ impl Steps {
             there.path.sort_key(),
             there.path.as_str(),
             in_the_way,
+            there.entry.is_directory(),
             file.map(|(file, _)| file.size.cast_signed()),
             file.map(|(file, _)| file.mtime_ns),
             file.map(|(_, tag)| tag),
             file.and_then(|(file, _)| file.digest).map(|digest| *digest.as_bytes()),
         ];
-        self.execute("INSERT INTO removals VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, NULL, 0)", values).map(drop)
+        if in_the_way {
+            self.execute("INSERT INTO obstacles VALUES (?1, ?2)", &values[..2])?;
+        }
+        self.execute("INSERT INTO removals VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, NULL, 0)", values).map(drop)
+    }
+
+    pub(super) fn has_obstacles(&self) -> Result<bool, TransferError> {
+        Ok(self.path("SELECT path FROM obstacles LIMIT 1", &[])?.is_some())
+    }
+
+    /// Whether a path can be written only after a removal at or above it.
+    pub(super) fn is_obstructed(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let key = path.sort_key();
+        for end in (0..=key.len()).filter(|at| key.get(*at).is_none_or(|byte| *byte == 0)) {
+            if self.path("SELECT path FROM obstacles WHERE key = ?1", params![&key[..end]])?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Moves the removal of every file before the writes, unless it is to be renamed.
+    pub(super) fn remove_files_early(&self) -> Result<(), TransferError> {
+        let sql = "UPDATE removals SET is_early = 1, digest = NULL WHERE planned_for IS NULL AND NOT is_directory";
+        self.execute(sql, &[]).map(drop)
+    }
+
+    /// Leaves the `early` removals, or the others, to a later pass. Returns how many files stay. The old name of a file that has
+    /// its new one still goes, or the next pass would count it as a loss.
+    pub(super) fn hold_back(&self, early: bool) -> Result<u64, TransferError> {
+        let held = "FROM removals WHERE is_early = ?1 AND key NOT IN (SELECT key FROM moved)";
+        self.execute(&format!("REPLACE INTO kept SELECT key, path {held}"), params![early])?;
+        let files = self.execute(&format!("DELETE {held} AND NOT is_directory"), params![early])?;
+        self.execute(&format!("DELETE {held}"), params![early]).map(|_| files as u64)
+    }
+
+    /// Records that the contents of `old` are verified under their new name.
+    pub(super) fn confirm_rename(&self, old: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO moved VALUES (?1)", params![old.sort_key()]).map(drop)
+    }
+
+    pub(super) fn set_owner(&self, path: &RelativePath, owner: Owner) -> Result<(), TransferError> {
+        let key = path.sort_key();
+        match owner {
+            Owner::Fluvial => self.execute("DELETE FROM owners WHERE key = ?1", params![key]),
+            _ => self
+                .execute("REPLACE INTO owners VALUES (?1, ?2, ?3)", params![key, path.as_str(), owner == Owner::Other]),
+        }
+        .map(drop)
+    }
+
+    pub(super) fn owner(&self, path: &RelativePath) -> Result<Owner, TransferError> {
+        let is_foreign: Option<bool> = self.writes.with("read plan", |connection| {
+            let mut statement = connection.prepare_cached("SELECT is_foreign FROM owners WHERE key = ?1")?;
+            statement.query_row([path.sort_key()], |row| row.get(0)).optional()
+        })?;
+        Ok(is_foreign.map_or(Owner::Fluvial, |is_foreign| if is_foreign { Owner::Other } else { Owner::Unknown }))
+    }
+
+    /// Up to a page of the paths after `after` whose owner is [`Owner::Unknown`].
+    pub(super) fn unknown_owners(&self, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql = "SELECT path FROM owners WHERE key > ?1 AND NOT is_foreign ORDER BY key LIMIT ?2";
+            let key = after.map(RelativePath::sort_key).unwrap_or_default();
+            connection.prepare_cached(sql)?.query_map(params![key, PAGE as i64], |row| path_at(row, 0))?.collect()
+        })
     }
 
     /// Pairs a new file with one that is to be removed. Returns whether there is such a file.
@@ -109,9 +188,9 @@ impl Steps {
         self.path(sql, params![digest.as_bytes()])
     }
 
-    /// Keeps the file that `to` was paired with, because `to` could not be written.
-    pub(super) fn keep_old_name(&self, to: &RelativePath) -> Result<(), TransferError> {
-        self.old_name(to)?.map_or(Ok(()), |old| self.keep(&old))
+    /// Keeps the file that `to` was paired with, because `to` could not be written. Returns whether there is one.
+    pub(super) fn keep_old_name(&self, to: &RelativePath) -> Result<bool, TransferError> {
+        self.old_name(to)?.map_or(Ok(false), |old| self.keep(&old).map(|()| true))
     }
 
     /// Leaves a removal to a later pass.
@@ -142,20 +221,17 @@ impl Steps {
             .with("read plan", |connection| connection.query_row(sql, [], |row| row.get(0).map(i64::cast_unsigned)))
     }
 
-    /// Up to a page of the removals before `before`, children before their parents, each with whether it was renamed.
+    /// Up to a page of the `early` removals, or the others, before `before`: children before their parents, each with whether it was renamed.
     pub(super) fn removals(
         &self,
-        in_the_way: bool,
+        early: bool,
         before: Option<&RelativePath>,
     ) -> Result<Vec<(RelativePath, bool)>, TransferError> {
         self.writes.with("read plan", |connection| {
-            let sql =
-                "SELECT path, renamed FROM removals WHERE key < ?1 AND in_the_way = ?2 ORDER BY key DESC LIMIT ?3";
+            let sql = "SELECT path, renamed FROM removals WHERE key < ?1 AND is_early = ?2 ORDER BY key DESC LIMIT ?3";
             let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
             let mut statement = connection.prepare_cached(sql)?;
-            statement
-                .query_map(params![key, in_the_way, PAGE as i64], |row| Ok((path_at(row, 0)?, row.get(1)?)))?
-                .collect()
+            statement.query_map(params![key, early, PAGE as i64], |row| Ok((path_at(row, 0)?, row.get(1)?)))?.collect()
         })
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 
 use super::{FILE_TABLES, Journal, Stage};
 use crate::TransferError;
+use crate::listing::{PAGE, path_at};
 
 impl Journal {
     /// The lock that a run of the job holds. Successive operations share a mirror's job.
@@ -55,6 +56,29 @@ impl Journal {
                 }
             }
             transaction.commit()
+        })
+    }
+
+    /// Records that somebody else's file was replaced, until a report has named it.
+    pub(crate) fn record_replaced(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "REPLACE INTO replaced VALUES (?1, ?2, ?3)";
+        self.with("record progress", |connection| {
+            connection.prepare_cached(sql)?.execute(params![job, path.sort_key(), path.as_str()]).map(drop)
+        })
+    }
+
+    /// Up to a page of those paths, after `after`.
+    pub(crate) fn replaced(&self, job: &str, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
+        let sql = "SELECT path FROM replaced WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
+        let key = after.map(RelativePath::sort_key).unwrap_or_default();
+        self.with("read progress", |connection| {
+            connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], |row| path_at(row, 0))?.collect()
+        })
+    }
+
+    pub(crate) fn forget_replaced(&self, job: &str) -> Result<(), TransferError> {
+        self.with("forget files", |connection| {
+            connection.execute("DELETE FROM replaced WHERE job = ?1", [job]).map(drop)
         })
     }
 

@@ -17,6 +17,13 @@ impl Listing {
         self.with("write report", |connection| put_reported(connection, file))
     }
 
+    /// Adds a row, or its message to the row that its path has.
+    pub(crate) fn add_to_report(&self, file: &ReportedFile) -> Result<(), TransferError> {
+        let sql = "INSERT INTO reported VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET message = message || '; ' || ?3";
+        let values = (&file.path, format!("{:?}", file.reason), &file.message);
+        self.with("write report", |connection| connection.prepare_cached(sql)?.execute(values).map(drop))
+    }
+
     /// Takes a path out of the report.
     ///
     /// # Errors

@@ -24,6 +24,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::transfer::MirrorRules;
 use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{
     BlockStore, CopyContext, CopyJob, CopyReport, Journal, Location, Progress, Scan, SourceMount, TransferError, copy,
@@ -361,6 +362,6 @@ pub async fn assert_interrupted_round_trip(bench: &Bench, target: Location, long
 
 /// A pass over a mirror, with no limit on deletions.
 pub fn mirror(source: &Location, target: &Location, previous: Option<&CopyReport>) -> CopyJob {
-    let mode = Mode::Mirror { previous: previous.map(|report| report.root), max_delete: Some(u64::MAX) };
+    let mode = Mode::Mirror { previous: previous.map(|report| report.root), rules: MirrorRules::unlimited() };
     CopyJob { mode, reports_failures: true, ..job(&format!("mirror {}", target.uri), source.clone(), target.clone()) }
 }

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::plan::{Leg, LegKind, MigratePlan, Requests, TargetStatus};
-pub use self::sync::{CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus};
+pub use self::sync::{CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, RecentRemovals, Removed};
 use super::dataset::history::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
 use super::operation::{Operation, OperationKind, OperationStatus, Policy, RunAfter};
@@ -37,6 +37,8 @@ pub const MAX_STREAMS: u32 = 64;
 pub const MAX_TARGETS: usize = 16;
 /// The label that names the migration for one of whose targets this one was created.
 pub const TARGET_OF: &str = "fluvial.io/target-of";
+/// The annotation by which a follower of several targets tells such a migration how many files it has recently removed there.
+pub const RECENTLY_REMOVED: &str = "fluvial.io/recently-removed";
 
 object!(
     /// A migration of one dataset.
@@ -88,7 +90,8 @@ impl MigrateVerify {
 }
 
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
-/// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`.
+/// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
+/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -109,6 +112,18 @@ pub struct DataMigrateSpec {
     /// previous copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_delete: Option<u64>,
+    /// With mode `sync` or `cutover`: a source without files may empty the mirror.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_empty: bool,
+    /// With mode `sync`, without `follow`: if the source cannot be listed, read a copy of its last known version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_stale: bool,
+    /// With mode `sync` or `cutover`: stop rather than replace or take over a file that Fluvial did not write.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_foreign: bool,
+    /// With mode `sync` or `cutover`: remove the files that have left the source before copying, to make room.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub delete_before: bool,
     /// With mode `sync`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
@@ -387,6 +402,7 @@ impl DataMigrate {
         let spec = &self.spec;
         for (field, is_set, mode, name) in [
             ("follow", spec.follow.is_some(), MigrateMode::Sync, "sync"),
+            ("allowStale", spec.allow_stale, MigrateMode::Sync, "sync"),
             ("repair", spec.repair, MigrateMode::Verify, "verify"),
             ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
             ("deadlineSeconds", spec.deadline_seconds.is_some(), MigrateMode::Cutover, "cutover"),
@@ -394,6 +410,16 @@ impl DataMigrate {
             if is_set && spec.mode != mode {
                 errors.push(&at.key(field), format!("needs mode {name}"));
             }
+        }
+        for (field, is_set) in
+            [("allowEmpty", spec.allow_empty), ("keepForeign", spec.keep_foreign), ("deleteBefore", spec.delete_before)]
+        {
+            if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
+                errors.push(&at.key(field), "needs mode sync or cutover");
+            }
+        }
+        if spec.allow_stale && spec.follow.is_some() {
+            errors.push(&at.key("allowStale"), "must not be set with follow: a follower waits for its source");
         }
         validate_reference(&spec.version, &at.key("version"), errors);
         let copies_once = spec.mode.makes_new_copy() || (spec.mode == MigrateMode::Sync && spec.follow.is_none());
@@ -538,6 +564,8 @@ impl Resource for DataMigrate {
                 ("mode", old.spec.mode != self.spec.mode),
                 ("verify", old.spec.verify != self.spec.verify),
                 ("repair", old.spec.repair != self.spec.repair),
+                ("allowStale", old.spec.allow_stale != self.spec.allow_stale),
+                ("keepForeign", old.spec.keep_foreign != self.spec.keep_foreign),
                 ("undo", old.spec.undo != self.spec.undo),
                 ("version", old.spec.version != self.spec.version),
                 ("dryRun", old.spec.dry_run != self.spec.dry_run),

@@ -4,7 +4,7 @@ use super::*;
 use crate::kinds::MigrateVerify;
 use crate::kinds::datamigrate::Follow;
 use crate::report::{Inventory, PassResult};
-use crate::transfer::Changes;
+use crate::transfer::{Changes, Limit, MirrorRules};
 use crate::versions::{Keeping, keeping};
 
 /// Plays the planner: stores each step's statuses and assignment.
@@ -298,4 +298,105 @@ fn a_pass_waits_for_maintenance_and_its_failure_loses_no_tag() {
     run.step(Some(MigrateReport { kept: true, ..failed("AccessDenied", false) }));
     let home = &run.known().homes[0];
     assert!(home.state == HomeState::Incomplete && home.holds("full") && home.keeping.pass.is_none());
+}
+
+impl Run {
+    fn rules(&self) -> MirrorRules {
+        let Task::Mirror { rules, .. } = self.work().task() else { panic!("not a mirror") };
+        *rules
+    }
+
+    /// Plays an agent whose mirror has `files`.
+    fn pass_with(&mut self, files: &mut u64, added: u64, removed: u64) -> String {
+        let changes =
+            Changes { added, removed, unchanged: *files - removed, previous_files: *files, ..Changes::default() };
+        let mut report = passed("full", changes);
+        if self.rules().refusal(&changes).is_some() {
+            report.result.as_mut().unwrap().stopped_by = Some(Limit::Deletions);
+            (report.phase, report.version) = (MigratePhase::Failed, None);
+        } else {
+            *files = *files + added - removed;
+        }
+        self.step(Some(report)).1
+    }
+}
+
+#[test]
+fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
+    let follower = || {
+        let mut run = Run::new(MigrateMode::Sync);
+        run.world.operation.spec.follow = Some(Follow { interval_seconds: Some(1) });
+        run
+    };
+    let (mut run, mut files) = (follower(), 64);
+    for _ in 0..4 {
+        run.wait(1);
+        assert!(run.pass_with(&mut files, 0, 8).starts_with("Following"));
+    }
+    for pause in [1, 7 * 24 * 3600] {
+        run.wait(pause);
+        let message = run.pass_with(&mut files, 0, 8);
+        assert!(message.contains("40 of 64 files") && message.contains("--max-delete 40"), "{message}");
+    }
+    run.world.operation.spec.max_delete = Some(40);
+    run.wait(600);
+    assert!(run.pass_with(&mut files, 0, 8).starts_with("Following"));
+    run.wait(1);
+    assert_eq!(run.rules().recently_removed, 0);
+
+    // Files are replaced within a pass, by turns, or dwindle over days.
+    for (pause, passes) in [(1, [(20, 20); 2]), (1, [(0, 20), (20, 0)]), (4 * 3600, [(0, 1), (0, 2)])] {
+        let (mut run, mut files) = (follower(), 64);
+        for (added, removed) in passes.into_iter().cycle().take(36) {
+            run.wait(pause);
+            assert!(run.pass_with(&mut files, added, removed).starts_with("Following"), "{passes:?}");
+        }
+    }
+}
+
+#[test]
+fn an_empty_source_needs_its_own_consent_and_an_agent_that_knows_it() {
+    for (allow_empty, expected) in [(false, "SourceEmpty: nothing was changed"), (true, "Synced")] {
+        let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
+        (run.world.operation.spec.max_delete, run.world.operation.spec.allow_empty) = (Some(1000), allow_empty);
+        run.step(None);
+        let needed = crate::features::needed(&Work::Migrate(run.work().clone()));
+        assert_eq!(needed.contains(&"mirror-rules".to_owned()), allow_empty);
+        assert!(run.pass_with(&mut 2, 0, 2).starts_with(expected));
+    }
+}
+
+#[test]
+fn the_task_of_an_earlier_release_reads_the_same() {
+    let task = serde_json::json!({ "task": "mirror", "previous_root": null, "max_delete": 7 });
+    let rules = MirrorRules { max_delete: Some(7), ..MirrorRules::default() };
+    let read: Task = serde_json::from_value(task).unwrap();
+    assert_eq!(read, Task::Mirror { previous_root: None, rules });
+    assert_eq!(serde_json::to_value(read).unwrap()["max_delete"], 7);
+}
+
+#[test]
+fn a_sync_reads_a_copy_for_sources_that_cannot_be_listed_only_if_asked() {
+    for (is_connected, allow_stale) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut run = Run::after(MigrateMode::Copy, MigrateMode::Sync);
+        run.world.operation.spec.allow_stale = allow_stale;
+        if !is_connected {
+            run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = ClusterState::Unreachable;
+        }
+        let mut ended = run.step(None);
+        if run.assigned.is_none() && !ended.0.is_final() {
+            run.answer_scan("False");
+            ended = run.step(None);
+        }
+        if run.assigned.as_ref().is_some_and(|(_, work)| work.root.is_none()) {
+            ended = run.step(Some(failed(Problem::SOURCE_UNREADABLE, false)));
+        }
+        if allow_stale {
+            let (phase, message) = run.step(Some(passed("full", Changes::default())));
+            assert!(phase == OperationPhase::Complete && message.starts_with("SyncedFromCopy"), "{message}");
+            assert!(!message.contains("up to date") && message.contains("took version"), "{message}");
+        } else {
+            assert!(ended.0 == OperationPhase::Failed && ended.1.contains("--allow-stale"), "{ended:?}");
+        }
+    }
 }

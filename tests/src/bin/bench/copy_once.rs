@@ -53,7 +53,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let Arguments { source, target, state, mirror } = arguments;
     std::fs::create_dir_all(&state).context("creating the state directory")?;
     let sources = vec![SourceMount { path: RelativePath::root(), location: location(source)? }];
-    let mode = if mirror { Mode::Mirror { previous: None, max_delete: None } } else { Mode::Create };
+    let mode = if mirror { Mode::Mirror { previous: None, rules: Default::default() } } else { Mode::Create };
     let job = CopyJob { mode, adapts: true, ..CopyJob::new("bench", sources, location(target)?) };
     let journal = Journal::open(state.join("journal.db"))?;
     let blocks = BlockStore::open(state.join("blocks"))?;

@@ -38,6 +38,29 @@ pub struct FollowStatus {
     /// Until then, a pass lists only what notifications have named.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub full_pass_time: Option<Timestamp>,
+    /// For each target that has recently lost files.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removals: Vec<RecentRemovals>,
+}
+
+/// The files that a follower has recently removed from one mirror, less those that it has added since.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RecentRemovals {
+    pub storage: String,
+    /// By the hour, oldest first.
+    pub hours: Vec<Removed>,
+    /// The limit has stopped the follower, so they count however old they become.
+    pub stopped: bool,
+}
+
+/// The removals of the hour that began at `time`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Removed {
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
+    pub files: u64,
 }
 
 /// The result of checking one copy.

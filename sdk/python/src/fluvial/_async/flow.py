@@ -76,6 +76,10 @@ class AsyncSteps(ABC):
         follow: bool = False,
         interval: int | None = None,
         max_delete: int | None = None,
+        allow_empty: bool = False,
+        allow_stale: bool = False,
+        keep_foreign: bool = False,
+        delete_before: bool = False,
         verify: Literal["checksum", "read-back"] = "checksum",
         parallelism: int | None = None,
         max_cost: float | None = None,
@@ -90,6 +94,10 @@ class AsyncSteps(ABC):
             follow: Keep going until cancelled, so that no later step ever starts.
             interval: The seconds between the passes of `follow`. Default: by how long a pass takes.
             max_delete: Stop if more files would be removed. Default: half.
+            allow_empty: Let a source without files empty the copy.
+            allow_stale: If the source cannot be listed, read another copy instead of failing.
+            keep_foreign: Stop rather than replace or take over a file that Fluvial did not write.
+            delete_before: Remove the files that have left the source before copying, to make room.
             verify: Trust the store's checksums and the earlier passes, or read every byte back.
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
@@ -101,6 +109,9 @@ class AsyncSteps(ABC):
             raise ValueError("interval needs follow=True")
         spec = compact(mode="sync", verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete)
         spec |= {"to": _in_storage(to, path), "dryRun": dry_run}
+        spec |= _enabled(
+            allowEmpty=allow_empty, allowStale=allow_stale, keepForeign=keep_foreign, deleteBefore=delete_before
+        )
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec, options)
@@ -125,6 +136,9 @@ class AsyncSteps(ABC):
         *,
         deadline: int | None = None,
         max_delete: int | None = None,
+        allow_empty: bool = False,
+        keep_foreign: bool = False,
+        delete_before: bool = False,
         undo: bool = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
@@ -135,11 +149,15 @@ class AsyncSteps(ABC):
             path: As for `sync`.
             deadline: Fail if the source still changes this many seconds after the first pass. Default: 30.
             max_delete: As for `sync`.
+            allow_empty: As for `sync`.
+            keep_foreign: As for `sync`.
+            delete_before: As for `sync`.
             undo: Read from the original sources again.
             options: See `StepOptions`.
 
         """
         spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
+        spec |= _enabled(allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> AsyncFlow:
@@ -444,6 +462,10 @@ class AsyncFlow(AsyncSteps):
                 namespace, None, spec, generateName=f"{dataset.name[:40]}-preload-", ownerReferences=dataset._as_owner
             )
             await AsyncResource._create(hub, kinds.PLACEMENT, manifest)
+
+
+def _enabled(**flags: bool) -> dict[str, bool]:
+    return {name: True for name, is_set in flags.items() if is_set}
 
 
 def _in_storage(storage: str | Named | Sequence[str | Named] | None, path: str | None = None) -> dict[str, Any]:

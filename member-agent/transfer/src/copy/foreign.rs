@@ -1,0 +1,146 @@
+//! Files in a mirror that Fluvial did not write, and whose paths the source has too: each one that a pass replaces or takes
+//! over is counted and named.
+
+use std::sync::Arc;
+
+use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::manifest::{Entry, RelativePath};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::removal::is_as_written;
+use super::reuse::Candidates;
+use super::shared::Shared;
+use super::steps::Owner;
+use crate::TransferError;
+use crate::journal::DoneFile;
+use crate::listing::Listed;
+
+const REPLACES: &str = "replaces a file that Fluvial did not write";
+const REPLACED: &str = "replaced a file that Fluvial did not write";
+const MAY_REPLACE: &str = "Fluvial did not write the file at the target: it is replaced if it differs, or else taken over and \
+                           later removed with the source's";
+const MAY_BE_CHANGED: &str = "the file at the target was touched since Fluvial wrote it, and is replaced if it differs";
+const TAKEN_OVER: &str =
+    "took over an equal file that Fluvial did not write; it is now changed and removed with the source's";
+const KEPT: &str = "Fluvial did not write it, and the source has a file of this name";
+
+/// The owner of `there`, as far as the journal shows it.
+pub(super) fn owner(shared: &Shared, there: &Listed, done: Option<&DoneFile>) -> Result<Owner, TransferError> {
+    if shared.job.mode.rules().is_none()
+        || done.is_some_and(|done| done.target_tag == there.tag)
+        || shared.journal.has_intent(&shared.job.id, &there.path)?
+    {
+        return Ok(Owner::Fluvial);
+    }
+    Ok(match (done.map(|done| &done.entry), &there.entry) {
+        (Some(Entry::File(written)), Entry::File(found)) if written.size == found.size => Owner::Unknown,
+        // A store lists a link as a file.
+        (Some(Entry::Symlink { .. }), _) => Owner::Unknown,
+        _ => Owner::Other,
+    })
+}
+
+/// Names a planned write over a file that is not known to be Fluvial's.
+pub(super) fn report_planned(
+    shared: &Shared,
+    row: &Listed,
+    there: &Listed,
+    done: Option<&DoneFile>,
+    owner: Owner,
+) -> Result<(), TransferError> {
+    let (reason, message) = match owner {
+        Owner::Other if keeps_foreign(shared) => (Reason::Foreign, KEPT),
+        _ if !shared.job.dry_run || keeps_foreign(shared) => return Ok(()),
+        Owner::Other if there.size() == row.size() => (Reason::Compared, MAY_REPLACE),
+        Owner::Other => (Reason::Changed, REPLACES),
+        // A record without a tag is from a manifest, and shows only that this agent has not seen the file.
+        Owner::Unknown if done.is_some_and(|done| !done.target_tag.0.is_empty()) => {
+            (if there.size() == row.size() { Reason::Compared } else { Reason::Changed }, MAY_BE_CHANGED)
+        }
+        _ => return Ok(()),
+    };
+    shared.report(&row.path, reason, message)
+}
+
+fn keeps_foreign(shared: &Shared) -> bool {
+    shared.job.mode.rules().is_some_and(|rules| rules.keep_foreign)
+}
+
+/// For a pass that must keep other people's files: reads those whose owner is unknown. Returns how many are not Fluvial's.
+pub(super) async fn find_changed(shared: &Arc<Shared>) -> Result<u64, TransferError> {
+    let (mut after, mut count) = (None, 0);
+    while keeps_foreign(shared) {
+        let page = shared.steps.unknown_owners(after.as_ref())?;
+        let Some(last) = page.last() else { break };
+        after = Some(last.clone());
+        let checks: Vec<_> = page.iter().map(|path| identify(shared, path)).collect();
+        let owners: Vec<_> = stream::iter(checks).buffered(shared.job.streams).try_collect().await?;
+        for (path, _) in page.iter().zip(owners).filter(|(_, owner)| *owner == Owner::Other) {
+            shared.report(path, Reason::Foreign, KEPT)?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+/// Settles an unknown owner by the file's contents.
+async fn identify(shared: &Arc<Shared>, path: &RelativePath) -> Result<Owner, TransferError> {
+    let owner = match shared.at_target.get(path)? {
+        Some(there) if !is_as_written(shared, &there).await? => Owner::Other,
+        _ => Owner::Fluvial,
+    };
+    shared.steps.set_owner(path, owner).map(|()| owner)
+}
+
+/// The owner of the file that a row is about to replace. It stays unknown if the copy reads that file anyway.
+pub(super) async fn before_write(
+    shared: &Arc<Shared>,
+    row: &Listed,
+    candidates: &Candidates,
+) -> Result<Owner, TransferError> {
+    let Some(there) = &candidates.there else { return Ok(Owner::Fluvial) };
+    let is_compared =
+        matches!((&row.entry, &there.entry), (Entry::File(new), Entry::File(old)) if new.size == old.size);
+    match shared.steps.owner(&row.path)? {
+        Owner::Unknown if !is_compared => Box::pin(identify(shared, &row.path)).await,
+        owner => Ok(owner),
+    }
+}
+
+/// Records that a row was written over the file of `owner`.
+pub(super) fn written(
+    shared: &Shared,
+    row: &Listed,
+    candidates: &Candidates,
+    owner: Owner,
+) -> Result<(), TransferError> {
+    let recorded = candidates.recorded.as_ref().and_then(|done| done.entry.digest());
+    let was_as_written = recorded.is_some() && candidates.there_digest.get() == Some(&recorded);
+    if owner == Owner::Fluvial || was_as_written {
+        return Ok(());
+    }
+    shared.journal.record_replaced(&shared.job.id, &row.path)
+}
+
+/// Records that the file of `owner` was found equal to a row.
+pub(super) fn found_equal(shared: &Shared, row: &Listed, owner: Owner) -> Result<(), TransferError> {
+    if owner != Owner::Other {
+        return Ok(());
+    }
+    shared.tally().taken_over += 1;
+    shared.listing.add_to_report(&ReportedFile::new(&row.path, Reason::Compared, TAKEN_OVER))
+}
+
+/// Names the replaced files, also those of earlier runs that ended without a report.
+pub(super) fn report_replaced(shared: &Shared) -> Result<(), TransferError> {
+    let mut after = None;
+    loop {
+        let page = shared.journal.replaced(&shared.job.id, after.as_ref())?;
+        let Some(last) = page.last() else { return Ok(()) };
+        after = Some(last.clone());
+        shared.tally().replaced_foreign += page.len() as u64;
+        for path in page {
+            shared.listing.add_to_report(&ReportedFile::new(path, Reason::Changed, REPLACED))?;
+        }
+    }
+}

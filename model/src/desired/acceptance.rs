@@ -1,0 +1,40 @@
+//! ④ The rule by which an agent accepts an assignment.
+
+/// What to do with an assignment that arrives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acceptance {
+    /// Persist it, then act on it.
+    Accept,
+    /// Already known.
+    Duplicate,
+    /// Older than the known generation: a late message.
+    Stale,
+    /// The known generation with other content: the sender is broken, nothing is changed.
+    Contradiction,
+}
+
+/// Compares a received `(generation, content)` with the persisted one.
+#[must_use]
+pub fn accept<T: PartialEq>(known: Option<(u64, &T)>, offered: (u64, &T)) -> Acceptance {
+    match known {
+        None => Acceptance::Accept,
+        Some((generation, _)) if offered.0 > generation => Acceptance::Accept,
+        Some((generation, _)) if offered.0 < generation => Acceptance::Stale,
+        Some((_, content)) if content == offered.1 => Acceptance::Duplicate,
+        Some(_) => Acceptance::Contradiction,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_generations_are_never_accepted() {
+        assert_eq!(accept(None, (1, &"a")), Acceptance::Accept);
+        assert_eq!(accept(Some((3, &"a")), (4, &"b")), Acceptance::Accept);
+        assert_eq!(accept(Some((3, &"a")), (3, &"a")), Acceptance::Duplicate);
+        assert_eq!(accept(Some((3, &"a")), (2, &"b")), Acceptance::Stale);
+        assert_eq!(accept(Some((3, &"a")), (3, &"b")), Acceptance::Contradiction);
+    }
+}

@@ -1,0 +1,134 @@
+//! ③ What a pass may remove from a mirror or replace in it, and what is said when it would do more.
+//!
+//! A follower sees a slow `rm` as many small removals. So it counts by how many files each mirror has shrunk in the last
+//! [`WINDOW_HOURS`]; files that are added meanwhile make up for removed ones.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::context::State;
+use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
+use crate::report::Problem;
+use crate::transfer::{Changes, MirrorRules, Refusal};
+
+/// The reason of a pass that has brought a mirror up to date.
+pub(super) const SYNCED: &str = "Synced";
+/// The reason when a pass would remove more than it may.
+pub(super) const TOO_MANY_DELETIONS: &str = "TooManyDeletions";
+const WINDOW_HOURS: i64 = 6;
+
+/// The rules for the operation's next pass.
+pub(super) fn of(state: &State<'_>) -> MirrorRules {
+    let (operation, spec) = (state.inputs.operation, &state.inputs.operation.spec);
+    let inherited = || operation.metadata.annotations.get(RECENTLY_REMOVED)?.parse().ok();
+    let own = || recently_removed(state, operation.target().unwrap_or_default());
+    MirrorRules {
+        max_delete: spec.max_delete,
+        recently_removed: inherited().unwrap_or_else(own),
+        allow_empty: spec.allow_empty,
+        keep_foreign: spec.keep_foreign,
+        delete_before: spec.delete_before,
+    }
+}
+
+/// The removals in a Storage that count against a follower's next pass.
+pub(super) fn recently_removed(state: &State<'_>, storage: &str) -> u64 {
+    let recent = state.status.follow.iter().flat_map(|follow| &follow.removals).filter(|it| it.storage == storage);
+    let counted = recent.flat_map(|it| it.hours.iter().filter(|hour| it.stopped || is_recent(hour, state.inputs.now)));
+    counted.map(|hour| hour.files).sum()
+}
+
+fn is_recent(hour: &Removed, now: Timestamp) -> bool {
+    now.duration_since(hour.time) < SignedDuration::from_hours(WINDOW_HOURS)
+}
+
+/// Counts a follower's pass that has ended with `reason`.
+pub(super) fn record(follow: &mut FollowStatus, storage: &str, reason: &str, changes: Option<Changes>, now: Timestamp) {
+    let at = follow.removals.iter().position(|it| it.storage == storage);
+    let mut recent = at.map_or_else(
+        || RecentRemovals { storage: storage.to_owned(), ..RecentRemovals::default() },
+        |at| follow.removals.remove(at),
+    );
+    match (reason, changes) {
+        (TOO_MANY_DELETIONS | Problem::SOURCE_EMPTY, _) if !recent.stopped => {
+            recent.hours.retain(|hour| is_recent(hour, now));
+            recent.stopped = true;
+        }
+        // The user has allowed the removals, or the files are back.
+        (SYNCED, _) if recent.stopped => recent.hours.clear(),
+        (SYNCED | Problem::INCOMPLETE, Some(Changes { added, removed, .. })) if !recent.stopped => {
+            recent.hours.retain(|hour| is_recent(hour, now));
+            let mut grown = added.saturating_sub(removed);
+            for hour in &mut recent.hours {
+                (hour.files, grown) = (hour.files.saturating_sub(grown), grown.saturating_sub(hour.files));
+            }
+            let files = removed.saturating_sub(added);
+            match recent.hours.last_mut() {
+                Some(last) if now.duration_since(last.time) < SignedDuration::from_hours(1) => last.files += files,
+                _ => recent.hours.push(Removed { time: now, files }),
+            }
+            recent.hours.retain(|hour| hour.files > 0);
+        }
+        _ => {}
+    }
+    if !recent.hours.is_empty() {
+        follow.removals.insert(at.unwrap_or(follow.removals.len()), recent);
+    }
+}
+
+/// The reason and message of a pass that breaks its rules.
+pub(super) fn refusal(rules: &MirrorRules, plan: &Changes) -> Option<(&'static str, String)> {
+    rules.refusal(plan).map(|refusal| explain(refusal, rules, plan))
+}
+
+pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> (&'static str, String) {
+    let limit = rules.max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
+    let together = rules.with_recent(plan);
+    let needed = plan.removed.max(together.removed);
+    let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
+        let what =
+            format!("{removed} of {previous_files} files have left the source{when}, which is more than {limit}");
+        (TOO_MANY_DELETIONS, format!("{what}; to remove them, use --max-delete {needed}"))
+    };
+    match refusal {
+        Refusal::EmptySource => {
+            let message = format!(
+                "the source has no files, and the mirror has {}; if the source is on a volume, mount it; to empty the mirror, \
+                 use --allow-empty, since --max-delete alone does not allow that",
+                plan.previous_files
+            );
+            (Problem::SOURCE_EMPTY, message)
+        }
+        Refusal::TooManyDeletions => too_many(plan, ""),
+        Refusal::TooManyRecentDeletions => {
+            too_many(&together, &format!(" over several passes, {} of them already removed", rules.recently_removed))
+        }
+        Refusal::ForeignFiles => {
+            let message = format!(
+                "the target has files that Fluvial did not write at {} of the source's paths; move them away, choose another \
+                 --path, or sync without --keep-foreign to replace them",
+                plan.replaced_foreign + plan.taken_over
+            );
+            ("ForeignFiles", message)
+        }
+    }
+}
+
+/// What a result says about other people's files and about removals that wait, with a separator before each.
+pub(super) fn remarks(done: &Changes) -> String {
+    let counts = [
+        (done.replaced_foreign, "replaced that Fluvial did not write"),
+        (done.taken_over, "taken over that Fluvial did not write"),
+        (done.held_back, "not removed until every file is copied"),
+    ];
+    counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("; {count} {what}")).collect()
+}
+
+/// The same for a plan, in which `failed` files are known to fail.
+pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> String {
+    let counts = [
+        (plan.replaced_foreign, "would be replaced that Fluvial did not write"),
+        (plan.taken_over, "that Fluvial did not write would be taken over if equal, or else replaced"),
+        (if failed > 0 { plan.removed } else { 0 }, "would not be removed until every file is copied"),
+    ];
+    counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("; {count} {what}")).collect()
+}
