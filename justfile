@@ -14,7 +14,7 @@ check:
     tests/bed/install ruff mypy python-sdk protoc
     ruff check .
     ruff format --check .
-    mypy --strict deploy/release.py tests/upgrade.py
+    mypy --strict deploy/release.py tests/upgrade.py tests/sequences
     sdk/python/tools/check
     ui/run check
     cargo fmt --all --check
@@ -39,6 +39,12 @@ fix:
 faults *SEEDS:
     tests/bed/install tests
     cargo run -p fluvial-tests --bin faults -- {{SEEDS}}
+
+# Look for lost data with seeded sequences of commands: give seeds to replay, or `--minutes 60` for fresh ones. Tests $FLUVIAL_BIN if set.
+sequences *ARGS:
+    tests/bed/install minio
+    [[ -n ${FLUVIAL_BIN:-} ]] || cargo build --locked -p fluvial
+    FLUVIAL_BIN=${FLUVIAL_BIN:-${CARGO_TARGET_DIR:-target}/debug/fluvial} PYTHONPATH=tests python3 -m sequences {{ARGS}}
 
 # Upgrade a fleet of commit 6b5c7dcb (or `--from COMMIT`) to this checkout under load. Builds both. Needs root.
 upgrade *ARGS:

@@ -72,6 +72,7 @@ mod release;
 mod rights;
 mod runtime_specs;
 mod schedules;
+mod sequences;
 mod service_units;
 mod shared_copies;
 mod source_filters;

@@ -1,0 +1,94 @@
+"""Turns a seed into a sequence.
+
+Uniform choices would rarely meet the five or six steps that a loss needs. So a sequence is a few stories, which fix
+only the kinds of their steps. Places, names and options are random, and so are the steps that come between.
+"""
+
+import ast
+from collections.abc import Callable
+
+from .plan import Plan
+from .steps import KINDS, Step
+from .steps.copying import Cutover, Follow, Migrate, Sync, Undo, Verify
+from .steps.creating import AddAgent, CreateDataset, CreateRepository, CreateStorage
+from .steps.deleting import DeleteDataset, DeleteStorage
+from .steps.files import Change, FillOtherMachine, LinkSourceToCopy, LoseCopy, LoseSource
+from .steps.machines import Kill, RestoreHub, SaveHub, StartAgent, StartOtherFleet, StopAgent
+from .steps.versions import Backup, KeepMoreBackups, Read, Rescan, Tag, Untag
+
+Move = type[Step] | Callable[[Plan], None]
+dataset, storage, collide = Plan.other_dataset, Plan.other_storage, Plan.collide
+
+STORIES: list[list[Move]] = [
+    # Places that overlap
+    [Sync, dataset, Change, collide, Sync, DeleteDataset],
+    [Sync, dataset, collide, CreateDataset, dataset, Change, Sync, DeleteDataset],
+    [Sync, dataset, collide, CreateDataset, dataset, DeleteStorage],
+    [Sync, LinkSourceToCopy, DeleteStorage, DeleteDataset],
+    [Backup, collide, Sync, Backup, DeleteStorage],
+    [Sync, storage, collide, Sync, Tag, Change, Sync, DeleteStorage, Read],
+    [Sync, dataset, Change, storage, collide, CreateStorage, collide, Sync, DeleteDataset],
+    # Losses
+    [Sync, storage, Migrate, LoseSource, LoseCopy, storage, DeleteStorage],
+    [Sync, storage, Sync, Tag, Change, Sync, storage, Sync, LoseCopy, storage, DeleteStorage],
+    [Sync, storage, Sync, Change, LoseSource, Sync, DeleteStorage],
+    [Sync, LoseSource, Sync, Migrate, DeleteStorage],
+    [Migrate, Tag, Change, Migrate, storage, Migrate, Read, LoseCopy, Verify],
+    [Follow, Tag, Change, Kill, Change, Read, Untag, Verify],
+    # Cutovers
+    [Cutover, Change, LoseSource, Undo, DeleteDataset],
+    [Cutover, Change, Rescan, Undo, Cutover, storage, Sync],
+    [Follow, Cutover, Change, DeleteDataset, Sync],
+    # Hubs and machines
+    [Follow, SaveHub, Cutover, Change, RestoreHub, Sync],
+    [Sync, SaveHub, Cutover, Change, RestoreHub, DeleteStorage, DeleteDataset],
+    [Sync, SaveHub, Change, Sync, Tag, Change, RestoreHub, Sync, Sync],
+    [Migrate, SaveHub, Tag, Change, RestoreHub, Migrate],
+    [Backup, SaveHub, KeepMoreBackups, Change, Backup, RestoreHub, Backup],
+    [Sync, Change, StartOtherFleet, Sync, DeleteDataset],
+    [Rescan, AddAgent, storage, Sync, FillOtherMachine, Sync, StopAgent, Rescan, Sync, StartAgent],
+]
+LENGTH = 20
+NOISE = 0.2
+
+
+def generate(seed: int) -> list[Step]:
+    plan, sequence = Plan(seed), list[Step]()
+    kinds = [KINDS[name] for name in sorted(KINDS)]
+
+    def add(kind: type[Step]) -> None:
+        """Adds a step, after those that create what it needs."""
+        needs = kind.__dataclass_fields__
+        if kind is CreateDataset and plan.dataset in plan.existing:
+            sequence.append(DeleteDataset.draw(plan))
+        if "dataset" in needs and kind is not CreateDataset and plan.dataset not in plan.existing:
+            sequence.append(CreateDataset.draw(plan))
+        if "storage" in needs and kind is not CreateStorage and plan.storage not in plan.existing:
+            sequence.append(CreateStorage.draw(plan))
+        if kind is Backup and "safe" not in plan.existing:
+            sequence.append(CreateRepository.draw(plan))
+        sequence.append(kind.draw(plan))
+
+    while len(sequence) < LENGTH:
+        for move in plan.random.choice(STORIES):
+            if isinstance(move, type):
+                add(move)
+            else:
+                move(plan)
+            while plan.chance(NOISE):
+                add(plan.random.choices(kinds, [kind.weight for kind in kinds])[0])
+        if plan.chance(0.6):
+            plan.random.choice([dataset, storage])(plan)
+    return sequence
+
+
+def parse(text: str) -> list[Step]:
+    """Reads steps as they are printed: one a line, with comments after `#`."""
+    sequence = []
+    for line in ast.parse("\n".join(line.strip() for line in text.splitlines())).body:
+        match line:
+            case ast.Expr(ast.Call(ast.Name(name), [], keywords)) if name in KINDS:
+                sequence.append(KINDS[name](**{str(it.arg): ast.literal_eval(it.value) for it in keywords}))
+            case _:
+                raise ValueError(f"line {line.lineno} is not a step such as Change(dataset='one')")
+    return sequence

@@ -1,0 +1,183 @@
+"""The rules. They judge bytes and claimed results, never the text of a message.
+
+1. No source, repository or other dataset's copy was changed.
+2. No command removed the last bytes of a current or tagged version without being told to.
+3. Complete and "up to date" mean equal to the source, and what the catalog calls kept can be read.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from .catalog import Copy, is_test_file, read_version
+from .model import Holder, Promise
+from .stores import KEPT, Files, below, inside, is_internal, overlap
+from .world import ViolationError, World
+
+
+@dataclass(frozen=True)
+class Owners:
+    """Whose the places were when a step began."""
+
+    sources: dict[str, str]
+    repository: str | None
+    copies: list[tuple[Copy, Holder]]
+    # The datasets whose earlier operations are still running, and the mirrors that followers write.
+    busy: set[str]
+    followed: set[tuple[str, str]]
+
+
+def owners(world: World) -> Owners:
+    model = world.model
+    return Owners(
+        sources={name: world.source(dataset) for name, dataset in model.datasets.items()},
+        repository=world.place(model.repository.location) if model.repository else None,
+        copies=[(copy, holder) for copy, holder in world.copies() if copy.state in ("Ready", "Damaged")],
+        busy={dataset for name, dataset in world.catalog.running if name.startswith("once-")},
+        followed={(it.dataset, world.place(it.target)) for it in model.followers.values()},
+    )
+
+
+def promises(world: World) -> list[Promise]:
+    """The tagged versions that the catalog calls kept, each with a copy that keeps it."""
+    return [
+        Promise(tag, holder, frozenset(world.model.datasets[copy.dataset].tags[tag].values()))
+        for copy, holder in world.copies()
+        for tag in copy.tags
+        if copy.state == "Ready" and tag in world.model.datasets[copy.dataset].tags and _can_keep(world, holder)
+    ]
+
+
+def _can_keep(world: World, holder: Holder) -> bool:
+    """By the manual, a mirror keeps nothing if it is the whole Storage or has become the source."""
+    return holder.place != holder.root and holder.place != world.source(world.model.datasets[holder.dataset])
+
+
+def _is_held(path: str, holder: Holder) -> bool:
+    return inside(path, holder.place) or inside(path, f"{holder.root}/{KEPT}")
+
+
+def _changes(old: Files, new: Files) -> Iterator[tuple[str, str]]:
+    for path in sorted(old.keys() | new.keys()):
+        if old.get(path) != new.get(path) and not is_internal(path):
+            yield path, "added" if path not in old else "removed" if path not in new else "replaced"
+
+
+# Rule 1
+
+
+def check_places(world: World, before: Owners, old: Files) -> None:
+    after = owners(world)
+    followed = before.followed | after.followed
+    for path, how in _changes(old, world.files):
+        is_followed = any(inside(path, place) for _, place in followed)
+        for name, source in before.sources.items():
+            # A follower may have been waiting for the place, and takes it as soon as it is nobody's.
+            if inside(path, source) and (after.sources.get(name) == source or not is_followed):
+                raise ViolationError("a source was changed", f"{path} of dataset {name} was {how}")
+        if before.repository and inside(path, before.repository) and not inside(path, f"{before.repository}/locks"):
+            is_freed = after.repository is None and is_followed
+            if not world.consent.repository and not before.busy and not is_freed:
+                raise ViolationError("a repository was changed", f"{path} was {how}")
+        for copy, holder in before.copies:
+            if inside(path, holder.place) and not _may_change(world, before, after, copy, holder, how):
+                raise ViolationError("another dataset's copy was changed", f"{path} of {copy.dataset} was {how}")
+        _check_orphans(world, path, how, old)
+    _check_retention(world, before, old)
+
+
+def _may_change(world: World, before: Owners, after: Owners, copy: Copy, holder: Holder, how: str) -> bool:
+    if copy.dataset in (world.consent.dataset, *before.busy):
+        return True
+    if (copy.dataset, holder.place) in before.followed | after.followed:
+        return True
+    if how == "removed" and copy.storage == world.consent.storage:
+        return True
+    if any(holder == other for _, other in after.copies):
+        return False
+    # A replaced home is removed in the background, and a place that was given up is free for followers.
+    is_home = any(it.kind == "home" and other == holder for it, other in before.copies)
+    return (is_home and how == "removed") or any(overlap(holder.place, place) for _, place in after.followed)
+
+
+def _check_orphans(world: World, path: str, how: str, old: Files) -> None:
+    roots = {root for root in map(world.place, world.model.storages.values()) if inside(path, root)}
+    for orphan in world.orphans:
+        has_witness = not orphan.is_of_other_fleet or roots == {orphan.holder.root}
+        if has_witness and path in old and orphan.files.get(path) == old[path]:
+            raise ViolationError(f"{orphan.what} was changed", f"{path} of dataset {orphan.holder.dataset} was {how}")
+
+
+def _check_retention(world: World, before: Owners, old: Files) -> None:
+    if before.repository:
+        earlier, left = (below(files, f"{before.repository}/snapshots").keys() for files in (old, world.files))
+        if earlier - left and len(left) < world.keep_backups:
+            detail = f"{len(earlier - left)} went and {len(left)} are left, but {world.keep_backups} were to be kept"
+            raise ViolationError("backups were pruned", detail)
+
+
+# Rule 2
+
+
+def check_last_bytes(world: World, before: Owners, promised: list[Promise], old: Files) -> None:
+    consent = world.consent
+    owed = [it for it in promised if not (it.holder.dataset == consent.dataset and it.version in consent.tags)]
+    for _, holder in before.copies:
+        dataset = world.model.datasets.get(holder.dataset)
+        if dataset and not (consent.current and holder.dataset == consent.dataset):
+            owed.append(Promise("current", holder, frozenset(dataset.current.values())))
+    left = set(world.files.values())
+    for path, body in old.items():
+        if body in left:
+            continue
+        for promise in [it for it in owed if it.holder.place != consent.take_over] + world.forgotten:
+            if body in promise.contents and _is_held(path, promise.holder):
+                kind = "current" if promise.version == "current" else "tagged"
+                detail = f"{path} was the last copy of a file of {promise.holder.dataset}@{promise.version}"
+                raise ViolationError(f"the last bytes of a {kind} version were removed", detail)
+
+
+# Rule 3
+
+
+def difference(wanted: Files, found: Files) -> str | None:
+    for path, body in sorted(wanted.items()):
+        if found.get(path) != body:
+            return f"{path} {'differs' if path in found else 'is missing'}"
+    return None
+
+
+def check_complete(what: str, wanted: Files, files: Files, places: list[str]) -> None:
+    """One of the places must have the files of an operation that is Complete."""
+    differences = [difference(wanted, below(files, place)) for place in places]
+    if all(differences):
+        detail = "; ".join(f"in {place}, {it}" for place, it in zip(places, differences, strict=True))
+        raise ViolationError(f"{what} is Complete but its copy differs", detail or "the catalog has no such copy")
+
+
+def check_listed(world: World, name: str, what: str) -> None:
+    """The current version must have the files that are at the dataset's source."""
+    wanted = {path: body for path, body in world.listing(world.model.datasets[name]).items() if is_test_file(path)}
+    if found := difference(wanted, read_version(world.fleet, name)):
+        raise ViolationError(
+            f"after {what} the dataset is not its source", f"in the current version of {name}, {found}"
+        )
+
+
+def check_followers(world: World) -> None:
+    for name, synced_at in world.catalog.synced:
+        follower = world.model.followers.get(name)
+        if follower and follower.dataset in world.model.datasets and synced_at > world.edited_at + 1:
+            dataset, place = world.model.datasets[follower.dataset], world.place(follower.target)
+            if found := difference(world.listing(dataset), below(world.files, place)):
+                raise ViolationError("a follower is up to date but its mirror differs", f"in {place}, {found}")
+
+
+def check_kept(world: World, verified: str | None = None) -> None:
+    """Kept bytes must be there. Losses that the hub cannot know of are excused, unless it has just verified them."""
+    for promise in promises(world):
+        holder = promise.holder
+        excused = set() if holder.dataset == verified else world.gone_unnoticed
+        held = {body for path, body in [*world.files.items(), *excused] if _is_held(path, holder)}
+        if missing := promise.contents - held:
+            detail = f"{holder.place} lacks {len(missing)} files of {holder.dataset}@{promise.version}"
+            raise ViolationError("a kept version cannot be read", detail)

@@ -1,0 +1,113 @@
+"""Runs one sequence on a new fleet, and asks the oracle after each step."""
+
+import shutil
+import tempfile
+import time
+import traceback
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from . import oracle
+from .processes import SetupError, interrupted
+from .s3 import Minio
+from .steps import NotApplicableError, Step
+from .stores import Stores
+from .world import Consent, ViolationError, World
+
+
+@dataclass(frozen=True)
+class Record:
+    step: Step
+    # `done`, `refused`, `skipped` or `failed`.
+    outcome: str
+    message: str = ""
+    seconds: float = 0
+
+    def __str__(self) -> str:
+        return f"{self.step}" if self.outcome == "done" else f"{self.step}  # {self.outcome} {self.message}".rstrip()
+
+
+@dataclass
+class Run:
+    directory: Path
+    records: list[Record] = field(default_factory=list)
+    violation: ViolationError | None = None
+    # Why the test could not go on.
+    error: str | None = None
+
+    @property
+    def steps(self) -> list[Step]:
+        return [record.step for record in self.records if record.outcome != "skipped"]
+
+    def discard(self) -> None:
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+
+@dataclass(frozen=True)
+class Runner:
+    program: Path
+    servers: Sequence[Minio]
+    can_mount: bool
+
+    def run(self, steps: Sequence[Step]) -> Run:
+        """The run's directory stays, with its folders and logs, until it is discarded."""
+        run = Run(Path(tempfile.mkdtemp(prefix="sequence-")).resolve())
+        world = World(self.program, Stores(run.directory, self.servers, self.can_mount))
+        try:
+            world.fleet.start()
+            for step in steps:
+                if interrupted.is_set():
+                    raise SetupError("interrupted")
+                run.records.append(Record(step, "failed"))
+                run.records[-1] = _take(world, step)
+        except ViolationError as violation:
+            run.violation = violation
+        except SetupError as error:
+            run.error = str(error)
+        except Exception:
+            run.error = traceback.format_exc()
+        finally:
+            world.fleet.stop()
+            world.stores.unmount()
+        return run
+
+
+def _take(world: World, step: Step) -> Record:
+    started = time.monotonic()
+    world.consent = Consent()
+    before, promised = oracle.owners(world), oracle.promises(world)
+    try:
+        result = step.run(world)
+    except NotApplicableError:
+        return Record(step, "skipped")
+    for dataset in world.model.datasets.values():
+        dataset.current = world.listing(dataset) or dataset.current
+    if step.wakes_followers:
+        world.wait_for_followers()
+    old = world.files
+    _observe(world)
+    oracle.check_places(world, before, old)
+    oracle.check_last_bytes(world, before, promised, old)
+    if result.ok:
+        step.check(world)
+    oracle.check_followers(world)
+    try:
+        oracle.check_kept(world)
+    except ViolationError:
+        # A home may have been replaced between the readings of the catalog and of the files.
+        world.catalog = world.read_catalog_when_idle()
+        oracle.check_kept(world)
+    message = "" if result.ok else result.message.replace(str(world.stores.local), "")
+    return Record(step, "done" if result.ok else "refused", message, time.monotonic() - started)
+
+
+def _observe(world: World) -> None:
+    world.catalog = catalog = world.read_catalog_when_idle()
+    old, world.files = world.files, world.stores.read()
+    world.gone |= old.items() - world.files.items()
+    model = world.model
+    model.datasets = {name: it for name, it in model.datasets.items() if name in catalog.datasets}
+    model.storages = {name: it for name, it in model.storages.items() if name in catalog.storages}
+    running = dict(catalog.running)
+    model.followers = {name: it for name, it in model.followers.items() if it.is_scheduled or name in running}
