@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-use crate::kept;
 use crate::kinds::dataset::{Removal, scanned};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::uri::contains;
 use crate::versions::{self, Found, Keeping, keeping_in};
+use crate::{cutover, kept};
 
 /// The condition of a Dataset that lists the copies which stayed in deleted Storages.
 pub const UNTRACKED: &str = "UntrackedCopies";
@@ -34,13 +34,7 @@ pub fn holds_source(home: &Home, dataset: &Dataset) -> bool {
 /// Records its Storage's uid in every home that lacks it, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
 /// A cutover follows the options and Secrets of its Storage.
 pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>, now: Timestamp) {
-    if let Some(cutover) = &mut status.cutover
-        && let Some(storage) = storages.get(&cutover.storage)
-        && status.homes.iter().any(|home| home.uri == cutover.source.mount_point && home.is_in(storage))
-    {
-        cutover.source.options.clone_from(&storage.spec.options);
-        cutover.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
-    }
+    cutover::reconcile(status, storages);
     let mut notes = Vec::new();
     status.homes.retain_mut(|home| {
         let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
@@ -292,6 +286,9 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
     moved.earlier_uids.push(from.metadata.uid.clone());
     to.status = Some(moved);
     status.homes.clear();
+    // The cutover goes with its mirror, or it would keep the Storage's keys for a place that is no longer this dataset's.
+    status.scans_requested += u64::from(status.cutover.is_some());
+    cutover::end(status);
     Ok(())
 }
 

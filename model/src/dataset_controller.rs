@@ -59,8 +59,8 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     if inputs.dataset.metadata.deletion_timestamp.is_some() {
         return next;
     }
-    if let Some(ended) = next.status.cutover.take_if(|_| inputs.dataset.cutover().is_none()) {
-        next.status.source_cluster = ended.previous_cluster;
+    if inputs.dataset.cutover().is_none() {
+        crate::cutover::end(&mut next.status);
     }
     next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
     versions::start_history(&mut next.status, inputs.now);

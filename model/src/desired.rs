@@ -7,21 +7,23 @@
 //! never has different content.
 
 mod acceptance;
+mod comparison;
 mod follows;
 mod pinned;
-
-use std::collections::BTreeMap;
+mod process;
 
 pub use fluvial_base::cache::{DatasetKey, caches_of};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::acceptance::{Acceptance, accept};
+pub use self::comparison::Comparison;
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
+pub use self::process::{ProcessMount, ProcessWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
-use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
+use crate::kinds::{LoadTier, MigrateVerify, Retention};
 use crate::manifest::{Digest, short_hash};
 use crate::transfer::MirrorRules;
 use crate::uri::Uri;
@@ -215,6 +217,16 @@ impl MigrateWork {
     }
 
     #[must_use]
+    pub fn reads_source(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.reads_source)
+    }
+
+    #[must_use]
+    pub fn comparison(&self) -> Option<&Comparison> {
+        self.pass.as_ref()?.comparison.as_ref()
+    }
+
+    #[must_use]
     pub fn keep(&self) -> Option<&Keep> {
         self.pass.as_ref()?.keep.as_ref()
     }
@@ -236,6 +248,11 @@ pub struct Pass {
     pub keep: Option<Keep>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<Follows>,
+    /// Read every file at both ends, whatever the journal has recorded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_source: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Comparison>,
 }
 
 /// The versions that a pass over a mirror must not lose, or that a check reads too.
@@ -441,53 +458,6 @@ pub struct LoadWork {
     pub adopted: bool,
 }
 
-/// Run a job or a script over a dataset, once. Its log is kept for as long as this is assigned.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ProcessWork {
-    pub dataset: DatasetKey,
-    /// The uid of the DataProcess.
-    pub operation: String,
-    /// The name of the DataProcess, for display.
-    pub name: String,
-    /// The dataset's mount point on the agent's machine; empty if the cluster runs pods, which use a volume.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub directory: String,
-    /// Additional datasets mounted on that machine.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub others: Vec<ProcessMount>,
-    /// For pods: the number of the version that each pinned claim, `NAME` or `NAME@REF`, shows. The job's own
-    /// dataset has the empty key.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub versions: BTreeMap<String, u64>,
-    /// The path at which the process sees the dataset, or its `sub_path`.
-    pub mount_path: String,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub sub_path: String,
-    pub processor: Box<Processor>,
-    /// The number of retries after a failure.
-    pub retries: u32,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout_seconds: Option<u32>,
-    /// Stop it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub cancel: bool,
-    /// It is not an administrator's, so a host hides the agent's own files from it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub confined: bool,
-    /// It has run in a pod, and must not be created again. The agent of such a cluster loses its ledger with its own pod.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_started: bool,
-}
-
-/// A mounted dataset: its mount point, and the path at which a process sees all or part of it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ProcessMount {
-    pub directory: String,
-    pub mount_path: String,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub sub_path: String,
-}
-
 /// The cluster is being removed: delete the objects that the agent created in its API server, and uninstall the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaveWork {
@@ -645,7 +615,7 @@ impl Work {
         let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
             Self::Cache(w) => (&w.write_targets, None),
             Self::Mount(w) => (&w.write_targets, None),
-            Self::Migrate(w) => (&[], Some(&w.target)),
+            Self::Migrate(w) => (&[], w.comparison().is_none().then_some(&w.target)),
             Self::Remove(w) => (&[], Some(&w.target)),
             Self::Keep(w) => (&[], Some(&w.area)),
             Self::Backup(w) => (&[], Some(&w.repository)),

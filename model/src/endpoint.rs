@@ -13,7 +13,7 @@ use crate::kinds::{Dataset, Mount, SecretKeySelector, Storage};
 use crate::manifest::{RelativePath, Root, short_hash};
 use crate::meta::ObjectMeta;
 use crate::registration::CLUSTER_LABEL;
-use crate::source_filter::SourceFilter;
+use crate::source_filter::{SourceFilter, literal_path};
 use crate::uri::Uri;
 
 /// A storage location to read or write, with references to its credentials.
@@ -118,12 +118,7 @@ impl Endpoint {
 
     /// The other people's files in a mirror that is written: each of a cutover's patterns matches one path.
     pub fn hidden_paths(&self) -> impl Iterator<Item = RelativePath> {
-        self.filter.exclude.iter().filter_map(|pattern| {
-            let mut rest = pattern.chars();
-            let unescaped =
-                std::iter::from_fn(|| rest.next().and_then(|c| if c == '\\' { rest.next() } else { Some(c) }));
-            RelativePath::parse(unescaped.collect::<String>().trim_matches('/')).ok()
-        })
+        self.filter.exclude.iter().filter_map(|pattern| RelativePath::parse(&literal_path(pattern)).ok())
     }
 
     /// Why an agent must not open it: it asks for the agent's identity, which the hub has not lent for this access.

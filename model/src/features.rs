@@ -27,6 +27,9 @@ pub const VERSIONS: &str = "versions";
 /// A node copies files and parts for the agent of its cluster.
 pub const SHARED_COPIES: &str = "shared-copies";
 
+/// Passes that read every file of the sources, or compare them with a version.
+pub const SOURCE_COMPARISON: &str = "source-comparison";
+
 /// `credentials=agent`, where the hub has lent it.
 pub const AGENT_IDENTITY: &str = "agent-identity";
 
@@ -38,6 +41,7 @@ const SUPPORTED: &[&str] = &[
     MIRROR_RULES,
     NESTED_SOURCES,
     SHARED_COPIES,
+    SOURCE_COMPARISON,
     SOURCE_FILTERS,
     SYNC,
     USAGE,
@@ -68,6 +72,9 @@ pub fn needed(work: &Work) -> Vec<String> {
         && matches!(migrate.task(), Task::Mirror { rules, .. } if rules.has_options())
     {
         features.insert(MIRROR_RULES.to_owned());
+    }
+    if matches!(work.underlying(), Work::Migrate(it) if it.reads_source() || it.comparison().is_some()) {
+        features.insert(SOURCE_COMPARISON.to_owned());
     }
     let works_in_passes = match work.underlying() {
         Work::Migrate(migrate) => migrate.pass.is_some(),

@@ -17,6 +17,7 @@ mod chosen_version;
 pub mod cluster_profiles;
 pub mod concurrency;
 pub mod copies;
+pub mod cutover;
 pub mod dataset_controller;
 pub mod dependency;
 pub mod desired;

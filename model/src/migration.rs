@@ -28,6 +28,7 @@ pub mod follow;
 mod home;
 mod location;
 mod mirror;
+mod old_sources;
 pub mod order;
 mod protection;
 mod rules;
@@ -43,6 +44,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         // An agent may still hold the work; unassigning makes it drop its state.
         _ if state.status.operation.phase.is_final() => Next::Idle,
         Some((cluster, work)) => advance(&mut state, cluster, work),
+        None if state.status.passes.result.is_some() => cutover::await_scan(&mut state),
         None if state.is_stopping() && state.status.passes.ended > 0 => state.cancel("stopped between two passes"),
         None if state.is_stopping() => state.cancel("cancelled before it began"),
         None => Next::Continue,
@@ -78,6 +80,7 @@ fn begin(state: &mut State<'_>) -> Next {
     let reads_sources = operation.spec.version.is_empty() && known.rollback.is_none();
     let needs_sources = operation.spec.follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
     match operation.spec.mode {
+        MigrateMode::Verify if operation.spec.old_source => old_sources::begin(state, &dataset),
         MigrateMode::Verify => check::verify(state, &dataset),
         MigrateMode::Cutover if operation.spec.undo => cutover::undo(state, &dataset),
         _ if let Err(why) = external::place(operation, &dataset) => state.fail("NotWritable", &why),
@@ -118,7 +121,9 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     let report = mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;
+    let spec = &state.inputs.operation.spec;
     match work.task() {
+        _ if spec.undo || spec.old_source => old_sources::ended(state, &report),
         Task::Check => check::ended(state, &work, &report),
         Task::Mirror { .. } if mirror::falls_back(state, &work, &report) => Next::Continue,
         _ if work.is_dry_run() => start::estimated(state, &report),

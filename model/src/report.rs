@@ -274,6 +274,9 @@ pub struct PassResult {
     pub has_rewrites: bool,
     /// The first few paths of other people's files at the target.
     pub foreign: Vec<String>,
+    /// The names at the top of the source that Fluvial reserves at the top of a Storage.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<String>,
     /// Absent if the pass had no versions to keep, or has changed nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inventory: Option<Inventory>,

@@ -156,6 +156,30 @@ impl Minio {
         body.unwrap_or_else(|e| panic!("reading `{bucket}/{key}` failed: {e}"))
     }
 
+    /// Replaces the tags of an object by one.
+    #[track_caller]
+    pub fn set_tag(&self, bucket: &str, key: &str, name: &str, value: &str) {
+        let body = format!("<Tagging><TagSet><Tag><Key>{name}</Key><Value>{value}</Value></Tag></TagSet></Tagging>");
+        let sent = self.agent.put(self.tagging_url(Method::Put, bucket, key)).send(&body);
+        sent.unwrap_or_else(|e| panic!("tagging `{bucket}/{key}` failed: {e}"));
+    }
+
+    /// The tags of an object, as XML.
+    #[track_caller]
+    pub fn tags(&self, bucket: &str, key: &str) -> String {
+        let response = self.agent.get(self.tagging_url(Method::Get, bucket, key)).call();
+        let tags = response.and_then(|mut response| response.body_mut().read_to_string());
+        tags.unwrap_or_else(|e| panic!("reading the tags of `{bucket}/{key}` failed: {e}"))
+    }
+
+    fn tagging_url(&self, method: Method, bucket: &str, key: &str) -> String {
+        let url = format!("{}/{bucket}/{key}", self.endpoint).parse().expect("the object has a valid URL");
+        let now = SystemTime::now().try_into().expect("the timestamp is in range");
+        let (key, secret, life) = (&self.access_key, &self.secret_key, SIGNATURE_VALID.as_secs());
+        let (query, headers) = (std::iter::once(("tagging", "")), std::iter::empty::<(&str, &str)>());
+        sign(&now, method, url, key, secret, None, Self::REGION, life, query, headers).into()
+    }
+
     /// Replaces the placeholders in a `deploy/examples` file with this server's address and keys.
     #[must_use]
     pub fn fill_in(&self, example: &str) -> String {

@@ -38,7 +38,7 @@ use crate::rights::AuthorizationCache;
 use crate::status::{ApiError, Subject};
 
 /// No namespace has this name, so no home lies below it.
-const DIRECTORY: &str = "_catalog";
+const DIRECTORY: &str = fluvial_model::cutover::CATALOG_DIRECTORY;
 const PART_BYTES: usize = 16 * 1024 * 1024;
 /// The time for one table: enough for some billion files.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);

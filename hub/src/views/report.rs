@@ -2,7 +2,8 @@
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use fluvial_model::file_report::{self, Summary};
+use fluvial_model::cutover::RESERVED;
+use fluvial_model::file_report::{self, Reason, ReportedFile, Summary};
 use fluvial_model::kinds::{DataMigrate, Dataset, Operation};
 use fluvial_model::resource::Resource;
 use fluvial_raft::Consistency;
@@ -15,8 +16,9 @@ use crate::status::{ApiError, Subject};
 type Name = Path<(String, String)>;
 
 pub(super) async fn of_dataset(State(state): State<ViewsState>, name: Name) -> Result<Response, ApiError> {
-    let status = read::<Dataset>(&state, name).await?.status.unwrap_or_default();
-    respond(&state, vec![(None, status.report)]).await
+    let dataset = read::<Dataset>(&state, name).await?;
+    let excluded = dataset.cutover().map(|cutover| cutover.excluded_paths().collect());
+    respond(&state, vec![(None, dataset.status.unwrap_or_default().report)], excluded).await
 }
 
 pub(super) async fn of_operation<O: Operation>(
@@ -24,13 +26,13 @@ pub(super) async fn of_operation<O: Operation>(
     name: Name,
 ) -> Result<Response, ApiError> {
     let report = read::<O>(&state, name).await?.operation_status().and_then(|status| status.report.clone());
-    respond(&state, vec![(None, report)]).await
+    respond(&state, vec![(None, report)], None).await
 }
 
 pub(super) async fn of_migration(State(state): State<ViewsState>, name: Name) -> Result<Response, ApiError> {
     let status = read::<DataMigrate>(&state, name).await?.status.unwrap_or_default();
     let checked = status.copies.into_iter().map(|copy| (Some(copy.uri), copy.report));
-    respond(&state, checked.chain([(None, status.operation.report)]).collect()).await
+    respond(&state, checked.chain([(None, status.operation.report)]).collect(), status.excluded).await
 }
 
 async fn read<R: Resource>(state: &ViewsState, Path((namespace, name)): Name) -> Result<R, ApiError> {
@@ -38,11 +40,39 @@ async fn read<R: Resource>(state: &ViewsState, Path((namespace, name)): Name) ->
     found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(Subject::new(&R::INFO, &name)))
 }
 
+/// The row for a path in a mirror that a cutover has left out of the dataset.
+fn excluded_row(path: &str) -> Value {
+    let whose =
+        if RESERVED.contains(&path) { "the name is reserved for Fluvial" } else { "somebody else put it there" };
+    json!(ReportedFile::new(path, Reason::Foreign, format!("in the mirror, and left out of the dataset: {whose}")))
+}
+
+/// A row of a cutover's last pass, which does not know what has become of the files that Fluvial did not write.
+fn after_cutover(mut row: Map<String, Value>, excluded: Option<&[String]>) -> Option<Map<String, Value>> {
+    let Some(excluded) = excluded.filter(|_| row.get("reason") == Some(&json!(Reason::Foreign))) else {
+        return Some(row);
+    };
+    let path = std::path::Path::new(row.get("path")?.as_str()?);
+    if excluded.iter().any(|excluded| path.starts_with(excluded)) {
+        return None;
+    }
+    row.insert("reason".to_owned(), json!(Reason::Added));
+    row.insert("message".to_owned(), json!("written to the mirror as the source, so it is in the dataset again"));
+    Some(row)
+}
+
 /// One JSON object a line, with the `copy` that was checked if there is one. The last line is `{"error": …}` if the report
 /// cannot be read whole.
-async fn respond(state: &ViewsState, reports: Vec<(Option<String>, Option<Summary>)>) -> Result<Response, ApiError> {
+async fn respond(
+    state: &ViewsState,
+    reports: Vec<(Option<String>, Option<Summary>)>,
+    excluded: Option<Vec<String>>,
+) -> Result<Response, ApiError> {
     let get = state.blocks.getter();
     stream_lines(state, move |send| {
+        if !excluded.iter().flatten().all(|path| send(excluded_row(path))) {
+            return;
+        }
         for (copy, summary) in reports {
             let Some(root) = summary.and_then(|summary| summary.rows_root.parse().ok()) else { continue };
             for row in file_report::read(root, &get) {
@@ -50,7 +80,8 @@ async fn respond(state: &ViewsState, reports: Vec<(Option<String>, Option<Summar
                 let is_open = match row
                     .and_then(|row| serde_json::from_str::<Map<_, _>>(&row).map_err(|error| error.to_string()))
                 {
-                    Ok(mut row) => {
+                    Ok(row) => {
+                        let Some(mut row) = after_cutover(row, excluded.as_deref()) else { continue };
                         row.extend(copy.as_ref().map(|uri| ("copy".to_owned(), json!(uri))));
                         send(Value::Object(row))
                     }

@@ -230,6 +230,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             listed_as: copied.listed_root.map(|root| root.to_string()),
             has_rewrites: copied.has_rewrites,
             foreign: copied.foreign.clone(),
+            reserved: Vec::new(),
             inventory: copied.inventory.as_ref().map(inventory),
         })),
     }

@@ -9,6 +9,7 @@ mod adopted;
 mod backup;
 mod cache;
 mod cache_versions;
+mod comparison;
 mod context;
 mod engine;
 mod engine_cache;

@@ -11,6 +11,7 @@ pub mod backend;
 pub mod blocks;
 pub mod check;
 pub mod chunks;
+pub mod compare;
 mod connect;
 pub mod copy;
 pub mod credentials;

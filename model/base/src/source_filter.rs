@@ -33,6 +33,20 @@ impl SourceFilter {
     }
 }
 
+/// The pattern that matches exactly this path.
+#[must_use]
+pub fn literal_pattern(path: &str) -> String {
+    let escaped = path.chars().flat_map(|c| r"\*?[]{} ".contains(c).then_some('\\').into_iter().chain([c]));
+    format!("/{}", escaped.collect::<String>())
+}
+
+/// The path of a [`literal_pattern`].
+#[must_use]
+pub fn literal_path(pattern: &str) -> String {
+    let mut rest = pattern.trim_matches('/').chars();
+    std::iter::from_fn(|| rest.next().and_then(|c| if c == '\\' { rest.next() } else { Some(c) })).collect()
+}
+
 /// A list of patterns that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {why}")]

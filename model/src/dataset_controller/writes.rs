@@ -179,8 +179,9 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
         if serde_json::json!(mirror.exclude).to_string().len() > MAX_HIDDEN_BYTES {
             return Err(format!("{} has too many other files to hide from writers", mirror.mount_point));
         }
+        // Writers see the mirror as it is, but for the paths that are not the dataset's.
         return Ok(WriteTargets {
-            endpoints,
+            endpoints: endpoints.into_iter().map(|it| Endpoint { filter: mirror.filter(), ..it }).collect(),
             read_only_paths: mirror.read_only.then(String::new).into_iter().collect(),
         });
     }

@@ -4,21 +4,27 @@
 //! Fluvial's writers are held from before that pass until the transaction that changes the source.
 //! Writers outside Fluvial are the user's to stop; a source that keeps changing is reported at the deadline.
 
+use std::collections::BTreeSet;
+
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{follow, location, mirror, protection, start};
+use super::{follow, location, mirror, old_sources, protection, start};
+use crate::cutover::{end, is_mirror, reserved_in};
 use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
 use crate::file_report::Reason;
-use crate::kinds::dataset::{Cutover, WriteHold};
+use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
 use crate::kinds::{Dataset, DatasetStatus, HomeState, Mount, OperationPhase, Storage};
-use crate::report::MigrateReport;
+use crate::report::{MigrateReport, PassResult};
+use crate::source_filter::literal_pattern;
 use crate::uri::Uri;
 
 /// The pause before the pass that may be the proof, in which a writer that is still running shows itself.
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(3);
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
+/// Paths that a result names.
+const NAMED: usize = 5;
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
@@ -134,15 +140,15 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         && result.changes.is_empty()
         && result.files.count(Reason::Vanished) == 0;
     let done = start::describe(&result.changes);
+    if let Some(why) = left_out(state, work, &result).filter(|_| !state.inputs.operation.spec.allow_left_out) {
+        let message = format!(
+            "the dataset is read and written as before, because {why}; rename or move them at the source, or cut over \
+             without them with --allow-left-out"
+        );
+        return state.fail("LeftOut", &message);
+    }
     match state.status.passes.deadline {
-        Some(_) if is_equal && result.files.count(Reason::Foreign) > result.foreign.len() as u64 => {
-            let message = format!(
-                "the mirror has too many other files to leave out of the dataset; move them away{}",
-                state.remarks(false)
-            );
-            return state.fail("ForeignFiles", &message);
-        }
-        Some(_) if is_equal && was_held(state, work) => return switch(state, work, &result.foreign),
+        Some(_) if is_equal && was_held(state, work) => return switch(state, work, &result),
         Some(deadline) if now >= deadline && !was_held(state, work) => return give_up(state),
         Some(deadline) if now >= deadline => {
             let message = format!(
@@ -158,8 +164,49 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     state.wait(format!("waiting to see that the source stands still (last pass: {done})"))
 }
 
+/// Says which entries of the source the dataset would lack, and so would be lost with the old source.
+fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
+    if result.files.count(Reason::Unsupported) > 0 {
+        let (line, name) = (result.files.line(), &state.inputs.operation.metadata.name);
+        return Some(format!("the source has entries that are not copied ({line}; see `fluvial op report {name}`)"));
+    }
+    let names = reserved_names(state, work, result);
+    (!names.is_empty())
+        .then(|| format!("the source has entries whose names are reserved at the top of a Storage ({})", named(&names)))
+}
+
+/// The source's own entries that cannot be the dataset's in this mirror.
+fn reserved_names(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Vec<String> {
+    let reserved = state.storage().map(|it| reserved_in(it, &work.target.uri.to_string())).unwrap_or_default();
+    result.reserved.iter().filter(|name| reserved.contains(&name.as_str())).cloned().collect()
+}
+
+fn named(paths: &[String]) -> String {
+    let first: Vec<String> = paths.iter().take(NAMED).map(|path| format!("{path:?}")).collect();
+    first.join(", ") + if paths.len() > NAMED { ", …" } else { "" }
+}
+
+fn is_within(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Divides the paths in the mirror that Fluvial did not write into other people's and the dataset's. `earlier` are those that
+/// were other people's when the mirror was the source before. `None` if there are too many to exclude.
+fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<(Vec<String>, Vec<String>)> {
+    let is_whole = result.files.count(Reason::Foreign) <= result.foreign.len() as u64;
+    let Some(earlier) = earlier else { return is_whole.then(|| (result.foreign.clone(), Vec::new())) };
+    let (mut excluded, adopted): (Vec<String>, Vec<String>) =
+        result.foreign.iter().cloned().partition(|path| earlier.iter().any(|it| is_within(path, it)));
+    let may_remain = |path: &&String| !is_whole || adopted.iter().any(|it| is_within(path, it));
+    excluded.retain(|_| is_whole);
+    excluded.extend(earlier.iter().filter(may_remain).cloned());
+    Some((excluded, adopted))
+}
+
 /// The dataset's status with the mirror as its source.
 fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, foreign: &[String]) -> DatasetStatus {
+    let reserved = reserved_in(storage, &uri.to_string()).iter().copied();
+    let excluded: BTreeSet<&str> = foreign.iter().map(String::as_str).chain(reserved).collect();
     let mut status = state.known.clone();
     let source = Mount {
         mount_point: uri.to_string(),
@@ -167,8 +214,15 @@ fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, 
         options: storage.spec.options.clone(),
         encrypt_options: storage.spec.encrypt_options.clone(),
         read_only: dataset.sources().iter().any(|source| source.read_only),
-        exclude: foreign.iter().map(|path| literal_pattern(path)).collect(),
+        exclude: excluded.into_iter().map(literal_pattern).collect(),
         ..Mount::default()
+    };
+    let patterns = |mount: &Mount| Patterns { include: mount.include.clone(), exclude: mount.exclude.clone() };
+    let old_sources = OldSources {
+        root: state.status.root.clone().unwrap_or_default(),
+        files: state.known.files,
+        executor: state.status.plan.as_ref().map(|plan| plan.executor.clone()).unwrap_or_default(),
+        patterns: dataset.spec.mounts.iter().map(patterns).collect(),
     };
     let reader = status.source_cluster.replace(storage.spec.cluster.clone());
     status.cutover = Some(Box::new(Cutover {
@@ -177,42 +231,117 @@ fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, 
         replaces: dataset.spec.locations(),
         previous_cluster: dataset.cutover().map_or(reader, |earlier| earlier.previous_cluster.clone()),
         time: state.inputs.now,
+        old_sources: dataset.cutover().map_or(Some(old_sources), |earlier| earlier.old_sources.clone()),
     }));
     status
 }
 
-fn switch(state: &mut State<'_>, work: &MigrateWork, foreign: &[String]) -> Next {
+fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Next {
     let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
-    let status = switched(state, dataset, storage, &work.target.uri, foreign);
+    let earlier = state.home_of(work).and_then(|home| home.keeping.excluded_as_source.clone());
+    let Some((mut excluded, adopted)) = divide(result, earlier.as_deref()) else {
+        let message = format!(
+            "the mirror has too many other files to leave out of the dataset; move them away{}",
+            state.remarks(false)
+        );
+        return state.fail("ForeignFiles", &message);
+    };
+    let status = switched(state, dataset, storage, &work.target.uri, &excluded);
+    let source = status.cutover.as_ref().map(|cutover| cutover.filtered_source(&dataset.spec.mounts));
+    if let Some(Err(error)) = source.map(|source| source.filter().compile()) {
+        let message =
+            format!("the dataset's patterns and the other files in the mirror are too many together: {error}");
+        return state.fail("ForeignFiles", &message);
+    }
     if let Err(next) = check_mounts(state, dataset, &status) {
         return next;
     }
     state.known = status;
-    let (root, files) = (state.status.root.clone().unwrap_or_default(), state.known.files);
-    let message = format!(
-        "source and mirror are equal ({files} files, root {root:.12}), and the dataset now reads from {}{}; to go back: \
-         fluvial cutover {} --undo",
+    if let Some(home) = state.home_of(work) {
+        home.keeping.excluded_as_source = None;
+    }
+    let reserved = reserved_names(state, work, result);
+    let is_another_version = !adopted.is_empty() || !reserved.is_empty();
+    excluded.extend(reserved);
+    excluded.sort();
+    let message = describe(state, dataset, work, &excluded, &adopted);
+    state.status.excluded = Some(excluded);
+    if !is_another_version {
+        return state.finish(OperationPhase::Complete, "CutOver", &message);
+    }
+    (state.status.passes.result, state.status.operation.scan, state.known.write_hold) = (Some(message), None, None);
+    await_scan(state)
+}
+
+/// The result of a cutover.
+fn describe(
+    state: &State<'_>,
+    dataset: &Dataset,
+    work: &MigrateWork,
+    excluded: &[String],
+    adopted: &[String],
+) -> String {
+    let (root, files) = (state.status.root.as_deref().unwrap_or_default(), state.known.files);
+    let (name, operation) = (&dataset.metadata.name, &state.inputs.operation.metadata.name);
+    let mut notes = Vec::new();
+    if let Some(report) = &state.status.operation.report {
+        notes.extend(Some(report.line()).filter(|line| !line.is_empty()));
+        let dropped = report.count(Reason::MetadataDropped);
+        notes.extend((dropped > 0).then(|| format!("{dropped} without some of their metadata")));
+    }
+    if !excluded.is_empty() {
+        notes.push(format!("{} paths in the mirror are left out of the dataset: {}", excluded.len(), named(excluded)));
+    }
+    if !adopted.is_empty() {
+        notes.push(format!("what was written to the mirror as the source is in the dataset again: {}", named(adopted)));
+    }
+    if !notes.is_empty() {
+        notes.push(format!("see `fluvial op report {operation}`"));
+    }
+    if dataset.spec.mounts.iter().any(|mount| !mount.include.is_empty() || !mount.exclude.is_empty()) {
+        notes.push(
+            "files that the dataset's patterns leave out were not copied, and the patterns still apply".to_owned(),
+        );
+    }
+    if dataset.cutover().is_none() {
+        notes.push(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
+    }
+    notes.push(format!("to go back: fluvial cutover {name} --undo"));
+    format!(
+        "source and mirror are equal ({files} files, root {root:.12}), and the dataset now reads from {}{}; {}",
         work.target.uri,
-        state.remarks(false) + &protection::warning(state, work),
-        dataset.metadata.name
-    );
+        protection::warning(state, work),
+        notes.join("; ")
+    )
+}
+
+/// Ends a cutover that has switched, once the dataset's version has the files of its new source. It is too late to cancel it.
+pub(super) fn await_scan(state: &mut State<'_>) -> Next {
+    let inputs = state.inputs;
+    if !state.is_stopping()
+        && let Some(why) =
+            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+    {
+        return state.wait(why);
+    }
+    let message = state.status.passes.result.take().unwrap_or_default();
     state.finish(OperationPhase::Complete, "CutOver", &message)
 }
 
-/// The pattern that matches exactly this path.
-fn literal_pattern(path: &str) -> String {
-    let escaped = path.chars().flat_map(|c| r"\*?[]{} ".contains(c).then_some('\\').into_iter().chain([c]));
-    format!("/{}", escaped.collect::<String>())
-}
-
-/// Goes back to the sources of the spec, and waits for their scan.
+/// Looks at the sources of the spec, goes back to them, and waits for their scan.
 pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
-    if let Some(cutover) = state.known.cutover.clone() {
-        let source_cluster = cutover.previous_cluster;
-        let status = DatasetStatus { cutover: None, write_hold: None, source_cluster, ..state.known.clone() };
+    if let Some(cutover) = dataset.cutover() {
+        let mut status = DatasetStatus { write_hold: None, ..state.known.clone() };
+        end(&mut status);
+        if let Err(next) = check_mounts(state, dataset, &status) {
+            return next;
+        }
+        if state.status.passes.ended == 0 {
+            return old_sources::begin(state, dataset);
+        }
         start_deadline(state);
-        if let Err(next) = check_mounts(state, dataset, &status).and_then(|()| hold_writers(state, dataset)) {
+        if let Err(next) = hold_writers(state, dataset) {
             return next;
         }
         let had_writers =
@@ -220,12 +349,7 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         state.known = status;
         // Its files may have changed, and the next sync compares them.
         let root = state.known.root.clone();
-        for home in state
-            .known
-            .homes
-            .iter_mut()
-            .filter(|home| home.uri == cutover.source.mount_point && home.storage == cutover.storage)
-        {
+        for home in state.known.homes.iter_mut().filter(|home| is_mirror(cutover, home)) {
             if had_writers || root.as_ref() != Some(&home.root) {
                 home.state = HomeState::Incomplete;
             }
@@ -238,7 +362,7 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     let message = format!(
         "the dataset reads from the sources in its spec again{}; changes made in the mirror since the cutover were not \
-         copied back, and the next sync overwrites the files that both have",
+         copied back: the next sync overwrites the files that both have, and new files stay there for the next cutover",
         state.remarks(true)
     );
     state.finish(OperationPhase::Complete, "Undone", &message)

@@ -8,6 +8,7 @@ use crate::dataset_controller::rescan;
 use crate::desired::Endpoint;
 use crate::endpoint::{borrower, on_behalf_of, source_borrower};
 use crate::kinds::datamigrate::ExternalStorage;
+use crate::kinds::dataset::Cutover;
 use crate::kinds::{
     Cluster, DataMigrate, Dataset, DatasetStatus, EncryptOption, Operation as _, OperationPhase, Site, Storage,
     StorageSpec,
@@ -78,6 +79,12 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
         ));
     }
     let path = into.path.trim_matches('/');
+    let mut excluded = dataset.cutover().into_iter().flat_map(Cutover::excluded_paths);
+    if let Some(excluded) = excluded.find(|excluded| below(path, excluded).is_some()) {
+        return Err(format!(
+            "/{excluded} is in the dataset's mirror, but not part of the dataset; choose another path"
+        ));
+    }
     // The deepest mount that contains the path owns it.
     let mounts = dataset.readable_sources().into_iter();
     let above = mounts.filter_map(|(mount, uri)| Some((below(path, mount.tree_path())?.to_owned(), mount, uri)));

@@ -181,6 +181,9 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         assigned: state.inputs.now,
         keep: None,
         follows: follow::changes(state).filter(|_| route.source.root.is_none()),
+        // The later passes of a cutover only look for writers, and must fit its deadline.
+        reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
+        comparison: None,
     };
     MigrateWork {
         dataset: DatasetKey {

@@ -172,7 +172,7 @@ def test_sync_verify_and_cutover(dataset, storage, source):
         check.wait()
     assert [(row["path"], row["reason"]) for row in check.report()] == [("train/numbers.txt", "Missing")]
 
-    dataset.verify(repair=True).cutover(storage).run().wait()
+    dataset.verify(repair=True).cutover(storage, read_source=True).verify(old_source=True).run().wait()
     (source / "added").unlink()
     assert dataset.rescan().read_bytes("added") == b"new"
     dataset.cutover(undo=True).run().wait()

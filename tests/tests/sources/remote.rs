@@ -96,3 +96,27 @@ fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
     fs::remove_dir_all(&source).unwrap();
     run(api, "dataset cat set:a", 0, "contents");
 }
+
+#[test]
+fn reading_the_source_finds_sftp_files_of_one_size_and_second_that_were_swapped() {
+    let (server, up) = (Sshd::start(&bed_bin("sshd"), ""), Up::start(1, &["a"]));
+    let (api, source, mirror) = (&up.api, server.home().join("source"), up.folder().join("one/set"));
+    let write = |a: &str, b: &str| {
+        for (name, contents) in [("a", a), ("b", b)] {
+            fs::write(source.join(name), contents).unwrap();
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
+            fs::File::open(source.join(name)).unwrap().set_modified(time).unwrap();
+        }
+    };
+    fs::create_dir(&source).unwrap();
+    write("1", "2");
+    run(api, &format!("dataset create set --mount {} {} --wait", server.uri("source"), key_options(&server)), 0, "");
+    api.path_storage("one", "a", &up.folder().join("one"));
+    run(api, "sync set --to one --wait", 0, "2 added");
+    write("2", "1");
+    run(api, "cutover set --to one --read-source", 0, "are equal");
+    assert_eq!(["a", "b"].map(|name| fs::read_to_string(mirror.join(name)).unwrap()), ["2", "1"]);
+    run(api, "verify set --old-source --read-source", 0, "2 files, 2 of them read");
+    write("1", "2");
+    run(api, "verify set --old-source --read-source", 1, "2 changed");
+}

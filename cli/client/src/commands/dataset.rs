@@ -2,6 +2,7 @@
 
 mod change;
 mod common;
+mod consequences;
 mod copy;
 mod mounts;
 mod s3;
@@ -47,7 +48,7 @@ pub enum Command {
     History(versions::Command),
     /// List the sources again and record a new version if they changed.
     Rescan(Rescan),
-    /// List everything that the last scan left out or found unreadable, with the reason.
+    /// List everything that the last scan left out or found unreadable, and what a cutover left out, with the reason.
     Report {
         name: String,
         #[command(flatten)]

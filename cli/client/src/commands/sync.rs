@@ -54,6 +54,12 @@ pub struct Verify {
     /// Write missing and damaged files again, from another copy or the source.
     #[arg(long)]
     repair: bool,
+    /// After a cutover: check that nobody has written to the old source since, in place of checking the copies.
+    #[arg(long, conflicts_with_all = ["storage", "repair"])]
+    old_source: bool,
+    /// Read every file of the old source, even if its size, time and ETag are unchanged.
+    #[arg(long, requires = "old_source")]
+    read_source: bool,
     /// Return at once. By default it waits, and exits with 1 if a copy differs.
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
@@ -72,9 +78,17 @@ pub struct Cutover {
     /// The directory in the Storage, as for `sync`.
     #[arg(long, value_name = "DIR", requires = "to")]
     path: Option<String>,
-    /// Read from the original sources again.
+    /// Read from the original sources again. Fails if they cannot be listed, are empty, or have lost more files than
+    /// --max-delete allows.
     #[arg(long, conflicts_with = "dry_run")]
     undo: bool,
+    /// Read every file at both ends in the first pass, and compare the objects' metadata and tags. This finds changes that
+    /// sizes, times and ETags do not show.
+    #[arg(long, conflicts_with = "undo")]
+    read_source: bool,
+    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`.
+    #[arg(long, conflicts_with = "undo")]
+    allow_left_out: bool,
     /// Give up if the source still changes this long after the first pass. Default: 30s.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     deadline: Option<Duration>,
@@ -122,14 +136,22 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
 }
 
 pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
-    let Verify { dataset, storage, repair, no_wait, schedule, start } = arguments;
-    let spec = DataMigrateSpec { repair, ..migrate::spec(&dataset, storage.as_deref(), None, MigrateMode::Verify) };
+    let Verify { dataset, storage, repair, old_source, read_source, no_wait, schedule, start } = arguments;
+    let spec = migrate::spec(&dataset, storage.as_deref(), None, MigrateMode::Verify);
+    let spec = DataMigrateSpec { repair, old_source, read_source, ..spec };
     migrate::start(kubeconfig, spec, &schedule, &StartArgs { wait: !no_wait && !schedule.is_set(), ..start }).await
 }
 
 pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> Result<()> {
-    let Cutover { dataset, to, path, undo, deadline, no_wait, mirror, copy, start } = arguments;
+    let Cutover { dataset, to, path, undo, read_source, allow_left_out, deadline, no_wait, mirror, copy, start } =
+        arguments;
     let spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
-    let spec = DataMigrateSpec { undo, deadline_seconds: deadline.map(seconds), ..mirror.apply(spec) };
+    let spec = DataMigrateSpec {
+        undo,
+        read_source,
+        allow_left_out,
+        deadline_seconds: deadline.map(seconds),
+        ..mirror.apply(spec)
+    };
     migrate::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
 }

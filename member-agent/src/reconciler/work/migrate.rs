@@ -7,9 +7,9 @@ use fluvial_model::budget::OVER_BUDGET;
 use fluvial_model::desired::{DatasetKey, Endpoint, MigrateWork, RemoveWork, Task};
 use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{self, MigrateVerify};
-use fluvial_model::manifest::Root;
+use fluvial_model::manifest::{RelativePath, Root, lookup};
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
-use fluvial_model::transfer;
+use fluvial_model::{cutover, transfer};
 use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
 use fluvial_transfer::copy::{Mode, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget};
 use fluvial_transfer::listing::OpenMount;
@@ -96,6 +96,10 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
+        if let Some(comparison) = work.comparison() {
+            let compared = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
+            return Box::pin(compared).await.ok_or(WorkError::Cancelled)?;
+        }
         let target = locate::location(&work.target, secrets)?;
         let (mounts, sources) = self.sources(work, secrets)?;
         let mut job = CopyJob::new(job_id(work), mounts, target);
@@ -126,6 +130,7 @@ impl WorkContext {
             MigrateVerify::Checksum => Verify::Checksum,
             MigrateVerify::ReadBack => Verify::ReadBack,
         };
+        job.rereads_source = work.reads_source();
         job.memory = Some(self.env.memory.bytes_per_copy());
         job.adapts = work.streams == 0;
         if work.streams > 0 {
@@ -167,6 +172,13 @@ impl WorkContext {
     /// The final report of a pass that has run to its end or to a limit.
     fn result(&self, work: &MigrateWork, copied: &CopyReport, progress: kinds::Progress) -> MigrateReport {
         let mut report = report::copied(copied, &work.target);
+        if let Some(result) = report.result.as_mut().filter(|_| work.updates_mirror()) {
+            let is_copied = |name: &&str| {
+                let found = RelativePath::parse(name).map(|path| lookup(copied.root, &path, &self.blocks.getter()));
+                matches!(found, Ok(Ok(Some(_))))
+            };
+            result.reserved = cutover::RESERVED.into_iter().filter(is_copied).map(str::to_owned).collect();
+        }
         let has_no_version = work.pass.is_some() && copied.listed_root.is_none();
         if has_no_version {
             report.version = None;

@@ -92,6 +92,8 @@ pub struct CopyJob {
     pub part_size: u64,
     /// How the copy is verified.
     pub verify: Verify,
+    /// Every file of a mirror is read at both ends, whatever the journal and the stores' checksums say.
+    pub rereads_source: bool,
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
     /// series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
@@ -128,6 +130,7 @@ impl CopyJob {
             memory: None,
             part_size: DEFAULT_PART_SIZE,
             verify: Verify::default(),
+            rereads_source: false,
             series: None,
             mode: Mode::Create,
             reports_failures: false,
@@ -159,7 +162,7 @@ impl CopyJob {
 
     /// Whether files that an earlier pass has verified are read again.
     pub(super) fn rereads(&self) -> bool {
-        matches!(self.mode, Mode::Mirror { .. }) && self.verify == Verify::ReadBack
+        matches!(self.mode, Mode::Mirror { .. }) && (self.verify == Verify::ReadBack || self.rereads_source)
     }
 
     pub(super) fn server(&self) -> String {

@@ -235,7 +235,7 @@ impl Planner<'_> {
                 self.estimate.take_from_previous(row);
             }
             Some(there) if is_copied || !done.as_ref().is_some_and(is_intact) => {
-                if !is_known && !shared.has_same_checksum(row, there) {
+                if shared.job.rereads_source || (!is_known && !shared.has_same_checksum(row, there)) {
                     self.changes.compared_bytes += row.size();
                     self.estimate.read(row);
                 }

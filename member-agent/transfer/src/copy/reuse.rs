@@ -117,7 +117,7 @@ impl Shared {
             return Ok(false);
         }
         let at_target = *candidates.there_digest.get_or_try_init(|| self.digest_there(row, candidates)).await?;
-        let is_unchanged = |done: &&DoneFile| self.is_unchanged(row, done);
+        let is_unchanged = |done: &&DoneFile| !self.job.rereads_source && self.is_unchanged(row, done);
         if let Some(done) = candidates.recorded.as_ref().filter(is_unchanged)
             && let (Entry::File(file), Some(there)) = (done.entry.clone(), &candidates.there)
             && file.digest == at_target
@@ -171,6 +171,13 @@ impl Shared {
             return Ok(row.entry.digest());
         }
         let (backend, path) = self.source(row);
+        if self.job.rereads_source {
+            let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
+                Ok(None) => self.digest_at(backend, &path, &row.tag, row.size()).await,
+                digest => digest,
+            };
+            return digest.map_err(|error| self.source_error(error));
+        }
         let old_name = candidates.old_name.as_ref().filter(|_| backend.tag_identifies_contents(&row.tag));
         if let Some(done) =
             candidates.recorded.iter().chain(old_name).find(|done| tag_in(&done.source_tag) == row.tag.0)

@@ -91,7 +91,7 @@ impl MigrateVerify {
 
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
-/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`.
+/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -136,6 +136,16 @@ pub struct DataMigrateSpec {
     /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
+    /// With mode `cutover`: switch although the source has entries that the dataset cannot hold.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_left_out: bool,
+    /// With mode `verify`: compare the sources that a cutover has left with what it copied, in place of checking copies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub old_source: bool,
+    /// With mode `cutover`, or `oldSource`: read every file of the source, even if its size, time and ETag are unchanged.
+    /// A cutover then reads the mirror too, and compares the objects' metadata and tags.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub read_source: bool,
     /// Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -279,6 +289,9 @@ pub struct DataMigrateStatus {
     /// The copies that were checked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<CheckedCopy>,
+    /// After a cutover: the paths in the mirror that it has left out of the dataset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub excluded: Option<Vec<String>>,
     #[serde(skip_serializing_if = "PassStatus::is_default")]
     pub passes: PassStatus,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -405,6 +418,8 @@ impl DataMigrate {
             ("allowStale", spec.allow_stale, MigrateMode::Sync, "sync"),
             ("repair", spec.repair, MigrateMode::Verify, "verify"),
             ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
+            ("allowLeftOut", spec.allow_left_out, MigrateMode::Cutover, "cutover"),
+            ("oldSource", spec.old_source, MigrateMode::Verify, "verify"),
             ("deadlineSeconds", spec.deadline_seconds.is_some(), MigrateMode::Cutover, "cutover"),
         ] {
             if is_set && spec.mode != mode {
@@ -420,6 +435,12 @@ impl DataMigrate {
         }
         if spec.allow_stale && spec.follow.is_some() {
             errors.push(&at.key("allowStale"), "must not be set with follow: a follower waits for its source");
+        }
+        if spec.read_source && !spec.old_source && (spec.mode != MigrateMode::Cutover || spec.undo) {
+            errors.push(&at.key("readSource"), "needs oldSource, or mode cutover without undo");
+        }
+        if spec.old_source && (spec.repair || self.target().is_some()) {
+            errors.push(&at.key("oldSource"), "checks no copy, so it must not be set with repair or a Storage");
         }
         validate_reference(&spec.version, &at.key("version"), errors);
         let copies_once = spec.mode.makes_new_copy() || (spec.mode == MigrateMode::Sync && spec.follow.is_none());
@@ -567,6 +588,9 @@ impl Resource for DataMigrate {
                 ("allowStale", old.spec.allow_stale != self.spec.allow_stale),
                 ("keepForeign", old.spec.keep_foreign != self.spec.keep_foreign),
                 ("undo", old.spec.undo != self.spec.undo),
+                ("allowLeftOut", old.spec.allow_left_out != self.spec.allow_left_out),
+                ("oldSource", old.spec.old_source != self.spec.old_source),
+                ("readSource", old.spec.read_source != self.spec.read_source),
                 ("version", old.spec.version != self.spec.version),
                 ("dryRun", old.spec.dry_run != self.spec.dry_run),
                 ("runAfter", old.spec.run_after != self.spec.run_after),

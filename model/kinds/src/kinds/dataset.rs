@@ -2,6 +2,7 @@
 
 pub mod annotations;
 pub mod changes;
+mod cutover;
 pub mod history;
 mod home;
 pub mod scanned;
@@ -14,8 +15,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+pub use self::cutover::{Cutover, OldSources, Patterns};
 use self::history::{Rollback, UnknownVersion, Version, VersionId};
-pub use self::home::{Cutover, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, WriteHold};
+pub use self::home::{Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, WriteHold};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::site::{self, Site};
@@ -405,18 +407,19 @@ impl Dataset {
         self.status.as_ref()?.cutover.as_deref().filter(|cutover| cutover.replaces == self.spec.locations())
     }
 
-    /// The sources that are read: `spec.mounts`, or the mirror after a cutover.
+    /// The sources that are read: `spec.mounts`, or the mirror after a cutover. [`Self::readable_sources`] has their patterns.
     #[must_use]
     pub fn sources(&self) -> &[Mount] {
         self.cutover().map_or(&self.spec.mounts, |cutover| std::slice::from_ref(&cutover.source))
     }
 
-    /// [`DatasetSpec::readable_mounts`] of these sources. A mirror gets none of the spec's options, with which a user could
-    /// send its credentials elsewhere.
+    /// [`DatasetSpec::readable_mounts`] of these sources. A mirror gets the spec's patterns, but none of its options, with
+    /// which a user could send its credentials elsewhere.
     #[must_use]
     pub fn readable_sources(&self) -> Vec<(Mount, Uri)> {
-        let Some(Cutover { source, .. }) = self.cutover() else { return self.spec.readable_mounts() };
-        Uri::parse(&source.mount_point).map(|uri| (source.clone(), uri)).into_iter().collect()
+        let Some(cutover) = self.cutover() else { return self.spec.readable_mounts() };
+        let source = cutover.filtered_source(&self.spec.mounts);
+        Uri::parse(&source.mount_point).map(|uri| (source, uri)).into_iter().collect()
     }
 }
 
@@ -490,6 +493,12 @@ impl Resource for Dataset {
             validate_mount(mount, &mounts.index(i), errors);
             let options = without_engine_options(&mount.options, std::slice::from_ref(mount), is_stored);
             validate_options(&options, &mount.encrypt_options, &mounts.index(i), errors);
+        }
+        let changed = old.filter(|old| old.spec.mounts != self.spec.mounts && errors.is_empty());
+        if let Some(cutover) = changed.and_then(Self::cutover).filter(|it| it.replaces == self.spec.locations())
+            && let Err(error) = cutover.filtered_source(&self.spec.mounts).filter().compile()
+        {
+            errors.push(&mounts, format!("the patterns of all sources and of the cutover together: {error}"));
         }
         for (i, mount) in self.spec.mounts.iter().enumerate() {
             let nested =

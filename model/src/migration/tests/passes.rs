@@ -214,6 +214,69 @@ fn after_a_cutover_the_spec_cannot_redirect_the_credentials_of_the_storage() {
     assert_eq!(run.world.dataset.cutover(), None);
 }
 
+/// A dataset that was cut over to the whole of its Storage.
+fn cut_over(result: &PassResult, allow_left_out: bool) -> (Run, String) {
+    let mut run = Run::new(MigrateMode::Cutover);
+    run.world.operation.spec.allow_left_out = allow_left_out;
+    run.world.operation.spec.to.storage.as_mut().unwrap().path = "/".into();
+    loop {
+        run.wait(3);
+        let (phase, message) = run.step(Some(MigrateReport { result: Some(Box::new(result.clone())), ..done("full") }));
+        if phase.is_final() || run.known().cutover.is_some() {
+            return (run, message);
+        }
+    }
+}
+
+#[test]
+fn a_cutover_never_shows_the_reserved_directories_and_asks_before_it_hides_the_sources_own() {
+    let result = PassResult { reserved: vec!["_catalog".into()], ..PassResult::default() };
+    let (_, message) = cut_over(&result, false);
+    assert!(message.starts_with("LeftOut") && message.contains("\"_catalog\""), "{message}");
+    let (mut run, _) = cut_over(&result, true);
+    run.world.dataset.spec.mounts[0].exclude = vec!["*.tmp".into(), "!/_catalog".into()];
+    // As an earlier release recorded it.
+    let storages = run.world.storages.clone();
+    run.known().cutover.as_mut().unwrap().source.exclude.pop();
+    crate::copies::reconcile(run.known(), &storages, NOW);
+    let matcher = crate::route::mount_endpoints(&run.world.dataset)[0].filter.compile().unwrap();
+    let paths = ["_catalog/all/audit", ".fluvial-versions/a/b", "a.tmp", "a/_catalog"];
+    assert_eq!(paths.map(|path| matcher.skips(path, false)), [true, true, true, false]);
+}
+
+#[test]
+fn a_cutover_goes_with_its_mirror_and_outlives_only_its_storage() {
+    let (mut run, _) = cut_over(&PassResult::default(), false);
+    for (created, stays) in [(NOW, false), (run.now, true)] {
+        let (mut without_mirror, mut storages) = (run.known().clone(), run.world.storages.clone());
+        without_mirror.homes.clear();
+        storages.get_mut("st").unwrap().metadata.creation_timestamp = Some(created);
+        crate::copies::reconcile(&mut without_mirror, &storages, NOW);
+        assert_eq!(without_mirror.cutover.is_some(), stays);
+    }
+    let mut heir = Dataset::new("default", "heir", run.world.dataset.spec.clone());
+    crate::copies::transfer(&mut run.world.dataset, &mut heir).unwrap();
+    assert!(heir.cutover().is_some() && run.world.dataset.cutover().is_none());
+    assert_eq!(run.known().source_cluster.as_deref(), Some("a"));
+}
+
+#[test]
+fn an_undo_needs_neither_the_storage_nor_a_new_agent() {
+    for is_new in [true, false] {
+        let (mut run, _) = cut_over(&PassResult::default(), false);
+        let operation = &mut run.world.operation;
+        (operation.status, operation.spec.undo, operation.spec.to.storage) = (None, true, None);
+        run.world.storages.clear();
+        let features = &mut run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features;
+        features.retain(|feature| is_new || feature != crate::features::SOURCE_COMPARISON);
+        run.step(None);
+        assert!(run.work().is_dry_run() && run.known().cutover.is_some());
+        assert_eq!(Work::Migrate(run.work().clone()).endpoints().count(), if is_new { 1 } else { 2 });
+        run.step(Some(passed("", Changes { added: 2, ..Changes::default() })));
+        assert_eq!(run.known().cutover, None);
+    }
+}
+
 #[test]
 fn followers_yield_between_passes_and_other_storages_are_independent() {
     let operation = |name: &str, mode, storage: &str, follows: bool| {

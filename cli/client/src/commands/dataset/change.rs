@@ -16,6 +16,7 @@ use kube::Client;
 use serde_json::json;
 
 use super::common::{options_secret, path, totals, wait_for_scan};
+use super::consequences::{self, Asked};
 use super::mounts;
 use super::share::Shares;
 use crate::args::{Namespace, duration};
@@ -66,7 +67,8 @@ fn scheme(mount: &Mount) -> &str {
 pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<()> {
     let (namespace, name) = (in_path("namespace", arguments.namespace.of(client))?, &arguments.name);
     let options = arguments.options.sorted()?;
-    let old = objects::require::<Dataset>(client, namespace, name).await?.spec.mounts;
+    let dataset = objects::require::<Dataset>(client, namespace, name).await?;
+    let old = &dataset.spec.mounts;
     let mut mounts = if arguments.mounts.is_empty() { old.clone() } else { mounts::read(&arguments.mounts)? };
     let new_secret = options_secret(namespace, name, options.secret.clone());
     let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
@@ -91,8 +93,8 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         }
     }
     let (path, mut patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
-    let mut request = String::new();
-    if !options.secret.is_empty() {
+    let (mut request, has_secrets) = (String::new(), !options.secret.is_empty());
+    if has_secrets {
         // New values in the same Secret leave the spec as it is, so only a request makes a scan try them.
         request = jiff::Timestamp::now().to_string();
         patch["metadata"] = json!({ "annotations": { annotations::REQUESTED: request } });
@@ -105,7 +107,13 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         secret.set_owner(client, &dataset).await?;
     }
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
-    output::print(&format!("dataset.data.fluid.io/{name} configured"))?;
+    let outcome = if mounts == *old && !has_secrets { "unchanged" } else { "configured" };
+    output::print(&format!("dataset.data.fluid.io/{name} {outcome}"))?;
+    let asked =
+        Asked { mounts: !arguments.mounts.is_empty(), secrets: has_secrets, no_filters: arguments.clear_filters };
+    for warning in consequences::of(&dataset, &mounts, asked) {
+        eprintln!("warning: {}", output::plain(&warning));
+    }
     if arguments.wait {
         output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, &request).await?))?;
     }

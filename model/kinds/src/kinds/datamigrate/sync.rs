@@ -110,6 +110,8 @@ pub struct PassStatus {
     /// When a cutover gives up.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub deadline: Option<Timestamp>,
+    /// The result of a cutover that has switched, and waits for the scan of its new source.
+    pub result: Option<String>,
 }
 
 impl PassStatus {

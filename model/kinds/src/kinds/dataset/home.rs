@@ -1,4 +1,4 @@
-//! ⑧ A dataset's copies in Storages, and the cutover that makes one of them its source.
+//! ⑧ A dataset's copies in Storages, and the requests that concern them.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::kinds::source::Mount;
 use crate::kinds::storage::Storage;
 
 /// Whether a home may be read.
@@ -125,6 +124,9 @@ pub struct KeepStatus {
     pub replaced_by: Option<String>,
     pub maintenance: Option<Maintenance>,
     pub failure: Option<MaintenanceFailure>,
+    /// Set for a mirror that has been the source: the paths that were not the dataset's then. The files that Fluvial did not
+    /// write at other paths are the dataset's again after the next cutover.
+    pub excluded_as_source: Option<Vec<String>>,
 }
 
 impl KeepStatus {
@@ -154,25 +156,6 @@ pub struct MaintenanceFailure {
     /// A hash of its circumstances. It is not repeated while they last.
     pub attempt: String,
     pub message: String,
-}
-
-/// A mirror that has become the dataset's source.
-///
-/// It is in the status, which only the hub writes: it refers to the Storage's Secrets, and a manifest that is applied again
-/// must not undo it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Cutover {
-    pub storage: String,
-    /// The mirror, with the options and Secrets of its Storage.
-    pub source: Mount,
-    /// The sources of the spec at the time, each as `URI=PATH`.
-    pub replaces: Vec<String>,
-    /// The cluster that read them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub previous_cluster: Option<String>,
-    #[schemars(with = "crate::schema::Time")]
-    pub time: Timestamp,
 }
 
 /// A cutover's request that Fluvial's writers stand still, and their answer.

@@ -117,17 +117,26 @@ class AsyncSteps(ABC):
         return self._migration("sync", spec, options)
 
     def verify(
-        self, storage: str | Named | None = None, *, repair: bool = False, **options: Unpack[StepOptions]
+        self,
+        storage: str | Named | None = None,
+        *,
+        repair: bool = False,
+        old_source: bool = False,
+        read_source: bool = False,
+        **options: Unpack[StepOptions],
     ) -> AsyncFlow:
         """Reads the dataset's copies again, and fails if one differs. The run's `report()` names the files.
 
         Args:
             storage: Only the copies in this one.
             repair: Write missing and damaged files again, from another copy or the source.
+            old_source: After a cutover, check instead that nobody has written to the old source since.
+            read_source: With `old_source`, read every file, even if its size, time and ETag are unchanged.
             options: See `StepOptions`.
 
         """
-        return self._migration("verify", {"to": _in_storage(storage), "mode": "verify", "repair": repair}, options)
+        spec = {"mode": "verify", **_enabled(oldSource=old_source, readSource=read_source)}
+        return self._migration("verify", {"to": _in_storage(storage), "repair": repair, **spec}, options)
 
     def cutover(
         self,
@@ -140,6 +149,8 @@ class AsyncSteps(ABC):
         keep_foreign: bool = False,
         delete_before: bool = False,
         undo: bool = False,
+        read_source: bool = False,
+        allow_left_out: bool = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
         """Syncs until both ends are equal, then makes the copy the dataset's source.
@@ -152,12 +163,15 @@ class AsyncSteps(ABC):
             allow_empty: As for `sync`.
             keep_foreign: As for `sync`.
             delete_before: As for `sync`.
-            undo: Read from the original sources again.
+            undo: Read from the original sources again, unless they are gone or lack more than `max_delete` files.
+            read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
+            allow_left_out: Switch although the source has entries that the dataset cannot hold.
             options: See `StepOptions`.
 
         """
         spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
         spec |= _enabled(allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before)
+        spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> AsyncFlow:

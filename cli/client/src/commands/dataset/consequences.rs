@@ -1,0 +1,72 @@
+//! What `dataset set-source` does beyond the spec, and what it cannot do after a cutover.
+
+use fluvial_api::kinds::dataset::Cutover;
+use fluvial_api::kinds::{Dataset, DatasetSpec, HomeState, Mount};
+
+/// What the command line has asked for, whether or not it changes the spec.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Asked {
+    pub(super) mounts: bool,
+    pub(super) secrets: bool,
+    pub(super) no_filters: bool,
+}
+
+/// The warnings for giving a dataset these sources.
+pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<String> {
+    let locations = DatasetSpec { mounts: mounts.to_vec(), ..DatasetSpec::default() }.locations();
+    let cutover = dataset.cutover().filter(|cutover| cutover.replaces == locations);
+    let mut warnings = cutover.map(|cutover| after_cutover(dataset, cutover, mounts, asked)).unwrap_or_default();
+    if let Some(ended) = dataset.cutover().filter(|_| cutover.is_none()) {
+        let mirror = &ended.source.mount_point;
+        warnings.push(format!("this ends the cutover: what was written to {mirror} is not copied to the new sources"));
+    }
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
+    let mirrors: Vec<&str> = homes
+        .filter(|home| home.mirror && home.state != HomeState::Removing)
+        .filter(|home| cutover.is_none_or(|it| (&it.storage, &it.source.mount_point) != (&home.storage, &home.uri)))
+        .map(|home| home.uri.as_str())
+        .collect();
+    if !mirrors.is_empty() && may_leave_out_more(&dataset.spec.mounts, mounts) {
+        warnings.push(format!(
+            "the next pass of a sync removes the files that the new patterns leave out from the mirrors ({}); only tagged \
+             versions keep them there, and `fluvial sync --dry-run` names them",
+            mirrors.join(", ")
+        ));
+    }
+    warnings
+}
+
+fn may_leave_out_more(old: &[Mount], new: &[Mount]) -> bool {
+    new.iter().any(|new| {
+        let old = old.iter().find(|old| old.tree_path() == new.tree_path());
+        (!new.include.is_empty() && old.is_none_or(|old| old.include != new.include))
+            || (!new.exclude.is_empty() && old.is_none_or(|old| old.exclude != new.exclude))
+    })
+}
+
+fn after_cutover(dataset: &Dataset, cutover: &Cutover, mounts: &[Mount], asked: Asked) -> Vec<String> {
+    let (name, mirror, storage) = (&dataset.metadata.name, &cutover.source.mount_point, &cutover.storage);
+    let without_patterns = |mount: &Mount| Mount { include: Vec::new(), exclude: Vec::new(), ..mount.clone() };
+    let (old, mut warnings) = (&dataset.spec.mounts, Vec::new());
+    if asked.mounts || asked.secrets || !old.iter().map(without_patterns).eq(mounts.iter().map(without_patterns)) {
+        warnings.push(format!(
+            "since its cutover the dataset reads from {mirror}, with the options of Storage {storage}; only the patterns \
+             apply there, and the other settings apply after `fluvial cutover {name} --undo`"
+        ));
+    }
+    let excluded = cutover.excluded_paths().count();
+    if asked.no_filters && excluded > 0 {
+        warnings.push(format!(
+            "{excluded} paths in {mirror} stay left out, because they were not the dataset's at its cutover; \
+             `fluvial dataset report {name}` lists them"
+        ));
+    }
+    let was_filtered = |(old, new): (&Mount, &Mount)| {
+        (!old.include.is_empty() && old.include != new.include)
+            || old.exclude.iter().any(|it| !new.exclude.contains(it))
+    };
+    if old.iter().zip(mounts).any(was_filtered) {
+        warnings.push(format!("files that the patterns left out before the cutover were never copied to {mirror}"));
+    }
+    warnings
+}

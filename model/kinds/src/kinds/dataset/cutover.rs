@@ -1,0 +1,130 @@
+//! ⑧ Which files of its mirror a dataset has after a cutover, and what is remembered of the sources that it has left.
+
+use fluvial_base::source_filter::{SourceFilter, literal_path, literal_pattern};
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::kinds::source::Mount;
+
+/// A mirror that has become the dataset's source.
+///
+/// It is in the status, which only the hub writes: it refers to the Storage's Secrets, and a manifest that is applied again
+/// must not undo it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Cutover {
+    pub storage: String,
+    /// The mirror, with the options and Secrets of its Storage. Each pattern in `exclude` is one path that is not the dataset's.
+    pub source: Mount,
+    /// The sources of the spec at the time, each as `URI=PATH`.
+    pub replaces: Vec<String>,
+    /// The cluster that read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_cluster: Option<String>,
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_sources: Option<OldSources>,
+}
+
+/// The sources of the spec as they were when the dataset left them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct OldSources {
+    /// The manifest of the files that were cut over, and their number.
+    pub root: String,
+    pub files: u64,
+    /// The cluster whose agent made the last pass.
+    pub executor: String,
+    /// The patterns that each source had.
+    pub patterns: Vec<Patterns>,
+}
+
+/// The `include` and `exclude` of a source.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Patterns {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub include: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
+}
+
+impl Cutover {
+    /// The paths in the mirror that are not the dataset's, whatever its spec says.
+    pub fn excluded_paths(&self) -> impl Iterator<Item = String> {
+        self.source.exclude.iter().map(|pattern| literal_path(pattern))
+    }
+
+    /// The mirror with the patterns of these sources. The cutover's own come last, so that no exception overrides them.
+    /// `followLinks` is not taken over: the mirror has the files that the links led to, and a new link could lead anywhere.
+    #[must_use]
+    pub fn filtered_source(&self, mounts: &[Mount]) -> Mount {
+        let SourceFilter { include, mut exclude, .. } = merged_filter(mounts);
+        exclude.extend(self.source.exclude.iter().cloned());
+        Mount { include, exclude, ..self.source.clone() }
+    }
+}
+
+/// One filter for a tree that has each source's files at its path.
+fn merged_filter(mounts: &[Mount]) -> SourceFilter {
+    let (top, below): (Vec<&Mount>, Vec<&Mount>) = mounts.iter().partition(|mount| mount.tree_path().is_empty());
+    let mut filter = top.first().map(|top| top.filter()).unwrap_or_default();
+    let (top_excludes, any_includes) = (!filter.exclude.is_empty(), mounts.iter().any(|it| !it.include.is_empty()));
+    if any_includes && !top.is_empty() && filter.include.is_empty() {
+        filter.include.push("/*".to_owned());
+    }
+    for mount in below {
+        let (path, directory) = (mount.tree_path(), literal_pattern(mount.tree_path()));
+        if top_excludes {
+            // The patterns of a source at the top say nothing about the sources inside it.
+            let above = path.match_indices('/').map(|(end, _)| literal_pattern(&path[..end]));
+            filter.exclude.extend(above.chain([directory.clone()]).map(|it| format!("!{it}/")));
+            filter.exclude.push(format!("!{directory}/**"));
+        }
+        filter.exclude.extend(mount.exclude.iter().map(|pattern| moved(pattern, &directory)));
+        if !mount.include.is_empty() {
+            filter.include.extend((!top.is_empty()).then(|| format!("!{directory}/")));
+            filter.include.extend(mount.include.iter().map(|pattern| moved(pattern, &directory)));
+        } else if any_includes {
+            filter.include.extend([format!("{directory}/"), format!("{directory}/**")]);
+        }
+    }
+    filter
+}
+
+/// The pattern that matches below `directory` what `pattern` matches at the top.
+fn moved(pattern: &str, directory: &str) -> String {
+    let (negation, glob) = pattern.strip_prefix('!').map_or(("", pattern), |glob| ("!", glob));
+    let depth = if glob.trim_end().trim_end_matches('/').contains('/') { "" } else { "**/" };
+    format!("{negation}{directory}/{depth}{}", glob.trim_start_matches('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mount(path: &str, include: &str, exclude: &str) -> Mount {
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        Mount { path: path.into(), include: words(include), exclude: words(exclude), ..Mount::default() }
+    }
+
+    #[test]
+    fn the_merged_filter_takes_of_each_source_what_its_own_did() {
+        let files = ["a.tmp", "keep.tmp", "a.csv", "raw/a.csv", "x/raw/a.csv", "x/a.tmp", "x/y/z"];
+        for mounts in [
+            vec![mount("/", "*.csv", "/raw/")],
+            vec![mount("/one", "", "*.tmp !keep.tmp"), mount("/t[w]o", "/raw/ x/y", "")],
+            vec![mount("/in/side", "", "raw/"), mount("/", "*.csv *.tmp", "*.tmp side")],
+            vec![mount("/", "", ""), mount("/in", "*.csv", "/raw")],
+        ] {
+            let merged = merged_filter(&mounts).compile().unwrap();
+            for (mount, file) in mounts.iter().flat_map(|mount| files.map(|file| (mount, file))) {
+                let path = format!("{}/{file}", mount.tree_path());
+                let expected = mount.filter().compile().unwrap().skips(file, false);
+                assert_eq!(merged.skips(path.trim_start_matches('/'), false), expected, "{path} of {mounts:?}");
+            }
+        }
+    }
+}

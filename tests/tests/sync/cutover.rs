@@ -1,0 +1,107 @@
+//! What a cutover leaves out, what it takes back, and how it treats the old source.
+
+use std::fs;
+
+use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::minio::Minio;
+use serde_json::Value;
+
+use super::{run, small_dataset, states};
+
+fn status(api: &Api) -> Value {
+    api.get("dataset", "d").unwrap()["status"].take()
+}
+
+#[test]
+fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
+    let up = Up::start(1, &["a"]);
+    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    run(api, "verify d --old-source", 1, "NotCutOver");
+    run(api, "cutover d --to one", 0, "run `fluvial verify d --old-source`");
+    fs::write(mirror.join("0"), "the new source moves on").unwrap();
+    run(api, "verify d --old-source", 0, "10 files, 0 of them read");
+    fs::write(source.join("1"), "file 1").unwrap();
+    fs::write(source.join("2"), "FILE 2").unwrap();
+    fs::rename(source.join("3"), source.join("late")).unwrap();
+    let said = run(api, "verify d --old-source", 1, "1 added, 1 changed, 1 removed");
+    assert!(["Added       late", "Changed     2", "Removed     3"].iter().all(|row| said.contains(row)), "{said}");
+
+    let (before, retired) = (status(api), up.folder().join("retired"));
+    fs::rename(&source, &retired).unwrap();
+    run(api, "cutover d --undo", 1, "cannot be listed");
+    run(api, "verify d --old-source", 1, "NotChecked");
+    fs::create_dir(&source).unwrap();
+    run(api, "cutover d --undo --max-delete 10", 1, "is empty, and had 10 files");
+    fs::rename(retired.join("9"), source.join("9")).unwrap();
+    run(api, "cutover d --undo", 1, "use --max-delete 9");
+    assert_eq!((&status(api)["cutover"], states(api)), (&before["cutover"], vec!["one mirror Ready".into()]));
+    run(api, "cutover d --undo --max-delete 9", 0, "reads from the sources in its spec again");
+    assert_eq!(status(api)["files"], 1);
+}
+
+#[test]
+fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
+    let up = Up::start(1, &["a"]);
+    let (api, _, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one"));
+    let write = |path: &str| {
+        fs::create_dir_all(mirror.join(path).parent().unwrap()).unwrap();
+        fs::write(mirror.join(path), path).unwrap();
+    };
+    run(api, "sync d --to one --path / --wait", 0, "");
+    run(api, "dataset set-source d --exclude *.tmp --wait", 0, "the next pass of a sync removes");
+    write("theirs/file");
+    run(api, "cutover d --to one", 0, "left out of the dataset: \"theirs\"");
+    ["2027/a", "new.tmp", "_catalog/all/audit", ".fluvial-versions/a/b"].into_iter().for_each(write);
+    // More than a cutover can exclude.
+    (0..101).for_each(|n| write(&format!("new-{n}")));
+    run(api, "dataset rescan d", 0, "112 files");
+
+    run(api, "cutover d --undo", 0, "");
+    run(api, "sync d --to one --wait", 0, "10 unchanged");
+    run(api, "cutover d --to one --name again", 0, "is in the dataset again");
+    assert_eq!(status(api)["files"], 112);
+    run(api, "dataset cat d:2027/a", 0, "2027/a");
+    for line in ["op report again", "dataset report d"] {
+        let rows = run(api, line, 0, "Foreign     theirs: in the mirror, and left out of the dataset");
+        assert!(!rows.contains("Foreign     2027") && !rows.contains("Added       _catalog"), "{rows}");
+    }
+
+    run(api, "dataset set-source d --clear-filters --wait", 0, "113 files");
+    let said = run(api, "dataset set-source d --clear-filters", 0, "3 paths in file://");
+    assert!(said.contains("unchanged"), "{said}");
+    run(api, "dataset set-source d --exclude new* --exclude !theirs --wait", 0, "11 files");
+    run(api, "dataset set-source d --follow-links", 0, "the other settings apply after");
+}
+
+#[test]
+fn what_cannot_move_needs_consent() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    std::os::unix::fs::symlink(up.folder(), source.join("outside")).unwrap();
+    run(api, "dataset set-source d --option skip_unsupported=true --wait", 0, "1 left out");
+    let said = run(api, "cutover d --to one", 1, "--allow-left-out");
+    assert!(said.contains("1 left out: \"outside\"") && status(api)["cutover"].is_null(), "{said}");
+    run(api, "cutover d --to one --allow-left-out", 0, "1 left out: \"outside\"");
+
+    fs::create_dir(up.folder().join("one/d/_catalog")).unwrap();
+    run(api, "cutover d --to two --path /", 1, "reserved at the top of a Storage (\"_catalog\")");
+}
+
+#[test]
+fn reading_the_source_carries_over_changed_tags() {
+    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
+    let api = &up.api;
+    ["old", "new"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
+    ["plain", "tagged"].into_iter().for_each(|key| minio.put_object("old", key, b"contents"));
+    let Minio { endpoint, access_key, secret_key, .. } = &minio;
+    let keys = format!("--secret-option access_key_id={access_key} --secret-option secret_access_key={secret_key}");
+    run(api, &format!("dataset create d --mount s3://old --option endpoint={endpoint} {keys} --wait"), 0, "");
+    api.s3_storage("cloud", "a", "new", &minio);
+    run(api, "sync d --to cloud --wait", 0, "2 added");
+    minio.set_tag("old", "tagged", "retention", "forever");
+    run(api, "cutover d --to cloud --read-source", 0, "are equal");
+    assert!(minio.tags("new", "d/tagged").contains("forever"));
+    run(api, "verify d --old-source", 0, "2 files, 0 of them read");
+    minio.put_object("old", "plain", b"CONTENTS");
+    run(api, "verify d --old-source", 1, "Changed     plain");
+}
