@@ -133,6 +133,8 @@ fn several_targets_cross_the_priced_link_once() {
     run(api, "sync d --to one --to two --max-cost 0.9 --wait", 1, "1.00 exceeds");
     clouds.as_planned("sync d --to one --to two --max-cost 1", TOTAL);
     assert_eq!(api.get("quota", "q").unwrap()["status"]["cost"], 1.0);
+    let quotas = run(api, "get quota", 0, "MONTHLY-COST");
+    assert!(quotas.split_whitespace().collect::<Vec<_>>().windows(2).any(|pair| pair == ["100.0", "1.0"]), "{quotas}");
     let changed = clouds.change(100);
     clouds.as_planned("sync d --to one --to two --max-cost 0.1", FILE as u64);
     assert_eq!(clouds.minio.get_object("aws", "two/d/3"), changed);
@@ -177,6 +179,13 @@ fn a_failed_target_loses_no_other_and_stops_a_move_from_removing() {
     assert_close(clouds.source.take_bytes(), TOTAL, "three targets");
     run(api, "migrate d --to one --to two --mode move --wait", 0, "is being removed");
     assert_eq!(homes(), "one,two");
+
+    // A repair crosses the priced Link, but needs no budget.
+    apply(api, "Quota", "q", &json!({ "monthlyCost": 0 }));
+    run(api, "delete storage two --remove-copies", 0, "keeps the old versions");
+    let key = format!("{}/3", api.home("d", "one").strip_prefix("s3://aws/").unwrap());
+    clouds.minio.put_object("aws", &key, b"rotten");
+    run(api, "verify d --repair", 0, "1 repaired");
 }
 
 #[test]

@@ -121,7 +121,8 @@ pub(super) fn assign(state: &mut State<'_>, route: &Route, work: MigrateWork) ->
         operation.set_queued(why);
         return Next::Idle;
     }
-    state.charge = state.status.plan.as_ref().map(budget::cost_of);
+    // An exhausted budget must not keep a copy from being checked and repaired.
+    state.charge = state.status.plan.as_ref().filter(|_| *work.task() != Task::Check).map(budget::cost_of);
     operation.phase = OperationPhase::Executing;
     "Planning".clone_into(&mut operation.reason);
     operation.message = format!("{} by {}", route.name, route.executor);

@@ -36,7 +36,7 @@ pub enum Refusal {
 pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
     let status = dataset.status.as_ref();
     let is_readable = |status: &DatasetStatus| {
-        status.homes.iter().any(|home| home.holds(&version.root))
+        status.homes.iter().any(|home| home.holds_whole(&version.root))
             || (status.is_scanned() && status.version_at_sources() == Some(version))
     };
     let mut info = VersionInfo {

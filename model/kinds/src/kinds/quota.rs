@@ -80,6 +80,9 @@ impl Resource for Quota {
         columns: &[
             PrinterColumn { name: "Most", kind: "string", pointer: "/spec/objects", priority: 0 },
             PrinterColumn { name: "Used", kind: "string", pointer: "/status/objects", priority: 0 },
+            PrinterColumn { name: "Monthly-Cost", kind: "number", pointer: "/spec/monthlyCost", priority: 0 },
+            PrinterColumn { name: "Spent", kind: "number", pointer: "/status/cost", priority: 0 },
+            PrinterColumn { name: "Month", kind: "string", pointer: "/status/month", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
         ],
         secret: false,

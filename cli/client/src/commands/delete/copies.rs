@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_api::kinds::{DataMigrate, Dataset, MigrateMode};
 use fluvial_api::resource::Resource as _;
+use fluvial_api::uri::Uri;
 use http::Method;
 use kube::Client;
 use serde::Deserialize;
@@ -103,6 +104,12 @@ impl CopyOptions {
         wait(client, target, &sql, &removing, timeout).await.with_context(not_deleted)?;
         for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
             eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
+        }
+        if removing.iter().any(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_object_store())) {
+            eprintln!(
+                "note: a bucket with versioning or soft delete keeps the old versions of these objects, and bills for \
+                 them, until a lifecycle rule expires them"
+            );
         }
         Ok(())
     }
