@@ -52,8 +52,8 @@ pub mod writes;
 
 use fluvial_api::substitution;
 pub use fluvial_api::{
-    access, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, readiness, registration,
-    resource, schema, selector, uri, usage,
+    access, binding, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, readiness,
+    registration, resource, schema, selector, tolerant, uri, usage,
 };
 pub use fluvial_base::{
     audit, backends, backoff, causes, file_report, health, manifest, source_filter, storage_check, store, transfer,

@@ -9,6 +9,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
+use crate::binding::DATASET_DELETED;
 use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, Repetition};
 use crate::kinds::{EventKind, OperationPhase, OperationStatus, RunsStatus};
 
@@ -67,6 +68,13 @@ pub struct Plan {
 #[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.status.clone();
+    if has_lost_dataset(&status) && !inputs.cancel {
+        // The dataset has its name back. The runs that were due meanwhile are not made up.
+        status.wait(String::new());
+        (status.started_time, status.finished_time) = (None, None);
+        status.conditions.clear();
+        status.runs = Some(RunsStatus { decided_time: Some(inputs.now), ..RunsStatus::default() });
+    }
     status.observed_generation = inputs.generation;
     let active: Vec<&str> = inputs.runs.iter().filter(|run| !run.has_ended()).map(|run| run.name).collect();
     let ended: Vec<&str> = inputs.runs.iter().filter(|run| run.has_ended()).map(|run| run.name).collect();
@@ -113,11 +121,34 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             next.begin = Some(name);
         }
     }
-    if inputs.runs.is_empty() && inputs.status.started_time.is_none() && next.begin.is_none() {
+    if inputs.runs.is_empty() && next.status.started_time.is_none() && next.begin.is_none() {
         next.status.wait(idle(inputs, &runs));
     }
     next.status.runs = Some(runs);
     next
+}
+
+/// The status of a recurring operation whose dataset was deleted. It is no longer scheduled.
+#[must_use]
+pub fn without_dataset(status: &OperationStatus, why: &str, now: Timestamp) -> OperationStatus {
+    let message = format!("no further runs are scheduled: {why}");
+    if has_lost_dataset(status) && status.message == message {
+        return status.clone();
+    }
+    let mut ended = OperationStatus {
+        observed_generation: status.observed_generation,
+        last_schedule_time: status.last_schedule_time,
+        last_successful_time: status.last_successful_time,
+        dataset_uids: status.dataset_uids.clone(),
+        ..OperationStatus::default()
+    };
+    ended.finish(OperationPhase::Failed, DATASET_DELETED, &message, now);
+    ended
+}
+
+/// Whether this is a status of [`without_dataset`], and not one copied from a run.
+fn has_lost_dataset(status: &OperationStatus) -> bool {
+    status.reason == DATASET_DELETED && status.runs.is_none()
 }
 
 /// Copies the latest run's status to the recurring operation.
@@ -129,6 +160,7 @@ fn copy_run_status(status: &mut OperationStatus, newest: &Run<'_>) {
         last_schedule_time: status.last_schedule_time,
         last_successful_time: status.last_successful_time,
         runs: status.runs.take(),
+        dataset_uids: std::mem::take(&mut status.dataset_uids),
         ..run.clone()
     };
 }

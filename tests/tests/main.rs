@@ -2,6 +2,7 @@
 //! to link.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
+mod admission;
 mod architecture;
 mod audit;
 mod backups;
@@ -56,6 +57,7 @@ mod mount_small_files;
 mod mount_suites;
 mod mount_writes;
 mod mounts;
+mod newer_hub;
 mod nodes;
 mod notifications;
 mod old_agents;

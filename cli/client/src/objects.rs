@@ -1,16 +1,20 @@
 //! Objects of the model's kinds, typed, over the hub's API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_api::resource::{KindInfo, Resource, Scope};
+use fluvial_api::tolerant::{self, JsonSchema, Unknown};
 use kube::Client;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
+use crate::output;
 
 /// The poll interval while waiting for an object.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,13 +30,43 @@ pub fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
     format!("{root}/{}{space}/{}{name}", info.version, info.plural)
 }
 
+/// Decodes an object from the hub. A state of a newer release gets a warning.
+///
+/// # Errors
+/// If anything else does not match the kind.
+pub fn decode<R: Resource>(object: &Value) -> Result<R> {
+    let (read, unknown) = tolerant::object::<R>(object).context("reading the hub's response")?;
+    warn_once(&format!("{} {}: ", R::INFO.singular, output::plain(&read.meta().name)), &unknown);
+    Ok(read)
+}
+
+/// Like [`decode`], for a status or another answer.
+///
+/// # Errors
+/// If anything else does not match the type.
+pub(crate) fn decode_answer<T: DeserializeOwned + JsonSchema>(answer: &Value) -> Result<T> {
+    let (read, unknown) = tolerant::answer(answer).context("reading the hub's response")?;
+    warn_once("", &unknown);
+    Ok(read)
+}
+
+/// Commands poll and list, so each value is named only once.
+fn warn_once(subject: &str, unknown: &[Unknown]) {
+    static NAMED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    for unknown in unknown {
+        if NAMED.lock().unwrap_or_else(PoisonError::into_inner).insert(unknown.value.clone()) {
+            eprintln!("warning: {subject}{unknown}: upgrade fluvial");
+        }
+    }
+}
+
 /// Reads an object; `None` if it does not exist.
 ///
 /// # Errors
 /// If the API call fails.
 pub async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<Option<R>> {
     match client::get(client, &path(&R::INFO, namespace, Some(name)), JSON).await {
-        Ok(object) => R::from_value(&object).map(Some).context("reading the hub's response"),
+        Ok(object) => decode(&object).map(Some),
         Err(failure) if failure.is_not_found() => Ok(None),
         Err(failure) => Err(failure.into()),
     }
@@ -45,7 +79,7 @@ pub async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> R
 pub async fn list<R: Resource>(client: &Client, namespace: &str) -> Result<Vec<R>> {
     let all = client::get(client, &path(&R::INFO, namespace, None), JSON).await?;
     let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
-    items.map(R::from_value).collect::<Result<_, _>>().with_context(|| format!("reading the {}", R::INFO.plural))
+    items.map(decode).collect::<Result<_>>().with_context(|| format!("reading the {}", R::INFO.plural))
 }
 
 /// All objects of a cluster-scoped kind, by name.

@@ -135,13 +135,19 @@ pub enum Command {
 
 async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output::Form) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let clusters: Vec<Cluster> = match cluster {
-        Some(name) => vec![objects::require(&client, "", &name).await?],
-        None => objects::list(&client, "").await?,
+    let found = match cluster {
+        Some(name) => {
+            // This names the clusters that exist, if it does not.
+            objects::require::<Cluster>(&client, "", &name).await?;
+            json!([client::get(&client, &objects::path(&Cluster::INFO, "", Some(&name)), client::JSON).await?])
+        }
+        None => client::get(&client, &objects::path(&Cluster::INFO, "", None), client::JSON).await?["items"].take(),
     };
     let (mut items, mut rows) = (Vec::new(), Vec::new());
-    for cluster in &clusters {
-        let (name, state) = (cluster.metadata.name.as_str(), cluster.state().as_str());
+    for object in found.as_array().into_iter().flatten() {
+        let cluster: Cluster = objects::decode(object)?;
+        let name = cluster.metadata.name.as_str();
+        let state = object["status"]["state"].as_str().unwrap_or(cluster.state().as_str());
         for node in cluster.status.iter().flat_map(|status| &status.nodes) {
             let mut item = json!(node);
             (item["cluster"], item["clusterState"]) = (json!(name), json!(state));

@@ -10,18 +10,16 @@
 
 use axum::response::Response;
 use fluvial_api::access::RBAC_GROUP;
-use fluvial_api::kinds::operation::AWAITS_REFERENCES;
-use fluvial_api::kinds::{DataFlow, Namespace, Storage};
+use fluvial_api::kinds::Storage;
 use fluvial_api::names::printable;
-use fluvial_api::resource::{Resource as _, Scope, Writers};
+use fluvial_api::resource::{Scope, Writers};
 use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::refused;
-use fluvial_hub_core::admission::{self, Admitted};
+use fluvial_hub_core::admission::{self, Admitted, CachedNamespace, Origin, References};
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::clock::seconds;
 use fluvial_hub_core::path::{Part, Target};
-use fluvial_hub_core::quota;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored::{self, StoredObject};
 use fluvial_hub_core::stored::{MAX_ATTEMPTS, too_busy};
@@ -85,11 +83,7 @@ fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
 }
 
 fn validate(target: &Target, name: &str, object: &Value, old: Option<&Value>) -> Result<(), ApiError> {
-    let errors = (target.kind.validate)(object, old).map_err(|error| ApiError::BadRequest(error.to_string()))?;
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(ApiError::Invalid { subject: Subject::new(&target.kind.info, name), errors })
+    admission::validate(target.kind, object, old).map_err(|error| refused(Subject::new(&target.kind.info, name), error))
 }
 
 /// Adds a `Warning` header for each warning.
@@ -171,34 +165,20 @@ async fn insert(
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         let key = info.key(target.namespace_text(), &name);
         let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
-        let newest = round > 0 || dry_run;
-        txn.compares.extend(require_active_namespace(state, target, newest).await?);
-        let admitted = if options.flag("requireReferences")? {
-            if admission::is::<DataFlow>(info) {
-                object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("false");
-            }
-            admission::check_create(&state.objects, info, &object).await
-        } else {
-            admission::check_create_in_any_order(&state.objects, info, &object).await
+        let namespace = CachedNamespace {
+            active_at: state.namespaces.active_revision(target.namespace_text()).filter(|_| round == 0 && !dry_run),
+            has_no_quota: state.namespaces.is_unlimited(target.namespace_text()),
         };
+        let references = if options.flag("requireReferences")? { References::Required } else { References::Awaited };
+        let origin = Origin::Request { references, namespace };
+        let admitted = admission::admit(&state.objects, target.kind, &mut object, None, origin).await;
         let Admitted { compares, ops, missing } = admitted.map_err(|error| refused(subject.clone(), error))?;
-        let is_storage = admission::is::<Storage>(info);
-        if !missing.is_empty() && !is_storage {
-            object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
-        }
-        let waiting = if is_storage { "Storage" } else { "operation" };
+        let waiting = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
         warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting} waits for it")));
         let checked = (state.check_runtimes)(&state.objects, info, &object, None).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         txn.compares.extend(compares);
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
-        let namespace = target.namespace_text();
-        let counted = if state.namespaces.is_unlimited(namespace) {
-            Default::default()
-        } else {
-            quota::admit(&state.objects, info, namespace, &name).await?
-        };
-        txn.compares.extend(counted.0);
         let revision = if dry_run {
             if stored::get(&state.objects, target.kind, &key, Consistency::Linearizable).await?.is_some() {
                 return Err(ApiError::AlreadyExists(subject));
@@ -208,7 +188,6 @@ async fn insert(
             txn.ops
                 .push(Op::Put { key: key.clone(), value: stored::encode(&state.objects, target.kind, &key, &object)? });
             txn.ops.extend(ops.into_iter().chain(grant));
-            txn.ops.extend(counted.1);
             Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, (&object, None), &mut txn)).await?;
             match state.objects.store.txn(txn).await? {
                 TxnOutcome::Committed { revision } => Some(revision),
@@ -284,27 +263,6 @@ fn suffix() -> String {
 /// Kubernetes' clients read whole seconds.
 pub(super) fn whole_seconds(state: &ApiState) -> String {
     seconds(state.clock.now())
-}
-
-/// Checks that the namespace exists and is not terminating, and returns a precondition on its revision. Uses the cache
-/// unless `newest` is set.
-async fn require_active_namespace(
-    state: &ApiState,
-    target: &Target,
-    newest: bool,
-) -> Result<Option<Compare>, ApiError> {
-    let Some(namespace) = &target.namespace else { return Ok(None) };
-    if !newest && let Some(revision) = state.namespaces.active_revision(namespace) {
-        return Ok(Some(Compare::UnchangedSince { key: Namespace::INFO.key("", namespace), revision }));
-    }
-    let subject = || Subject::new(&Namespace::INFO, namespace);
-    let found = state.objects.get::<Namespace>("", namespace, Consistency::Linearizable).await?;
-    let found = found.ok_or_else(|| ApiError::NotFound(subject()))?;
-    if found.object.metadata.deletion_timestamp.is_some() {
-        let message = format!("namespace {namespace} is being terminated: nothing new can be created in it");
-        return Err(ApiError::Forbidden { subject: Some(subject()), message });
-    }
-    Ok(Some(Compare::UnchangedSince { key: found.object.key(), revision: found.revision }))
 }
 
 /// `PUT` of one object, or of its status.
@@ -467,6 +425,9 @@ async fn change(
         validate(target, name, &object, Some(&held.object))?;
         grants::check(&parts.extensions, target, &object, Some(&held.object))?;
         trust::record(info, &parts.extensions, &mut object, Some(&held.object));
+        let origin = Origin::Request { references: References::Awaited, namespace: CachedNamespace::default() };
+        let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&held.object), origin).await;
+        let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
         let checked = (state.check_runtimes)(&state.objects, info, &object, Some(&held.object)).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         let written = (&object, Some(&held.object));
@@ -480,7 +441,8 @@ async fn change(
         } else {
             let value = stored::encode(&state.objects, target.kind, &key, &object)?;
             let mut txn = Txn::replace(key.clone(), held.revision, value);
-            txn.ops.extend(grant);
+            txn.compares.extend(admitted.compares);
+            txn.ops.extend(admitted.ops.into_iter().chain(grant));
             Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, written, &mut txn)).await?;
             Some(txn)
         };

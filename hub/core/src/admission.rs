@@ -1,44 +1,155 @@
-//! ① Admission: checks an object against other objects before it is written, and adds the hub's defaults.
+//! ① Admission: [`admit`] decides whether an object may be written, and completes it.
 //!
-//! Runs after the kind's own validation (`fluvial-api`), which sees one object in isolation. Each check returns
-//! preconditions that join the write's transaction, so a concurrent write cannot invalidate it.
+//! Every operation enters through it, whatever its [`Origin`]. The checks return preconditions that join the write's
+//! transaction, so a concurrent write cannot invalidate them. A new rule goes into `policy`, and then holds for all origins.
 //!
-//! Deliberately absent: route requirements (checked by the planner) and authorization ([`crate::access`]).
+//! Deliberately absent: route requirements (checked by the planner) and a caller's rights ([`crate::access`]).
 
 mod common;
+mod policy;
+mod references;
 
 use fluvial_api::access::{RoleRef, SHARE_PREFIX, Subject};
-use fluvial_api::field::{Cause, FieldErrors, Path};
+use fluvial_api::binding::{self, Binding, DatasetUids};
 use fluvial_api::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_api::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_api::kinds::datarestore::RESTORE_FINALIZER;
+use fluvial_api::kinds::operation::AWAITS_REFERENCES;
 use fluvial_api::kinds::{
-    BackupRepository, Cluster, ClusterRoleBinding, DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess,
-    DataRestore, Dataset, IdentityGrant, KINDS, Namespace, Operation as _, RoleBinding, Storage, User, rbac,
+    Cluster, ClusterRoleBinding, DataFlow, DataMigrate, DataRestore, Dataset, IdentityGrant, KINDS, Namespace,
+    OPERATIONS, RoleBinding, User, rbac,
 };
-use fluvial_api::names::printable;
-use fluvial_api::resource::{KindInfo, Resource};
+use fluvial_api::resource::{Kind, KindInfo, Resource, Scope};
 use fluvial_base::store::{Compare, Op};
-use fluvial_raft::{Consistency, ListRequest, StoreError};
+use fluvial_raft::{Consistency, StoreError};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-pub use self::common::{AdmissionError, is, refused};
-use crate::objects::Objects;
+pub use self::common::{AdmissionError, Admitted, CachedNamespace, Origin, References, is, refused};
+use crate::objects::{ObjectError, Objects};
 use crate::revocations::revoke_user;
+use crate::{quota, stored};
 
 /// Held by every namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";
-/// Maximum number of names suggested in an error.
-const MAX_NAMES: usize = 10;
 
-/// Preconditions and additional writes for the transaction that stores the object.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Admitted {
-    pub compares: Vec<Compare>,
-    pub ops: Vec<Op>,
-    /// The references of an operation or a Storage that do not exist yet.
-    pub missing: Vec<String>,
+/// Admits `object`, which is new or replaces `old`, and adds what the hub records on it.
+///
+/// # Errors
+/// Why it is refused, or a store error. See [`AdmissionError::is_final`].
+pub fn admit<'a>(
+    objects: &'a Objects,
+    kind: &'a Kind,
+    object: &'a mut Value,
+    old: Option<&'a Value>,
+    origin: Origin<'a>,
+) -> BoxFuture<'a, Result<Admitted, AdmissionError>> {
+    Box::pin(async move {
+        match origin {
+            Origin::Request { .. } => {}
+            Origin::Cluster(_) | Origin::Step { .. } => {
+                apply_defaults(&kind.info, object, old);
+                validate(kind, object, old)?;
+            }
+            // The hub derives their specs from one that was validated.
+            Origin::Run { .. } | Origin::Part { .. } => apply_defaults(&kind.info, object, old),
+        }
+        if is_operation(&kind.info) {
+            policy::check(objects, &kind.info, object, old, origin).await?;
+        }
+        if old.is_some() { Ok(Admitted::default()) } else { admit_new(objects, &kind.info, object, origin).await }
+    })
+}
+
+async fn admit_new(
+    objects: &Objects,
+    info: &KindInfo,
+    object: &mut Value,
+    origin: Origin<'_>,
+) -> Result<Admitted, AdmissionError> {
+    let namespace = stored::meta(object, "namespace").to_owned();
+    let cached = if let Origin::Request { namespace, .. } = origin { namespace } else { CachedNamespace::default() };
+    let active = match info.scope {
+        Scope::Namespaced => Some(require_active(objects, &namespace, cached).await?),
+        Scope::Cluster => None,
+    };
+    if is_operation(info) {
+        let inherited = origin.inherited().cloned().unwrap_or_default();
+        let Binding { uids, lost } = bind(objects, info, object, &inherited, Consistency::Linearizable).await?;
+        if let Some(message) = lost {
+            return Err(AdmissionError::Forbidden { message });
+        }
+        if !uids.is_empty() {
+            object["status"]["datasetUids"] = json!(uids);
+        }
+    }
+    let mut admitted = match origin.references() {
+        Some(References::Required) => references::require_all(objects, info, object).await?,
+        Some(References::Awaited) => references::find_missing(objects, info, object).await?,
+        None => Admitted::default(),
+    };
+    if is::<DataFlow>(info) && origin.references() == Some(References::Required) {
+        object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("false");
+    } else if is_operation(info) && !admitted.missing.is_empty() {
+        object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
+    }
+    admitted.compares.extend(active);
+    // A migration is counted as one, however many targets it has.
+    if !cached.has_no_quota && !matches!(origin, Origin::Part { .. }) {
+        let counted = quota::admit(objects, info, &namespace, stored::meta(object, "name")).await?;
+        let (compares, ops) = counted.map_err(|message| AdmissionError::OverQuota { message })?;
+        admitted.compares.extend(compares);
+        admitted.ops.extend(ops);
+    }
+    Ok(admitted)
+}
+
+fn is_operation(info: &KindInfo) -> bool {
+    OPERATIONS.iter().any(|operation| (operation.group, operation.plural) == (info.group, info.plural))
+}
+
+/// The kind's own validation, which sees one object in isolation.
+///
+/// # Errors
+/// Every rule that the object breaks.
+pub fn validate(kind: &Kind, object: &Value, old: Option<&Value>) -> Result<(), AdmissionError> {
+    let errors = (kind.validate)(object, old)?;
+    if errors.is_empty() { Ok(()) } else { Err(AdmissionError::Invalid(errors)) }
+}
+
+/// Checks that the namespace exists and is not terminating, and returns a precondition on its revision.
+async fn require_active(objects: &Objects, name: &str, cached: CachedNamespace) -> Result<Compare, AdmissionError> {
+    let key = Namespace::INFO.key("", name);
+    if let Some(revision) = cached.active_at {
+        return Ok(Compare::UnchangedSince { key, revision });
+    }
+    let found = objects.get::<Namespace>("", name, Consistency::Linearizable).await?;
+    let found = found.ok_or_else(|| AdmissionError::NoNamespace(name.to_owned()))?;
+    if found.object.metadata.deletion_timestamp.is_some() {
+        let message = format!("namespace {name} is being terminated: nothing new can be created in it");
+        return Err(AdmissionError::Forbidden { message });
+    }
+    Ok(Compare::UnchangedSince { key, revision: found.revision })
+}
+
+/// Looks up the datasets that an operation names, and compares them with those that it is `known` to be made for.
+///
+/// # Errors
+/// A store error.
+pub async fn bind(
+    objects: &Objects,
+    info: &KindInfo,
+    operation: &Value,
+    known: &DatasetUids,
+    consistency: Consistency,
+) -> Result<Binding, ObjectError> {
+    let mut bound = Binding::default();
+    for name in binding::names(info.kind, operation) {
+        let found = objects.get::<Dataset>(stored::meta(operation, "namespace"), &name, consistency).await?;
+        bound.add(&name, known.get(&name).map(String::as_str), found.as_ref().map(|stored| &stored.object));
+    }
+    Ok(bound)
 }
 
 /// Adds the kind's finalizers and defaults. An object being deleted gets no finalizers, except that a namespace keeps
@@ -150,201 +261,4 @@ pub async fn runtimes_of(objects: &Objects, namespace: &str, dataset: &str) -> R
         }
     }
     Ok(keys)
-}
-
-/// Whether nothing is wrong except that referenced objects do not exist.
-fn only_missing(errors: &FieldErrors) -> bool {
-    errors.0.iter().all(|error| error.cause == Cause::NotFound)
-}
-
-/// Like [`check_create`], but an object may precede those it refers to: `kubectl apply` and Helm choose their own order,
-/// and Flux tries every object before it writes any.
-///
-/// # Errors
-/// As [`check_create`].
-pub async fn check_create_in_any_order(
-    objects: &Objects,
-    info: &KindInfo,
-    object: &Value,
-) -> Result<Admitted, AdmissionError> {
-    if !is::<DataFlow>(info) {
-        return Box::pin(check_in_any_order(objects, info, object)).await;
-    }
-    let (flow, mut missing) = (DataFlow::from_value(object)?, Vec::new());
-    // What later steps name may be made by earlier ones. Each step is checked again when it starts.
-    for step in &flow.spec.steps {
-        let Some(operation) = flow.first_operation(step).filter(|_| step.depends_on.is_empty()) else { continue };
-        let info = step.kind.kind().info;
-        let admitted = Box::pin(check_in_any_order(objects, &info, &operation)).await.unwrap_or_default();
-        missing.extend(admitted.missing.iter().map(|problem| format!("step {}: {problem}", step.name)));
-    }
-    missing.truncate(MAX_NAMES);
-    Ok(Admitted { missing, ..Admitted::default() })
-}
-
-async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Admitted, AdmissionError> {
-    let mut errors = FieldErrors::default();
-    if is::<DataProcess>(info) {
-        let process = DataProcess::from_value(object)?;
-        let (namespace, name) = (&process.metadata.namespace, &process.spec.dataset.name);
-        let at = Path::root("spec").key("dataset").key("name");
-        require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
-    } else {
-        match check_create(objects, info, object).await {
-            Err(AdmissionError::Invalid(found)) if only_missing(&found) => errors = found,
-            checked => return checked,
-        }
-    }
-    Ok(Admitted { missing: errors.0.iter().map(ToString::to_string).collect(), ..Admitted::default() })
-}
-
-/// Validates the references of a new object.
-///
-/// # Errors
-/// [`AdmissionError::Invalid`] names the field and the existing alternatives; [`AdmissionError::Conflict`] names the
-/// conflicting object.
-pub async fn check_create(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Admitted, AdmissionError> {
-    if is::<DataMigrate>(info) {
-        return check_migrate(objects, &DataMigrate::from_value(object)?).await;
-    }
-    if is::<DataBackup>(info) {
-        let backup = DataBackup::from_value(object)?;
-        let (mut admitted, mut errors, spec) = (Admitted::default(), FieldErrors::default(), Path::root("spec"));
-        let namespace = &backup.metadata.namespace;
-        let (dataset, repository) = (&backup.spec.dataset, &backup.spec.repository);
-        require::<Dataset>(objects, namespace, dataset, &spec.key("dataset"), &mut errors, &mut admitted).await?;
-        // As in Fluid, a problem with a Fluid backup path is reported in the operation's final status.
-        if !repository.is_empty() {
-            let at = spec.key("repository");
-            require::<BackupRepository>(objects, "", repository, &at, &mut errors, &mut admitted).await?;
-        }
-        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
-    }
-    if is::<DataRestore>(info) {
-        let restore = DataRestore::from_value(object)?;
-        let (mut admitted, mut errors, spec) = (Admitted::default(), FieldErrors::default(), Path::root("spec"));
-        let (repository, storage) = (&restore.spec.repository, &restore.spec.storage);
-        require::<BackupRepository>(objects, "", repository, &spec.key("repository"), &mut errors, &mut admitted)
-            .await?;
-        if !storage.is_empty() {
-            require::<Storage>(objects, "", storage, &spec.key("storage"), &mut errors, &mut admitted).await?;
-        }
-        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
-    }
-    if is::<DataLoad>(info) {
-        return check_load(objects, &DataLoad::from_value(object)?).await;
-    }
-    if is::<Storage>(info) {
-        let storage = Storage::from_value(object)?;
-        let at = Path::root("spec").key("cluster");
-        let mut admitted = Admitted::default();
-        let mut errors = FieldErrors::default();
-        require::<Cluster>(objects, "", &storage.spec.cluster, &at, &mut errors, &mut admitted).await?;
-        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
-    }
-    Ok(Admitted::default())
-}
-
-async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, AdmissionError> {
-    let mut admitted = Admitted::default();
-    let mut errors = FieldErrors::default();
-    let spec = Path::root("spec");
-    let (namespace, name) = load.dataset();
-    let at = spec.key("dataset").key("name");
-    require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut admitted).await?;
-    if !load.spec.cluster.is_empty() {
-        let at = spec.key("cluster");
-        require::<Cluster>(objects, "", &load.spec.cluster, &at, &mut errors, &mut admitted).await?;
-    }
-    // No preconditions: the dataset may change, and the load uses its state at that time.
-    admitted.compares.clear();
-    if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
-}
-
-async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admitted, AdmissionError> {
-    let mut admitted = Admitted::default();
-    let mut errors = FieldErrors::default();
-    let spec = Path::root("spec");
-    let end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
-    let dataset_at = spec.key(end).key("dataset").key("name");
-    let (namespace, name) = migrate.dataset().unwrap_or_default();
-    let dataset = require::<Dataset>(objects, namespace, name, &dataset_at, &mut errors, &mut admitted).await?;
-    for (named, at) in migrate.storage_fields() {
-        let (target, storage_at) = (&named.name, at.key("name"));
-        let Some(storage) = require::<Storage>(objects, "", target, &storage_at, &mut errors, &mut admitted).await?
-        else {
-            continue;
-        };
-        let cluster = &storage.spec.cluster;
-        if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
-            let problem =
-                format!("no Cluster named {}; the Storage {} belongs to it", printable(cluster), printable(target));
-            errors.push_as(Cause::NotFound, &storage_at, problem);
-        }
-    }
-    if !errors.is_empty() {
-        return Err(AdmissionError::Invalid(errors));
-    }
-    // The dataset was read before the operations. A concurrent create also writes the dataset (see below), so it
-    // conflicts.
-    let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
-    let request = ListRequest { prefix, ..ListRequest::default() };
-    for kv in objects.store.list(request).await?.items {
-        let other = objects.decode::<DataMigrate>(&kv)?.object;
-        let same = other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
-        // Dependent and scheduled migrations are queued instead of rejected, as is all work in place.
-        let waits = !(migrate.spec.mode.makes_new_copy() && other.spec.mode.makes_new_copy())
-            || migrate.spec.run_after.is_some()
-            || migrate.repetition().is_some()
-            || other.is_blocked_by_predecessor()
-            || other.repetition().is_some();
-        if same && !waits && !migrate.copies_beside(&other) && !other.phase().is_final() {
-            let message = format!(
-                "dataset {namespace}/{name} is being migrated by DataMigrate \"{}\" ({}): wait for it, or set its \
-                 spec.cancel",
-                other.metadata.name,
-                other.phase().as_str()
-            );
-            return Err(AdmissionError::Conflict { message });
-        }
-    }
-    // Rewriting the dataset unchanged makes concurrent creates for it conflict, so one sees the other.
-    if let Some(dataset) = dataset {
-        let key = dataset.key();
-        let value = objects.encode(&dataset)?;
-        admitted.ops.push(Op::Put { key, value });
-    }
-    Ok(admitted)
-}
-
-/// Reads a referenced object, which must exist, and adds a precondition that it is unchanged.
-async fn require<R: Resource>(
-    objects: &Objects,
-    namespace: &str,
-    name: &str,
-    at: &Path,
-    errors: &mut FieldErrors,
-    admitted: &mut Admitted,
-) -> Result<Option<R>, AdmissionError> {
-    if R::INFO.name_rule.problem(name).is_none()
-        && let Some(found) = objects.get::<R>(namespace, name, Consistency::Linearizable).await?
-    {
-        if found.object.meta().deletion_timestamp.is_some() {
-            errors.invalid(at, name, format!("this {} is being deleted", R::INFO.kind));
-            return Ok(None);
-        }
-        admitted.compares.push(Compare::UnchangedSince { key: found.object.key(), revision: found.revision });
-        return Ok(Some(found.object));
-    }
-    let prefix = R::INFO.key(namespace, "");
-    let request = ListRequest { prefix, limit: Some(MAX_NAMES), ..ListRequest::default() };
-    let listing = objects.store.list(request).await?;
-    let mut names: Vec<&str> = listing.items.iter().filter_map(|kv| kv.key.rsplit('/').next()).collect();
-    if listing.more {
-        names.push("…");
-    }
-    let existing =
-        if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
-    errors.push_as(Cause::NotFound, at, format!("no {} named {}; {existing}", R::INFO.kind, printable(name)));
-    Ok(None)
 }

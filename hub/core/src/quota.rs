@@ -15,29 +15,32 @@ use fluvial_raft::store::REMAINING_CAP;
 use fluvial_raft::{Consistency, ListRequest};
 
 use crate::objects::{ObjectError, Objects, Stored};
-use crate::status::{ApiError, Subject};
+use crate::status::Subject;
 
 /// Maximum quotas evaluated per namespace.
 const MAX_QUOTAS: usize = 100;
 /// Objects that are read at once in order to count them.
 const PAGE: usize = 5_000;
 
-/// Checks a create against its namespace's quotas and returns the preconditions and writes for its transaction. Stale
-/// reads are safe: a concurrent create on any hub changes the quota's revision.
+/// The preconditions and writes that count a new object, or a message that names the exhausted quota.
+pub(crate) type Counted = Result<(Vec<Compare>, Vec<Op>), String>;
+
+/// Checks a create against its namespace's quotas. Stale reads are safe: a concurrent create on any hub changes the
+/// quota's revision.
 ///
 /// # Errors
-/// 403 naming the exhausted quota, or a store error.
-pub async fn admit(
+/// A store error.
+pub(crate) async fn admit(
     objects: &Objects,
     info: &KindInfo,
     namespace: &str,
     name: &str,
-) -> Result<(Vec<Compare>, Vec<Op>), ApiError> {
+) -> Result<Counted, ObjectError> {
     if counted(KINDS, info.plural).is_none_or(|known| known.group != info.group) {
-        return Ok(Default::default());
+        return Ok(Ok(Default::default()));
     }
     match admit_by(objects, info, namespace, name, Consistency::Stale).await {
-        Err(_) => admit_by(objects, info, namespace, name, Consistency::Linearizable).await,
+        Err(_) | Ok(Err(_)) => admit_by(objects, info, namespace, name, Consistency::Linearizable).await,
         admitted => admitted,
     }
 }
@@ -48,7 +51,7 @@ async fn admit_by(
     namespace: &str,
     name: &str,
     consistency: Consistency,
-) -> Result<(Vec<Compare>, Vec<Op>), ApiError> {
+) -> Result<Counted, ObjectError> {
     let (mut compares, mut ops) = (Vec::new(), Vec::new());
     for Stored { object: mut quota, revision } in in_namespace(objects, namespace, consistency).await? {
         let Some(max) = quota.spec.objects.get(info.plural).copied() else { continue };
@@ -61,7 +64,7 @@ async fn admit_by(
                 quota.metadata.name,
                 info.plural
             );
-            return Err(ApiError::Forbidden { subject: Some(subject), message });
+            return Ok(Err(message));
         }
         let status = quota.status.get_or_insert_default();
         status.objects.insert(info.plural.to_owned(), existing + 1);
@@ -69,7 +72,7 @@ async fn admit_by(
         compares.push(Compare::UnchangedSince { key: key.clone(), revision });
         ops.push(Op::Put { key, value: objects.encode(&quota)? });
     }
-    Ok((compares, ops))
+    Ok(Ok((compares, ops)))
 }
 
 /// Recounts the usage of every quota and updates its status.

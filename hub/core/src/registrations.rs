@@ -153,6 +153,8 @@ impl Registrar<'_> {
         };
         let mut txn = Txn::create(dataset.key(), self.objects.encode(&dataset)?);
         let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &registered.name).await?;
+        let subject = Some(Subject::new(&Dataset::INFO, &registered.name));
+        let counted = counted.map_err(|message| ApiError::Forbidden { subject, message })?;
         txn.compares.extend([unchanged, namespace].into_iter().chain(counted.0));
         txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
         txn.ops.extend(counted.1);

@@ -242,6 +242,8 @@ impl InformerCache {
             if let Some(cached) = logged(kv, (decoder.decode)(objects, kv)) {
                 self.enqueue_operation(&operation, &cached);
                 self.operations.insert(operation, cached);
+            } else {
+                self.operations.note_unreadable(operation, kv);
             }
         } else if let Some(runtime) = Runtimes::parse_key(key) {
             if let Some(object) = json(kv, |json| serde_json::from_slice(json)) {

@@ -3,6 +3,8 @@
 //! [`controller`] reconciles all of them alike, with [`schedule`], [`pause`] and [`queue`].
 
 mod backup;
+mod binding;
+mod child;
 mod controller;
 mod cost;
 mod dependencies;
@@ -86,7 +88,7 @@ pub(super) async fn reconcile(
     kinds: &[Registration],
 ) -> Result<(), ObjectError> {
     for uid in informer.work_queue.take_orphans() {
-        if informer.operations.key_of(&uid).is_none() {
+        if !informer.operations.exists(&uid) {
             let mut change = Change::default();
             change.set_work(informer, &uid, &[])?;
             change.commit(context).await?;

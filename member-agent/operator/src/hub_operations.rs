@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::dependency;
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::{EventKind, EventRule, OperationPhase};
 use fluvial_model::registration::operation::{self, HubOperation, OperationRegistration};
+use fluvial_model::{dependency, tolerant};
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -49,16 +49,21 @@ fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: &str,
     }
 }
 
-/// The operation with the hub's `status`.
+/// The operation with the hub's `status`. The cluster's CRD would refuse a state of a newer release, so the message has it.
 fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error> {
     let mut object = operation.to_value()?;
     object["status"] = status;
-    Ok(O::from_value(&object)?)
+    let (mut next, unknown) = tolerant::object::<O>(&object)?;
+    if let Some(unknown) = unknown.first() {
+        let message = &mut next.operation_status_mut().message;
+        *message = format!("on the hub, {unknown} (upgrade the agent): {message}");
+    }
+    Ok(next)
 }
 
 impl Context {
     async fn operate<O: HubOperation>(&self, object: &DynamicObject) -> Result<Action, Error> {
-        let own = O::from_value(&serde_json::to_value(object)?)?;
+        let (own, _) = tolerant::object::<O>(&serde_json::to_value(object)?)?;
         let meta = own.meta();
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());

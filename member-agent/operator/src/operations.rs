@@ -72,5 +72,6 @@ impl Context {
 
 fn before<O: Operation>(known: &Informer<DynamicObject>, namespace: &str, name: &str) -> Option<Predecessor> {
     let object = known.get(&reference(&resource(&O::INFO), namespace, name))?;
-    O::from_value(&serde_json::to_value(&*object).ok()?).ok().as_ref().map(Predecessor::of)
+    let (operation, _) = fluvial_model::tolerant::object::<O>(&serde_json::to_value(&*object).ok()?).ok()?;
+    Some(Predecessor::of(&operation))
 }

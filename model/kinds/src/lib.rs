@@ -7,6 +7,7 @@
 //! Deliberately absent: decisions other than validation and [`access`], I/O, clocks, randomness and logging.
 
 pub mod access;
+pub mod binding;
 pub mod catalog;
 pub mod cloudevent;
 pub mod credentials;
@@ -27,6 +28,7 @@ pub mod schema;
 pub mod selector;
 pub mod source_warnings;
 pub mod substitution;
+pub mod tolerant;
 pub mod uri;
 pub mod usage;
 mod value_deserializer;

@@ -231,7 +231,7 @@ pub(crate) fn validate<R: Resource>(new: &Value, old: Option<&Value>) -> Result<
     Ok(errors)
 }
 
-fn schema<R: Resource>() -> schemars::Schema {
+pub(crate) fn schema<R: JsonSchema>() -> schemars::Schema {
     let settings = schemars::generate::SchemaSettings::openapi3().with(|s| s.inline_subschemas = true);
     settings.into_generator().into_root_schema_for::<R>()
 }

@@ -12,12 +12,12 @@ mod tree;
 
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
-use super::{cheapest, follow, home, mirror, rules};
+use super::{cheapest, follow, home, location, mirror, rules};
 use crate::budget::{self, OVER_BUDGET};
 use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
 use crate::kinds::{
-    DataEnd, DataMigrate, DataMigrateSpec, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase,
-    Quota,
+    DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, Home, MigrateMode, MigrateVerify,
+    Operation as _, OperationPhase, Quota,
 };
 use crate::manifest::short_hash;
 use crate::meta::OwnerReference;
@@ -50,6 +50,14 @@ pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (P
         follow::update_lag(inputs.operation, &mut state.status, inputs.now);
     }
     (state.into_plan(next), changes)
+}
+
+/// Fails the target whose part was not admitted.
+pub fn refuse(status: &mut DataMigrateStatus, part: &str, why: &str) {
+    for target in status.targets.iter_mut().filter(|target| target.operation.as_deref() == Some(part)) {
+        target.operation = None;
+        end(target, OperationPhase::Failed, "Refused", why);
+    }
 }
 
 struct Round<'a> {
@@ -292,10 +300,26 @@ impl Round<'_> {
         if is_replanned || planned <= 0.0 { left - (planned - own) } else { left * (own / planned) }.max(own).min(left)
     }
 
+    /// Whether a cutover has made a target the dataset's source.
+    fn is_source(&self, at: usize, dataset: &Dataset) -> bool {
+        let Inputs { operation, storages, .. } = self.state.inputs;
+        let name = &self.targets[at].storage;
+        let Some((cutover, storage)) = dataset.cutover().filter(|it| it.storage == *name).zip(storages.get(name))
+        else {
+            return false;
+        };
+        let mut single = operation.clone();
+        single.spec.to = DataEnd { storage: operation.spec.to.storages.get(at).cloned(), ..DataEnd::default() };
+        location::target_uri(&single, dataset, storage).is_ok_and(|uri| cutover.source.mount_point == uri.to_string())
+    }
+
     /// Creates the part for a target, or its estimate.
     fn start(&mut self, at: usize, dataset: &Dataset, version: Option<u64>) {
         let (Inputs { operation, storages, clusters, .. }, status) = (self.state.inputs, &self.state.status);
         let (spec, meta, dry_run) = (&operation.spec, &operation.metadata, !status.passes.estimated);
+        if spec.follow.is_some() && self.is_source(at, dataset) {
+            return end(&mut self.targets[at], OperationPhase::Complete, "CutOver", "it is the dataset's source now");
+        }
         // The other targets would wait for this estimate, or for the next round.
         if (dry_run || spec.follow.is_some())
             && let Some(storage) = storages.get(&self.targets[at].storage)

@@ -143,7 +143,7 @@ pub(super) async fn waiting(client: &Client) -> Result<Vec<Value>> {
 async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
     let all = client::get(client, path, JSON).await?;
     let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
-    items.map(R::from_value).collect::<Result<Vec<_>, _>>().context("reading the hub's response")
+    items.map(objects::decode).collect()
 }
 
 /// Removes a cluster, and waits for that if `within` is set. Reports what is cleaned up and what remains through

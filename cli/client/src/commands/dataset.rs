@@ -186,7 +186,7 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     if no_wait {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
     }
-    let before = Dataset::from_value(&before).context("reading the hub's response")?.status.unwrap_or_default();
+    let before = objects::decode::<Dataset>(&before)?.status.unwrap_or_default();
     let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
     let root = after.root.as_deref().unwrap_or_default();
     let changed = match after.version {
@@ -248,7 +248,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     in_path("namespace", namespace)?;
     let path = objects::path(&Dataset::INFO, namespace, None);
     let created = options::create_with(client, &path, &object, &secret).await?;
-    Dataset::from_value(&created).context("reading the hub's response")
+    objects::decode::<Dataset>(&created)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
+use fluvial_api::kinds::dataflow::StepStatus;
 use fluvial_api::kinds::{DataFlow, DataFlowStatus};
 use fluvial_api::resource::Resource as _;
 use http::Method;
@@ -114,29 +115,31 @@ fn read(file: &std::path::Path) -> Result<(DataFlow, Vec<(String, Value)>)> {
     }
 }
 
+/// The flow as the hub has it.
+async fn fetch(client: &Client, namespace: &str, name: &str) -> Result<Value> {
+    let path = objects::path(&DataFlow::INFO, in_path("namespace", namespace)?, Some(in_path("flow", name)?));
+    match client::get(client, &path, client::JSON).await {
+        Err(failure) if failure.is_not_found() => bail!("there is no flow \"{name}\" in namespace \"{namespace}\""),
+        flow => Ok(flow?),
+    }
+}
+
 async fn find(client: &Client, namespace: &str, name: &str) -> Result<DataFlow> {
-    let found = objects::get::<DataFlow>(client, in_path("namespace", namespace)?, in_path("flow", name)?).await?;
-    found.with_context(|| format!("there is no flow \"{name}\" in namespace \"{namespace}\""))
+    objects::decode(&fetch(client, namespace, name).await?)
 }
 
 async fn show(client: &Client, namespace: &str, name: &str, form: output::Form) -> Result<()> {
-    let flow = find(client, namespace, name).await?;
+    let flow = fetch(client, namespace, name).await?;
     if form != output::Form::Table {
-        return output::value(&serde_json::to_value(&flow).context("writing the flow")?, form);
+        return output::value(&flow, form);
     }
-    let DataFlowStatus { operation, steps, .. } = flow.status.unwrap_or_default();
+    let DataFlowStatus { operation, steps, .. } = objects::decode::<DataFlow>(&flow)?.status.unwrap_or_default();
+    let phase = |status: &Value| output::plain(status["phase"].as_str().unwrap_or("Pending"));
     let headings = ["STEP", "PHASE", "OPERATION", "RUNS", "MESSAGE"].map(str::to_owned);
-    let line = |step: &fluvial_api::kinds::dataflow::StepStatus| {
-        let phase = serde_json::to_value(step.phase).ok().and_then(|phase| phase.as_str().map(str::to_owned));
-        let operation = step.operation.clone();
-        vec![
-            step.name.clone(),
-            phase.unwrap_or_default(),
-            operation,
-            step.runs.to_string(),
-            output::plain(&step.message),
-        ]
+    let line = |(number, step): (usize, StepStatus)| {
+        let phase = phase(&flow["status"]["steps"][number]);
+        vec![step.name, phase, step.operation, step.runs.to_string(), output::plain(&step.message)]
     };
-    output::print(&output::table(&headings, steps.iter().map(line).collect(), &[3]))?;
-    output::print(&format!("{}: {}", operation.phase.as_str(), operation.message))
+    output::print(&output::table(&headings, steps.into_iter().enumerate().map(line).collect(), &[3]))?;
+    output::print(&format!("{}: {}", phase(&flow["status"]), operation.message))
 }

@@ -11,6 +11,7 @@ use super::dataset::name_and_version;
 use super::operation;
 use crate::client;
 use crate::kinds::in_path;
+use crate::objects;
 use crate::output;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -54,7 +55,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
         let planned = operation::plan(&client, named, arguments.start.timeout).await?;
-        let status = serde_json::from_value(planned).context("reading the hub's response")?;
+        let status = objects::decode_answer(&planned)?;
         return show_plan(&status, arguments.start.output);
     }
     operation::report_created(&client, named, &created, &arguments.start).await

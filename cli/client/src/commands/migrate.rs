@@ -5,7 +5,7 @@ mod plan;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
 use fluvial_api::kinds::dataset::history::{reference_problem, split_reference};
 use fluvial_api::kinds::{
@@ -20,6 +20,7 @@ use super::progress::{CommonStatus, Progress};
 use super::{operation, report};
 use crate::client;
 use crate::kinds::in_path;
+use crate::objects;
 use crate::output;
 
 /// A dry run lists source and target.
@@ -208,7 +209,7 @@ pub(crate) async fn follow(
     progress: &mut Progress,
 ) -> Result<DataMigrateStatus> {
     let ended = operation::follow(client, (&DataMigrate::INFO, namespace, name), within, progress).await?;
-    serde_json::from_value(ended).context("reading the hub's response")
+    objects::decode_answer(&ended)
 }
 
 /// Checks that a migration completed.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_api::kinds::datamigrate::FOLLOWING;
-use fluvial_api::kinds::{DataProcess, OPERATIONS, OperationPhase, Trigger};
+use fluvial_api::kinds::{DataProcess, OPERATIONS, OperationPhase, OperationStatus, Trigger};
 use fluvial_api::resource::{KindInfo, Resource};
 use fluvial_diagnostics::traces;
 use http::Method;
@@ -91,7 +91,7 @@ pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<(S
     let path =
         client::with_query(&objects::path(&R::INFO, &request.meta().namespace, None), [client::REQUIRE_REFERENCES]);
     let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
-    let name = R::from_value(&created).context("reading the hub's response")?.meta().name.clone();
+    let name = objects::decode::<R>(&created)?.meta().name.clone();
     if let Some(trace) = created["metadata"]["uid"].as_str().and_then(traces::Trace::of) {
         trace.created();
     }
@@ -247,7 +247,7 @@ pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
     if status.phase == OperationPhase::Complete || status.reason == FOLLOWING {
         return Ok(());
     }
-    bail!("operation \"{name}\" is {}: {}: {}", status.phase.as_str(), status.reason, status.message)
+    bail!("operation \"{name}\" is {}: {}: {}", status.phase_text(), status.reason, status.message)
 }
 
 fn still_running_message(namespace: &str, name: &str, why: &str) -> String {
@@ -338,11 +338,20 @@ fn summary(name: &str, status: &CommonStatus) -> String {
     if !status.phase.is_final() {
         return format!("{name}: {}{moved}: {}", status.reason, status.message);
     }
-    format!("{name}: {}{moved}{took}: {}", status.phase.as_str(), status.message)
+    format!("{name}: {}{moved}{took}: {}", status.phase_text(), status.message)
 }
 
 fn common_status(status: &Value) -> Result<CommonStatus> {
-    serde_json::from_value(status.clone()).context("reading the hub's response")
+    let OperationStatus { phase, reason, message, progress, duration, finished_time, .. } =
+        objects::decode_answer(status)?;
+    let unknown_phase = status["phase"].as_str().filter(|text| !text.is_empty() && *text != phase.as_str());
+    let phase = match (unknown_phase, finished_time) {
+        (None, _) => phase,
+        (Some(_), None) => OperationPhase::Executing,
+        // It has ended, and only Complete is a success.
+        (Some(_), Some(_)) => OperationPhase::Failed,
+    };
+    Ok(CommonStatus { phase, unknown_phase: unknown_phase.map(output::plain), reason, message, progress, duration })
 }
 
 #[cfg(test)]

@@ -216,7 +216,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: P
     let object = Placement::new(namespace, name, spec).to_value().context("writing it as JSON")?;
     let path = objects::path(&Placement::INFO, namespace, None);
     let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
-    Placement::from_value(&created).context("reading the hub's response")
+    objects::decode::<Placement>(&created)
 }
 
 /// Waits until the Placement has selected its clusters and every cache of its datasets in them is Ready.
@@ -259,7 +259,7 @@ async fn cache_progress(
     namespace: &str,
     path: &str,
 ) -> Result<Result<(PlacementStatus, Vec<CacheLocation>), Incomplete>> {
-    let placement = Placement::from_value(&client::get(client, path, JSON).await?).context("reading the placement")?;
+    let placement = objects::decode::<Placement>(&client::get(client, path, JSON).await?)?;
     let status = placement.status.clone().unwrap_or_default();
     if status.observed_generation != placement.metadata.generation {
         return Ok(Err(Incomplete::Waiting("no placement decision yet".to_owned())));

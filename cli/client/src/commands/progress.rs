@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use fluvial_api::kinds::{OperationPhase, Progress as Done};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::output;
@@ -15,14 +14,22 @@ use crate::wait::WaitReason;
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What the statuses of all kinds have in common.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct CommonStatus {
     pub phase: OperationPhase,
+    /// A phase of a newer release. `phase` then only says whether the operation has ended.
+    pub unknown_phase: Option<String>,
     pub reason: String,
     pub message: String,
     pub progress: Done,
     pub duration: String,
+}
+
+impl CommonStatus {
+    /// The phase as the hub calls it.
+    pub(crate) fn phase_text(&self) -> &str {
+        self.unknown_phase.as_deref().unwrap_or(self.phase.as_str())
+    }
 }
 
 /// A progress display.
@@ -98,7 +105,7 @@ impl Progress {
 
 /// Phase, rate, and the time that is left.
 fn phase_rate_and_eta(status: &CommonStatus) -> String {
-    let step = if status.reason.is_empty() { status.phase.as_str() } else { status.reason.as_str() };
+    let step = if status.reason.is_empty() { status.phase_text() } else { status.reason.as_str() };
     let mut parts = vec![step.to_owned()];
     let rate = status.progress.bytes_per_second;
     if rate >= 1.0 {

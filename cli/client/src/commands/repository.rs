@@ -202,7 +202,7 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     let created =
         options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret)
             .await?;
-    let created = BackupRepository::from_value(&created).context("reading the hub's response")?;
+    let created = objects::decode::<BackupRepository>(&created)?;
     if arguments.no_wait {
         return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &created);
     }

@@ -124,5 +124,5 @@ pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, optio
     let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);
     let created = options::create_with(client, &path, &storage, &secret).await?;
-    Storage::from_value(&created).context("reading the hub's response")
+    objects::decode::<Storage>(&created)
 }

@@ -1,26 +1,23 @@
 //! ① Operations registered from member clusters' API servers: the hub runs them and returns their status.
 //!
-//! Invariants: a cluster can neither change nor see an operation it did not register, whatever its name; it can copy
-//! only its own datasets, and only to targets it owns or that are shared with it.
+//! Invariant: a cluster can neither change nor see an operation it did not register, whatever its name. Admission decides
+//! what it may register.
 
-use fluvial_api::kinds::{
-    BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, OperationKind, OperationPhase, Storage,
-};
+use fluvial_api::kinds::{DataBackup, DataLoad, DataMigrate, OperationKind, OperationPhase};
 use fluvial_api::meta::ObjectMeta;
-use fluvial_api::registration::operation::{HubOperation, OperationRegistration, RegisteredOperation, Target, key};
-use fluvial_api::registration::{RegistrationRecord, SHARED_WITH, cluster_of, is_shared_with};
-use fluvial_api::resource::{Kind, Resource};
+use fluvial_api::registration::RegistrationRecord;
+use fluvial_api::registration::operation::{HubOperation, OperationRegistration, RegisteredOperation, key};
+use fluvial_api::resource::Kind;
 use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use super::{Registrar, no_json, valid};
-use crate::admission::{self, refused};
+use super::{Registrar, no_json};
+use crate::admission::{self, Admitted, Origin, refused};
 use crate::clock::begin;
 use crate::delete::{Deletion, Preconditions, delete_object};
 use crate::objects::Stored;
-use crate::quota;
 use crate::status::{ApiError, Subject};
 use crate::stored::MAX_ATTEMPTS;
 
@@ -55,10 +52,7 @@ impl Registrar<'_> {
                 Some((registered, record.mod_revision))
             });
             let Some((registered, known_at)) = known else {
-                let desired = desired()?;
-                valid(&desired, None)?;
-                self.permit(&desired).await?;
-                self.create_operation(&key, desired, &offered).await?;
+                self.create_operation(&key, desired()?, &offered).await?;
                 continue;
             };
             let Some(Stored { object: existing, revision }) =
@@ -69,10 +63,11 @@ impl Registrar<'_> {
             if registered.offered == offered {
                 return status_of(&existing);
             }
-            let next = with_spec_of(&existing, &desired()?)?;
-            valid(&next, Some(&existing))?;
+            let (next, admitted) = self.admit(&with_spec_of(&existing, &desired()?)?, Some(&existing)).await?;
             let mut txn = Txn::replace(next.key(), revision, self.objects.encode(&next)?);
             txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: known_at });
+            txn.compares.extend(admitted.compares);
+            txn.ops.extend(admitted.ops);
             let registered = RegisteredOperation { offered: offered.clone(), ..registered };
             txn.ops.push(Op::Put { key: key.clone(), value: serde_json::to_vec(&registered).map_err(no_json)? });
             self.objects.store.txn(txn).await?;
@@ -81,50 +76,14 @@ impl Registrar<'_> {
         Err(ApiError::Conflict { subject: Subject::new(&O::INFO, &registration.name), message })
     }
 
-    /// Denies writing operations on datasets that are not the cluster's own, or to targets not shared with it.
-    async fn permit<O: HubOperation>(&self, desired: &O) -> Result<(), ApiError> {
-        let refused = |message: String| {
-            let subject = Some(Subject::new(&O::INFO, &desired.meta().name));
-            ApiError::Forbidden { subject, message }
-        };
-        let targets = desired.writes_to().map_err(|why| refused(why.to_owned()))?;
-        if targets.is_empty() {
-            return Ok(());
-        }
-        let (namespace, name) = desired.dataset_of();
-        let dataset = self.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
-        if dataset.is_none_or(|dataset| cluster_of(&dataset.object) != Some(self.cluster)) {
-            let message =
-                format!("dataset {namespace}/{name} does not belong to this cluster: create the operation on the hub");
-            return Err(refused(message));
-        }
-        for target in targets {
-            let (kind, name, open) = match target {
-                Target::Storage(name) => {
-                    let found = self.objects.get::<Storage>("", name, Consistency::Linearizable).await?;
-                    let open = found.map(|it| self.is_open(&it.object, &it.object.spec.cluster));
-                    (Storage::INFO.kind, name, open)
-                }
-                Target::Repository(name) => {
-                    let found = self.objects.get::<BackupRepository>("", name, Consistency::Linearizable).await?;
-                    let open = found.map(|it| self.is_open(&it.object, &it.object.spec.cluster));
-                    (BackupRepository::INFO.kind, name, open)
-                }
-                Target::Outside => continue,
-            };
-            if open != Some(true) {
-                // Do not reveal whether the target exists.
-                return Err(refused(format!(
-                    "the hub has no {kind} \"{name}\" that this cluster may use: the annotation {SHARED_WITH} names the \
-                     clusters it is shared with"
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    fn is_open(&self, place: &impl Resource, of: &str) -> bool {
-        of == self.cluster || is_shared_with(place.meta(), self.cluster)
+    /// The operation as admission completes it.
+    async fn admit<O: HubOperation>(&self, operation: &O, old: Option<&O>) -> Result<(O, Admitted), ApiError> {
+        let (kind, origin) = (Kind::of::<O>(), Origin::Cluster(self.cluster));
+        let mut object = operation.to_value().map_err(no_json)?;
+        let old = old.map(O::to_value).transpose().map_err(no_json)?;
+        let admitted = admission::admit(self.objects, &kind, &mut object, old.as_ref(), origin).await;
+        let admitted = admitted.map_err(|error| refused(Subject::new(&O::INFO, &operation.meta().name), error))?;
+        Ok((O::from_value(&object).map_err(|error| ApiError::BadRequest(error.to_string()))?, admitted))
     }
 
     /// Creates the operation. A conflict is left to the caller's retry.
@@ -135,24 +94,18 @@ impl Registrar<'_> {
         offered: &str,
     ) -> Result<(), ApiError> {
         begin(operation.meta_mut(), self.clock.now());
-        let ObjectMeta { namespace, name, uid, .. } = &operation.meta().clone();
+        let (operation, admitted) = self.admit(&operation, None).await?;
+        let ObjectMeta { namespace, name, uid, .. } = operation.meta();
         if self.objects.get::<O>(namespace, name, Consistency::Linearizable).await?.is_some() {
             return Err(ApiError::AlreadyExists(Subject::new(&O::INFO, name)));
         }
-        let existing = self.namespace(namespace).await?;
-        let mut object = operation.to_value().map_err(no_json)?;
-        admission::apply_defaults(&O::INFO, &mut object, None);
-        let admitted = admission::check_create(self.objects, &O::INFO, &object).await;
-        let admitted = admitted.map_err(|error| refused(Subject::new(&O::INFO, name), error))?;
-        let operation = O::from_value(&object).map_err(|error| ApiError::BadRequest(error.to_string()))?;
-        let counted = quota::admit(self.objects, &O::INFO, namespace, name).await?;
         let record = RegistrationRecord { name: name.clone(), uid: uid.clone() };
         let registered = RegisteredOperation { record, kind: O::KIND, offered: offered.to_owned() };
         let mut txn = Txn::create(operation.key(), self.objects.encode(&operation)?);
         let first = Compare::Absent { key: key.to_owned() };
-        txn.compares.extend([first, existing].into_iter().chain(admitted.compares).chain(counted.0));
+        txn.compares.extend([first].into_iter().chain(admitted.compares));
         txn.ops.push(Op::Put { key: key.to_owned(), value: serde_json::to_vec(&registered).map_err(no_json)? });
-        txn.ops.extend(admitted.ops.into_iter().chain(counted.1));
+        txn.ops.extend(admitted.ops);
         self.objects.store.txn(txn).await?;
         Ok(())
     }

@@ -138,6 +138,8 @@ pub(crate) struct Operations {
     by_uid: HashMap<String, OperationKey>,
     /// The unfinished operations that each dataset's status follows.
     by_dataset: BTreeMap<DatasetName, BTreeSet<OperationKey>>,
+    /// The uids of the operations that this release cannot read, such as one in a phase of a newer release.
+    unreadable: BTreeMap<OperationKey, String>,
     /// Why each queued operation waits, by uid. It is computed at most once in a round of the planner.
     pub queue_reasons: Option<BTreeMap<String, String>>,
     /// The slots of operations that were just started, by uid: the cache shows them as Pending until the watch catches
@@ -172,6 +174,7 @@ impl Operations {
 
     /// Takes an operation out of the table and its indexes.
     fn take(&mut self, key: &OperationKey) -> Option<CachedOperation> {
+        self.unreadable.remove(key);
         let taken = self.by_key.remove(key)?;
         self.by_uid.remove(&taken.object.meta().uid);
         for dataset in taken.dependent.iter().flat_map(Dependent::datasets) {
@@ -188,6 +191,21 @@ impl Operations {
         let removed = self.take(key)?;
         self.starting.remove(&removed.object.meta().uid);
         Some(removed)
+    }
+
+    pub(super) fn note_unreadable(&mut self, key: OperationKey, stored: &KeyValue) {
+        let object: Value = serde_json::from_slice(&stored.value).unwrap_or_default();
+        self.unreadable.insert(key, object["metadata"]["uid"].as_str().unwrap_or_default().to_owned());
+    }
+
+    /// Whether an operation exists but cannot be read. It must not be taken for deleted.
+    pub fn is_unreadable(&self, kind: &'static str, namespace: &str, name: &str) -> bool {
+        self.unreadable.contains_key(&(kind, (namespace.to_owned(), name.to_owned())))
+    }
+
+    /// Whether an operation has this uid, readable or not.
+    pub fn exists(&self, uid: &str) -> bool {
+        self.by_uid.contains_key(uid) || self.unreadable.values().any(|unreadable| unreadable == uid)
     }
 
     pub fn key_of(&self, uid: &str) -> Option<&OperationKey> {

@@ -1,4 +1,4 @@
-//! ③⑧ The controller shared by all kinds of operations: schedule, pause, plan, admit, commit.
+//! ③⑧ The controller shared by all kinds of operations: bind, schedule, pause, plan, queue, commit.
 //!
 //! Invariant: the status, the assignments, the event and the writes to other objects of one step are one transaction,
 //! with the operation's revision as a precondition.
@@ -8,8 +8,10 @@ use fluvial_model::kinds::OperationPhase;
 use fluvial_model::{budget, dependency};
 use fluvial_raft::StoreError;
 
+use super::binding::{self, Outcome};
 use super::handler::{Handler, Plan};
 use super::{cost, old_agents, pause, queue, schedule, trace};
+use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::event::{self, Notice};
 use crate::informer::{InformerCache, NamespacedName, Revisioned};
@@ -23,10 +25,20 @@ pub(super) async fn reconcile<O: Handler>(
         return schedule::cancel_runs::<O>(context, informer, name).await;
     };
     let current = Revisioned { value: current.value.clone(), revision: current.revision };
+    informer.operations.starting.remove(&current.value.meta().uid);
+    match binding::check(context, informer, &current.value).await? {
+        Outcome::Unchanged => {}
+        // The write queues it again.
+        Outcome::Bound(bound) => {
+            let mut change = Change::default();
+            change.put(context, &*bound, Some(current.revision))?;
+            return change.commit(context).await.map(drop);
+        }
+        Outcome::Ended(plan) => return commit(context, informer, &current, *plan).await,
+    }
     if let Some(repetition) = current.value.repetition() {
         return schedule::reconcile(context, informer, &current, &repetition).await;
     }
-    informer.operations.starting.remove(&current.value.meta().uid);
     if pause::reconcile(context, informer, &current).await? {
         return Ok(());
     }
@@ -36,7 +48,7 @@ pub(super) async fn reconcile<O: Handler>(
     }
     plan = old_agents::hold(informer, &current.value, plan, context.clock.now());
     if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
-        plan = admit(context, informer, plan);
+        plan = take_slots(context, informer, plan);
     }
     plan = charge(context, plan).await?;
     let is_first_work = !plan.work.is_empty() && informer.work_of(&current.value.meta().uid).next().is_none();
@@ -61,7 +73,7 @@ pub(super) async fn reconcile<O: Handler>(
 }
 
 /// Lets an operation start if there are slots for it. Otherwise only its status changes, to say why not.
-fn admit<O: Handler>(context: &PlannerContext, informer: &mut InformerCache, mut plan: Plan<O>) -> Plan<O> {
+fn take_slots<O: Handler>(context: &PlannerContext, informer: &mut InformerCache, mut plan: Plan<O>) -> Plan<O> {
     let (slots, now) = (plan.operation.slots(), context.clock.now());
     if let Some(reason) = queue::wait_reason(informer, &plan.operation, &slots, now) {
         plan.operation.operation_status_mut().set_queued(reason);

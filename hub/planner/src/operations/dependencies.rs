@@ -1,7 +1,7 @@
 //! ③ `runAfter`: looks up the operation that another one depends on.
 
-use fluvial_model::dependency::{self, DependencyState};
-use fluvial_model::kinds::{Operation, OperationKind, OperationStatus};
+use fluvial_model::dependency::{self, DependencyState, Predecessor};
+use fluvial_model::kinds::{Operation, OperationKind, OperationPhase, OperationStatus};
 
 use crate::informer::InformerCache;
 
@@ -14,6 +14,9 @@ pub(super) fn dependency_state(
     let after = operation.run_after()?;
     let meta = operation.meta();
     let find = |kind: OperationKind, name: &str| {
+        if informer.operations.is_unreadable(kind.as_str(), &meta.namespace, name) {
+            return Some(Predecessor { phase: OperationPhase::Pending, message: String::new(), run_after: None });
+        }
         Some(informer.operations.find(kind.as_str(), &meta.namespace, name)?.object.as_dependency())
     };
     let fresh = OperationStatus::default();

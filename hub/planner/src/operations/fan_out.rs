@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_hub_core::{clock, quota};
 use fluvial_model::kinds::{DataMigrate, Operation as _, OperationPhase, Secret, Storage};
 use fluvial_model::migration::{self, Inputs, fan_out};
-use fluvial_model::resource::Resource as _;
+use fluvial_model::resource::{Kind, Resource as _};
 use fluvial_raft::Consistency;
 
+use super::child;
 use crate::apply::Change;
 use crate::context::PlannerContext;
 
@@ -29,7 +31,7 @@ pub(super) async fn step(
     let quotas: Vec<_> = quotas.into_iter().map(|quota| quota.object).collect();
     let storages = unify_secrets(context, inputs).await?;
     let inputs = &Inputs { storages: storages.as_ref().unwrap_or(inputs.storages), ..*inputs };
-    let (next, parts) = fan_out::step(inputs, &stored.iter().map(|part| &part.object).collect::<Vec<_>>(), &quotas);
+    let (mut next, parts) = fan_out::step(inputs, &stored.iter().map(|part| &part.object).collect::<Vec<_>>(), &quotas);
     let mut change = Change::default();
     for Stored { object: part, revision } in &stored {
         if parts.delete.contains(&part.metadata.name) {
@@ -40,7 +42,10 @@ pub(super) async fn step(
     }
     for mut part in parts.create {
         clock::begin(&mut part.metadata, inputs.now);
-        change.put(context, &part, None)?;
+        let (kind, origin) = (Kind::of::<DataMigrate>(), Origin::Part { parent: &next.status.operation.dataset_uids });
+        if let Err(refused) = child::create(context, &mut change, &kind, child::to_value(&part)?, origin).await? {
+            fan_out::refuse(&mut next.status, &part.metadata.name, &refused.why);
+        }
     }
     Ok((next, change))
 }

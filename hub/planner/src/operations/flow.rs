@@ -1,16 +1,14 @@
 //! ③⑧ DataFlow: starts each step's operation in order and aggregates their status.
 //!
-//! A step's operation passes the same admission as a user's, and is created in the transaction that records its start.
+//! A step's operation passes admission like any other, and is created in the transaction that records its start. A final
+//! refusal fails the step without retries; after any other, the step waits.
 
 use std::collections::BTreeMap;
 
-use fluvial_hub_core::admission::{self, AdmissionError};
+use fluvial_hub_core::admission::{Origin, References};
 use fluvial_hub_core::clock;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_hub_core::quota;
-use fluvial_hub_core::status::ApiError;
-use fluvial_hub_core::stored;
-use fluvial_model::field::FieldErrors;
+use fluvial_model::binding::DatasetUids;
 use fluvial_model::flow::{self, Inputs, StepLaunch};
 use fluvial_model::kinds::operation::AWAITS_REFERENCES;
 use fluvial_model::kinds::{DataFlow, StepKind};
@@ -19,6 +17,7 @@ use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
 
+use super::child::{self, Refused};
 use super::handler::{Handler, Plan};
 use crate::apply::Change;
 use crate::context::PlannerContext;
@@ -27,27 +26,6 @@ use crate::informer::{InformerCache, Slots};
 /// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";
 
-/// Why a step's operation cannot be created.
-struct Refused {
-    why: String,
-    /// Whether the failure is permanent.
-    permanent: bool,
-}
-
-impl Refused {
-    fn permanent(why: String) -> Self {
-        Self { why, permanent: true }
-    }
-
-    fn broken(rules: &FieldErrors) -> Self {
-        Self::permanent(rules.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
-    }
-
-    fn transient(why: String) -> Self {
-        Self { why, permanent: false }
-    }
-}
-
 impl Handler for DataFlow {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let find = |kind: StepKind, name: &str| {
@@ -55,6 +33,10 @@ impl Handler for DataFlow {
         };
         let mut operations = BTreeMap::new();
         for (step, spec) in self.status.iter().flat_map(|status| &status.steps).zip(&self.spec.steps) {
+            if informer.operations.is_unreadable(spec.kind.kind().info.kind, &self.metadata.namespace, &step.operation)
+            {
+                return Ok(Plan::new(self.clone()));
+            }
             // An operation of the same name that the flow does not own is not one of its steps.
             if let Some(found) = find(spec.kind, &step.operation)
                 && found.object.meta().owner_references.iter().any(|owner| owner.uid == self.metadata.uid)
@@ -67,14 +49,19 @@ impl Handler for DataFlow {
         let mut next = flow::step(&Inputs { flow: self, operations: &operations, now });
         let mut change = Change::default();
         if let Some(begin) = &next.begin
-            && let Err(refused) = make(context, &mut change, self, begin).await?
+            && let Err(refused) = make(context, &mut change, self, begin, &next.status.operation.dataset_uids).await?
         {
-            flow::refuse(&mut next.status, begin, &refused.why, refused.permanent, now);
+            flow::refuse(&mut next.status, begin, &refused.why, refused.is_final, now);
         }
         for step in next.cancel.iter().filter_map(|(kind, name)| find(*kind, name)) {
             change.cancel(context, &*step.object, step.revision)?;
         }
         Ok(Plan { change, ..Plan::new(Self { status: Some(next.status), ..self.clone() }) })
+    }
+
+    /// Only the steps on that dataset fail, so that those which clean up still run.
+    fn ends_with_dataset(&self, _has_work: bool) -> bool {
+        false
     }
 
     /// Its steps take slots; the flow takes none.
@@ -89,6 +76,7 @@ async fn make(
     change: &mut Change,
     flow: &DataFlow,
     begin: &StepLaunch,
+    parent: &DatasetUids,
 ) -> Result<Result<(), Refused>, ObjectError> {
     let (kind, namespace) = (begin.kind.kind(), flow.metadata.namespace.as_str());
     let key = kind.info.key(namespace, &begin.name);
@@ -101,7 +89,7 @@ async fn make(
             && owner["name"] == flow.metadata.name
             && owner["uid"] != flow.metadata.uid;
         let why = format!("{} {} already exists", kind.info.kind, begin.name);
-        return Ok(Err(Refused { why, permanent: !is_leftover }));
+        return Ok(Err(Refused { why, is_final: !is_leftover }));
     }
     let mut metadata = ObjectMeta {
         namespace: namespace.to_owned(),
@@ -119,40 +107,9 @@ async fn make(
     if let Some(priority) = flow.spec.priority.filter(|_| object["spec"].get("priority").is_none()) {
         object["spec"]["priority"] = priority.into();
     }
-    admission::apply_defaults(&kind.info, &mut object, None);
-    match (kind.validate)(&object, None) {
-        Ok(errors) if errors.is_empty() => {}
-        Ok(errors) => return Ok(Err(Refused::broken(&errors))),
-        Err(error) => return Ok(Err(Refused::permanent(fluvial_model::causes::chain(&error)))),
-    }
-    let checked = if flow.metadata.annotations.get(AWAITS_REFERENCES).is_some_and(|awaits| awaits == "false") {
-        admission::check_create(&context.objects, &kind.info, &object).await
-    } else {
-        admission::check_create_in_any_order(&context.objects, &kind.info, &object).await
+    let references = match flow.metadata.annotations.get(AWAITS_REFERENCES) {
+        Some(awaits) if awaits == "false" => References::Required,
+        _ => References::Awaited,
     };
-    let admitted = match checked {
-        Ok(admitted) => admitted,
-        Err(AdmissionError::Invalid(errors)) => return Ok(Err(Refused::broken(&errors))),
-        Err(AdmissionError::Objects(error)) => return Err(error),
-        Err(AdmissionError::Store(source)) => return Err(ObjectError::Store { key, source }),
-        Err(error) => return Ok(Err(Refused::transient(error.to_string()))),
-    };
-    if !admitted.missing.is_empty() {
-        object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
-    }
-    let counted = match quota::admit(&context.objects, &kind.info, namespace, &begin.name).await {
-        Ok(counted) => counted,
-        Err(ApiError::Forbidden { message, .. }) => return Ok(Err(Refused::transient(message))),
-        Err(error) => return Ok(Err(Refused::transient(error.to_string()))),
-    };
-    let value = match stored::encode(&context.objects, &kind, &key, &object) {
-        Ok(value) => value,
-        Err(error) => return Ok(Err(Refused::permanent(error.to_string()))),
-    };
-    change.txn.compares.extend(admitted.compares);
-    change.txn.ops.extend(admitted.ops);
-    change.txn.compares.extend(counted.0);
-    change.txn.ops.extend(counted.1);
-    change.put_bytes(key, None, value);
-    Ok(Ok(()))
+    child::create(context, change, &kind, object, Origin::Step { references, parent }).await
 }

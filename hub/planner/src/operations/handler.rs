@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_model::binding;
 use fluvial_model::budget::Cost;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::{Dataset, Recurring};
@@ -36,6 +37,12 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
     /// The object whose status follows this operation.
     fn dependent(&self) -> Option<Dependent> {
         None
+    }
+
+    /// Whether it fails as soon as its dataset is deleted. By default, work that is assigned takes its course: it has its
+    /// own record of the dataset.
+    fn ends_with_dataset(&self, has_work: bool) -> bool {
+        !has_work
     }
 
     /// Updates what changes with time alone, since a paused operation is not planned.
@@ -74,11 +81,14 @@ impl<O> Plan<O> {
     }
 }
 
-/// Reads the dataset that an operation works on: the informer cache does not keep whole datasets.
+/// Reads the dataset that an operation works on: the informer cache does not keep whole datasets. A later dataset
+/// of the same name is not returned.
 pub(super) async fn dataset_of(
     context: &PlannerContext,
     operation: &impl Recurring,
 ) -> Result<Option<Stored<Dataset>>, ObjectError> {
     let (namespace, name) = operation.dataset_of();
-    context.objects.get(namespace, name, Consistency::Stale).await
+    let bound = operation.operation_status().and_then(|status| status.dataset_uids.get(name));
+    let found = context.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
+    Ok(found.filter(|found| bound.is_none_or(|uid| binding::is_same(uid, &found.object))))
 }

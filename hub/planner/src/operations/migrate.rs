@@ -91,6 +91,11 @@ impl Handler for DataMigrate {
         self.dataset().map(|(namespace, name)| Dependent::Dataset(DatasetName::new(namespace, name)))
     }
 
+    /// A pass over a mirror replaces and removes files, which the next dataset may have as its source.
+    fn ends_with_dataset(&self, has_work: bool) -> bool {
+        !has_work || !self.spec.mode.makes_new_copy()
+    }
+
     fn update_while_paused(&mut self, now: Timestamp) {
         if let Some(mut status) = self.status.clone().filter(|_| self.spec.follow.is_some()) {
             follow::update_lag(self, &mut status, now);

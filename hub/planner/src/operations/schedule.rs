@@ -3,18 +3,19 @@
 //!
 //! A run is created in the transaction that records its start, so a leader change cannot start it twice.
 
+use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_hub_core::quota;
-use fluvial_hub_core::status::ApiError;
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::report::Report;
+use fluvial_model::resource::Kind;
 use fluvial_model::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 
+use super::child;
 use super::handler::Handler;
 use crate::apply::Change;
 use crate::context::PlannerContext;
@@ -114,24 +115,17 @@ async fn add_run<O: Recurring>(
     if context.objects.get::<O>(&owner.namespace, name, Consistency::Stale).await?.is_some() {
         return Ok(Err(format!("{} {name} already exists", O::INFO.kind)));
     }
-    let (compares, ops) = match quota::admit(&context.objects, &O::INFO, &owner.namespace, name).await {
-        Ok(admitted) => admitted,
-        Err(ApiError::Forbidden { message, .. }) => return Ok(Err(message)),
-        Err(error) => return Ok(Err(error.to_string())),
-    };
-    change.txn.compares.extend(compares);
-    change.txn.ops.extend(ops);
     let meta = run.meta_mut();
     name.clone_into(&mut meta.name);
     begin(meta, context.clock.now());
     meta.inherit_creator(owner);
     meta.labels = owner.inheritable_labels();
     meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
-    // Inherit the hub's finalizers for this kind.
-    meta.finalizers = owner.finalizers.iter().filter(|finalizer| finalizer.starts_with(OWN)).cloned().collect();
     meta.owner_references = vec![OwnerReference { controller: Some(true), ..of.as_owner() }];
-    change.put(context, &run, None)?;
-    Ok(Ok(()))
+    let parent = &of.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
+    let created =
+        child::create(context, change, &Kind::of::<O>(), child::to_value(&run)?, Origin::Run { parent }).await?;
+    Ok(created.map_err(|refused| refused.why))
 }
 
 /// The current state of each of the operation's event triggers.

@@ -96,6 +96,22 @@ async fn work_in_more_clusters_than_a_transaction_holds_is_unassigned() {
     }
 }
 
+#[tokio::test]
+async fn an_operation_in_an_unknown_phase_is_left_as_it_is() {
+    let directory = tempfile::tempdir().unwrap();
+    let context = context_in(directory.path()).await;
+    let (probe, work) = (probe("newer", json!({})), Work::Load(load_work("newer")));
+    let mut object = probe.to_value().unwrap();
+    object["status"] = json!({ "phase": "Draining" });
+    let stored = serde_json::to_vec(&object).unwrap();
+    context.objects.txn(Txn::create(probe.key(), stored.clone())).await.unwrap();
+    let assignment = Txn::create(assignment_key("a", &work.id()), serde_json::to_vec(&work).unwrap());
+    context.objects.txn(assignment).await.unwrap();
+    assert_eq!(run_controller(&context).await.work_of("newer").count(), 1);
+    let found = context.objects.store.get(&probe.key(), Consistency::Linearizable).await.unwrap().unwrap();
+    assert_eq!(found.value, stored);
+}
+
 async fn context_in(directory: &Path) -> PlannerContext {
     let store = Arc::new(single_node::start(directory, PROJECTION).await);
     let objects = Objects { store, vault: Arc::new(Vault::new(&[9; KEY_BYTES].into())) };

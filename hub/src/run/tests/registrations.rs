@@ -190,6 +190,8 @@ async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     alpha.operate(&offer).await.unwrap();
     let first = found().await.unwrap();
     assert_eq!((first.spec.cluster.as_str(), first.metadata.labels[CLUSTER_LABEL].as_str()), ("alpha", "alpha"));
+    let bound = &first.status.as_ref().unwrap().operation.dataset_uids["set"];
+    assert_eq!(*bound, dataset(&hub, "set").await.unwrap().metadata.uid);
     alpha.operate(&offer).await.unwrap();
     assert_eq!(found().await.unwrap().metadata.uid, first.metadata.uid);
     // Another cluster cannot touch it, even knowing its name.

@@ -1,5 +1,7 @@
 //! ①⑧ What all operation kinds share: the rules for spec updates, and the common status with its transitions.
 
+use std::collections::BTreeMap;
+
 use fluvial_base::file_report::Summary;
 use fluvial_base::problem::Problem;
 use fluvial_base::transfer::Bottleneck;
@@ -297,6 +299,9 @@ pub struct OperationStatus {
     /// The scheduling state of a recurring operation. The other fields then describe its latest run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunsStatus>,
+    /// The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dataset_uids: BTreeMap<String, String>,
 }
 
 /// A scan that an operation waits for before it chooses a version.

@@ -141,7 +141,7 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     let object = new.to_value().context("writing the dataset as JSON")?;
     let created =
         options::create_with(client, &objects::path(&Dataset::INFO, namespace, None), &object, &secret).await?;
-    let new = Dataset::from_value(&created).context("reading the hub's response")?;
+    let new = objects::decode::<Dataset>(&created)?;
     replace(client, &old, &new)
         .await
         .with_context(|| format!("\"{new_name}\" was created, but \"{name}\" still exists"))?;

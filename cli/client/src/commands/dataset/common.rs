@@ -65,7 +65,7 @@ pub(crate) async fn scanned(
         match client::get(client, &path, JSON).await {
             Ok(object) => {
                 pause.watch(client, &path, &object);
-                let dataset = Dataset::from_value(&object).context("reading the hub's response")?;
+                let dataset = objects::decode::<Dataset>(&object)?;
                 let status = dataset.status.unwrap_or_default();
                 let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
                 let reason = condition.map_or("", |condition| condition.reason.as_str());

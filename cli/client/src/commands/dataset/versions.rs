@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::common::{name_and_version, path};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
+use crate::objects;
 use crate::output::{self, Form};
 use crate::wait::WaitReason;
 
@@ -85,8 +86,8 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
     let history = History { client, name, path: path(target.namespace.of(client), name)?, output: target.output };
     match command {
         Command::Versions(_) => {
-            let versions = history.versions(version).await?;
-            history.print(&version_table(&versions), &json!(versions))
+            let versions = history.get("versions", version).await?["items"].take();
+            history.print(&version_table(&versions)?, &versions)
         }
         Command::Tag { tag, force, timeout, .. } => history.tag(tag, version, *force, *timeout).await,
         Command::Untag { tag, .. } => {
@@ -116,12 +117,12 @@ impl History<'_> {
     }
 
     async fn versions(&self, version: Option<&str>) -> Result<Vec<VersionInfo>> {
-        serde_json::from_value(self.get("versions", version).await?["items"].take()).context(UNREADABLE_RESPONSE)
+        objects::decode_answer(&self.get("versions", version).await?["items"])
     }
 
     async fn change(&self, method: Method, route: &str, query: &[(&str, &str)]) -> Result<VersionInfo> {
         let url = client::with_query(&format!("{}/{route}", self.path), query.iter().copied());
-        serde_json::from_value(client::write(self.client, method, &url, None).await?).context(UNREADABLE_RESPONSE)
+        objects::decode_answer(&client::write(self.client, method, &url, None).await?)
     }
 
     fn print(&self, text: &str, value: &Value) -> Result<()> {
@@ -167,8 +168,9 @@ fn or_dash(text: String) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-fn version_table(versions: &[VersionInfo]) -> String {
-    let row = |info: &VersionInfo| {
+fn version_table(answer: &Value) -> Result<String> {
+    let versions: Vec<VersionInfo> = objects::decode_answer(answer)?;
+    let row = |(at, info): (usize, &VersionInfo)| {
         let version = &info.version;
         let place = match (info.kept_in.as_slice(), info.readable) {
             ([], true) => "source".to_owned(),
@@ -182,14 +184,14 @@ fn version_table(versions: &[VersionInfo]) -> String {
             format!("{:.12}", version.root),
             version.files.to_string(),
             output::size(version.bytes),
-            version.cause.as_str().to_owned(),
+            output::plain(answer[at]["cause"].as_str().unwrap_or(version.cause.as_str())),
             or_dash(version.tags.join(",")),
             place,
             states.iter().filter_map(|(is, state)| is.then_some(*state)).collect::<Vec<_>>().join(", "),
         ]
     };
     let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
-    output::table(&headings.map(str::to_owned), versions.iter().map(row).collect(), &[3, 4])
+    Ok(output::table(&headings.map(str::to_owned), versions.iter().enumerate().map(row).collect(), &[3, 4]))
 }
 
 fn lineage_text(name: &str, lineage: &Lineage) -> String {

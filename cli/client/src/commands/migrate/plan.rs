@@ -10,6 +10,7 @@ use kube::Client;
 use serde_json::json;
 
 use crate::commands::{operation, report};
+use crate::objects;
 use crate::{client, output};
 
 pub(super) async fn show(
@@ -41,8 +42,7 @@ pub(super) async fn show(
         output::print(&line("Target", &format!("{}{after}", target.storage)))?;
         if let Some(name) = &target.operation {
             let path = operation::path(&DataMigrate::INFO, &request.metadata.namespace, name)?;
-            let part = DataMigrate::from_value(&client::get(client, &path, client::JSON).await?)
-                .context("reading the hub's response")?;
+            let part = objects::decode::<DataMigrate>(&client::get(client, &path, client::JSON).await?)?;
             show_one(client, &path, request, &part.status.unwrap_or_default()).await?;
         } else if let Some(plan) = &target.plan {
             output::print(&(route(plan, target.changes) + &details(plan)))?;

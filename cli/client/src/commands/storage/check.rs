@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use fluvial_api::kinds::Storage;
 use fluvial_api::resource::Resource as _;
-use fluvial_base::storage_check::{CheckReport, CheckedCall};
 use futures::StreamExt as _;
 use kube::Client;
 use serde::{Deserialize, Serialize};
@@ -40,8 +39,9 @@ pub(super) struct Answer {
     /// `None` if the check could not be made.
     pub(super) writable: Option<bool>,
     pub(super) message: String,
-    #[serde(flatten)]
-    report: CheckReport,
+    /// As the hub gives them: a newer agent may have other outcomes.
+    calls: Vec<Value>,
+    left_behind: Vec<String>,
     #[serde(skip_serializing)]
     lent_on: BTreeSet<String>,
 }
@@ -94,14 +94,16 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
 
 fn print(answers: &[Answer]) -> Result<()> {
     let mut rows = Vec::new();
-    for Answer { cluster, writable, report, .. } in answers {
-        if *writable == Some(true) && report.calls.is_empty() {
+    for Answer { cluster, writable, calls, .. } in answers {
+        if *writable == Some(true) && calls.is_empty() {
             eprintln!("warning: cluster \"{cluster}\" only wrote and deleted a file: upgrade its agent and the hubs");
         }
-        for CheckedCall { name, required, outcome, permission, message } in &report.calls {
-            let detail = permission.as_ref().map_or_else(|| output::plain(message), |it| format!("needs {it}"));
-            let need = if *required { "required" } else { "optional" };
-            rows.push(vec![cluster.clone(), name.clone(), need.to_owned(), output::cell(&json!(outcome)), detail]);
+        for call in calls {
+            let text = |field: &str| output::plain(call[field].as_str().unwrap_or_default());
+            let detail =
+                if call["permission"].is_string() { format!("needs {}", text("permission")) } else { text("message") };
+            let need = if call["required"] == true { "required" } else { "optional" };
+            rows.push(vec![cluster.clone(), text("name"), need.to_owned(), text("outcome"), detail]);
         }
     }
     let headings = ["CLUSTER", "CALL", "NEED", "RESULT", "DETAIL"].map(str::to_owned);

@@ -133,7 +133,7 @@ impl std::fmt::Display for VersionId {
 }
 
 /// A version as the route `versions` answers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VersionInfo {
     #[serde(flatten)]

@@ -39,7 +39,9 @@ class AsyncRun(AsyncResource):
     def done(self) -> bool:
         """Whether it has ended, in any way."""
         retrying = self.spec.get("attempt", 0) > self.status.get("attempt", 0)
-        return self.phase in ("Complete", "Failed", "Cancelled") and not retrying
+        # A phase of a newer hub is final if the operation has a finish time.
+        finished = "finishedTime" in self.status and self.phase not in ("Pending", "Executing", "Paused")
+        return (self.phase in ("Complete", "Failed", "Cancelled") or finished) and not retrying
 
     @property
     def steps(self) -> dict[str, str]:

@@ -1,0 +1,83 @@
+//! ① The rules that forbid an operation. They see every operation, of every origin, when it is created or updated.
+//!
+//! Invariant: a rule judges only what a write adds, so an operation that would no longer be admitted can still be paused
+//! and cancelled.
+
+use fluvial_api::kinds::{BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, Storage};
+use fluvial_api::registration::operation::{HubOperation, Target};
+use fluvial_api::registration::{SHARED_WITH, cluster_of, is_shared_with};
+use fluvial_api::resource::{KindInfo, Resource};
+use fluvial_raft::Consistency;
+use serde_json::Value;
+
+use super::common::{AdmissionError, Origin, is};
+use crate::objects::Objects;
+
+/// Fails with [`AdmissionError::Forbidden`] if a rule forbids the operation.
+pub(super) async fn check(
+    objects: &Objects,
+    info: &KindInfo,
+    operation: &Value,
+    old: Option<&Value>,
+    origin: Origin<'_>,
+) -> Result<(), AdmissionError> {
+    match origin {
+        Origin::Cluster(cluster) if is::<DataLoad>(info) => permit::<DataLoad>(objects, cluster, operation, old).await,
+        Origin::Cluster(cluster) if is::<DataMigrate>(info) => {
+            permit::<DataMigrate>(objects, cluster, operation, old).await
+        }
+        Origin::Cluster(cluster) if is::<DataBackup>(info) => {
+            permit::<DataBackup>(objects, cluster, operation, old).await
+        }
+        Origin::Cluster(_) => Err(forbidden(format!("a cluster cannot register a {}", info.kind))),
+        Origin::Request { .. } | Origin::Step { .. } | Origin::Run { .. } | Origin::Part { .. } => Ok(()),
+    }
+}
+
+const fn forbidden(message: String) -> AdmissionError {
+    AdmissionError::Forbidden { message }
+}
+
+/// A cluster copies only its own datasets, and only to targets that it owns or that are shared with it.
+async fn permit<O: HubOperation>(
+    objects: &Objects,
+    cluster: &str,
+    operation: &Value,
+    old: Option<&Value>,
+) -> Result<(), AdmissionError> {
+    let (operation, old) = (O::from_value(operation)?, old.map(O::from_value).transpose()?);
+    let mut targets = operation.writes_to().map_err(|why| forbidden(why.to_owned()))?;
+    let known = old.as_ref().and_then(|old| old.writes_to().ok()).unwrap_or_default();
+    targets.retain(|target| !known.contains(target));
+    if targets.is_empty() {
+        return Ok(());
+    }
+    let (namespace, name) = operation.dataset_of();
+    let dataset = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+    if dataset.is_none_or(|dataset| cluster_of(&dataset.object) != Some(cluster)) {
+        return Err(forbidden(format!(
+            "dataset {namespace}/{name} does not belong to this cluster: create the operation on the hub"
+        )));
+    }
+    for target in targets {
+        let (kind, name, found) = match target {
+            Target::Storage(name) => {
+                let found = objects.get::<Storage>("", name, Consistency::Linearizable).await?;
+                (Storage::INFO.kind, name, found.map(|it| (it.object.spec.cluster, it.object.metadata)))
+            }
+            Target::Repository(name) => {
+                let found = objects.get::<BackupRepository>("", name, Consistency::Linearizable).await?;
+                (BackupRepository::INFO.kind, name, found.map(|it| (it.object.spec.cluster, it.object.metadata)))
+            }
+            Target::Outside => continue,
+        };
+        if !found.is_some_and(|(owner, metadata)| owner == cluster || is_shared_with(&metadata, cluster)) {
+            // Do not reveal whether the target exists.
+            return Err(forbidden(format!(
+                "the hub has no {kind} \"{name}\" that this cluster may use: the annotation {SHARED_WITH} names the \
+                 clusters it is shared with"
+            )));
+        }
+    }
+    Ok(())
+}

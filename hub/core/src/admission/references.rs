@@ -1,0 +1,219 @@
+//! ① Checks a new object against those that it refers to, and a migration against the others of its dataset.
+
+use fluvial_api::field::{Cause, FieldErrors, Path};
+use fluvial_api::kinds::{
+    BackupRepository, Cluster, DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Dataset,
+    Operation as _, Storage,
+};
+use fluvial_api::names::printable;
+use fluvial_api::resource::{KindInfo, Resource};
+use fluvial_base::store::{Compare, Op};
+use fluvial_raft::{Consistency, ListRequest};
+use serde_json::Value;
+
+use super::common::{AdmissionError, Admitted, is};
+use crate::objects::Objects;
+
+/// Maximum number of names suggested in an error.
+const MAX_NAMES: usize = 10;
+
+/// Whether nothing is wrong except that referenced objects do not exist.
+fn only_missing(errors: &FieldErrors) -> bool {
+    errors.0.iter().all(|error| error.cause == Cause::NotFound)
+}
+
+/// Like [`require_all`], but an object may precede those it refers to: `kubectl apply` and Helm choose their own order,
+/// and Flux tries every object before it writes any.
+///
+/// # Errors
+/// As [`require_all`].
+pub(super) async fn find_missing(
+    objects: &Objects,
+    info: &KindInfo,
+    object: &Value,
+) -> Result<Admitted, AdmissionError> {
+    if !is::<DataFlow>(info) {
+        return Box::pin(check_in_any_order(objects, info, object)).await;
+    }
+    let (flow, mut missing) = (DataFlow::from_value(object)?, Vec::new());
+    // What later steps name may be made by earlier ones. Each step is checked again when it starts.
+    for step in &flow.spec.steps {
+        let Some(operation) = flow.first_operation(step).filter(|_| step.depends_on.is_empty()) else { continue };
+        let info = step.kind.kind().info;
+        let admitted = Box::pin(check_in_any_order(objects, &info, &operation)).await.unwrap_or_default();
+        missing.extend(admitted.missing.iter().map(|problem| format!("step {}: {problem}", step.name)));
+    }
+    missing.truncate(MAX_NAMES);
+    Ok(Admitted { missing, ..Admitted::default() })
+}
+
+async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Admitted, AdmissionError> {
+    let mut errors = FieldErrors::default();
+    if is::<DataProcess>(info) {
+        let process = DataProcess::from_value(object)?;
+        let (namespace, name) = (&process.metadata.namespace, &process.spec.dataset.name);
+        let at = Path::root("spec").key("dataset").key("name");
+        require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
+    } else {
+        match require_all(objects, info, object).await {
+            Err(AdmissionError::Invalid(found)) if only_missing(&found) => errors = found,
+            checked => return checked,
+        }
+    }
+    Ok(Admitted { missing: errors.0.iter().map(ToString::to_string).collect(), ..Admitted::default() })
+}
+
+/// Validates the references of a new object.
+///
+/// # Errors
+/// [`AdmissionError::Invalid`] names the field and the existing alternatives; [`AdmissionError::Conflict`] names the
+/// conflicting object.
+pub(super) async fn require_all(
+    objects: &Objects,
+    info: &KindInfo,
+    object: &Value,
+) -> Result<Admitted, AdmissionError> {
+    if is::<DataMigrate>(info) {
+        return check_migrate(objects, &DataMigrate::from_value(object)?).await;
+    }
+    if is::<DataBackup>(info) {
+        let backup = DataBackup::from_value(object)?;
+        let (mut admitted, mut errors, spec) = (Admitted::default(), FieldErrors::default(), Path::root("spec"));
+        let namespace = &backup.metadata.namespace;
+        let (dataset, repository) = (&backup.spec.dataset, &backup.spec.repository);
+        require::<Dataset>(objects, namespace, dataset, &spec.key("dataset"), &mut errors, &mut admitted).await?;
+        // As in Fluid, a problem with a Fluid backup path is reported in the operation's final status.
+        if !repository.is_empty() {
+            let at = spec.key("repository");
+            require::<BackupRepository>(objects, "", repository, &at, &mut errors, &mut admitted).await?;
+        }
+        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
+    }
+    if is::<DataRestore>(info) {
+        let restore = DataRestore::from_value(object)?;
+        let (mut admitted, mut errors, spec) = (Admitted::default(), FieldErrors::default(), Path::root("spec"));
+        let (repository, storage) = (&restore.spec.repository, &restore.spec.storage);
+        require::<BackupRepository>(objects, "", repository, &spec.key("repository"), &mut errors, &mut admitted)
+            .await?;
+        if !storage.is_empty() {
+            require::<Storage>(objects, "", storage, &spec.key("storage"), &mut errors, &mut admitted).await?;
+        }
+        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
+    }
+    if is::<DataLoad>(info) {
+        return check_load(objects, &DataLoad::from_value(object)?).await;
+    }
+    if is::<Storage>(info) {
+        let storage = Storage::from_value(object)?;
+        let at = Path::root("spec").key("cluster");
+        let mut admitted = Admitted::default();
+        let mut errors = FieldErrors::default();
+        require::<Cluster>(objects, "", &storage.spec.cluster, &at, &mut errors, &mut admitted).await?;
+        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
+    }
+    Ok(Admitted::default())
+}
+
+async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, AdmissionError> {
+    let mut admitted = Admitted::default();
+    let mut errors = FieldErrors::default();
+    let spec = Path::root("spec");
+    let (namespace, name) = load.dataset();
+    let at = spec.key("dataset").key("name");
+    require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut admitted).await?;
+    if !load.spec.cluster.is_empty() {
+        let at = spec.key("cluster");
+        require::<Cluster>(objects, "", &load.spec.cluster, &at, &mut errors, &mut admitted).await?;
+    }
+    // No preconditions: the dataset may change, and the load uses its state at that time.
+    admitted.compares.clear();
+    if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
+}
+
+async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admitted, AdmissionError> {
+    let mut admitted = Admitted::default();
+    let mut errors = FieldErrors::default();
+    let spec = Path::root("spec");
+    let end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
+    let dataset_at = spec.key(end).key("dataset").key("name");
+    let (namespace, name) = migrate.dataset().unwrap_or_default();
+    let dataset = require::<Dataset>(objects, namespace, name, &dataset_at, &mut errors, &mut admitted).await?;
+    for (named, at) in migrate.storage_fields() {
+        let (target, storage_at) = (&named.name, at.key("name"));
+        let Some(storage) = require::<Storage>(objects, "", target, &storage_at, &mut errors, &mut admitted).await?
+        else {
+            continue;
+        };
+        let cluster = &storage.spec.cluster;
+        if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
+            let problem =
+                format!("no Cluster named {}; the Storage {} belongs to it", printable(cluster), printable(target));
+            errors.push_as(Cause::NotFound, &storage_at, problem);
+        }
+    }
+    if !errors.is_empty() {
+        return Err(AdmissionError::Invalid(errors));
+    }
+    // The dataset was read before the operations. A concurrent create also writes the dataset (see below), so it
+    // conflicts.
+    let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
+    let request = ListRequest { prefix, ..ListRequest::default() };
+    for kv in objects.store.list(request).await?.items {
+        let other = objects.decode::<DataMigrate>(&kv)?.object;
+        let same = other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
+        // Dependent and scheduled migrations are queued instead of rejected, as is all work in place.
+        let waits = !(migrate.spec.mode.makes_new_copy() && other.spec.mode.makes_new_copy())
+            || migrate.spec.run_after.is_some()
+            || migrate.repetition().is_some()
+            || other.is_blocked_by_predecessor()
+            || other.repetition().is_some();
+        if same && !waits && !migrate.copies_beside(&other) && !other.phase().is_final() {
+            let message = format!(
+                "dataset {namespace}/{name} is being migrated by DataMigrate \"{}\" ({}): wait for it, or set its \
+                 spec.cancel",
+                other.metadata.name,
+                other.phase().as_str()
+            );
+            return Err(AdmissionError::Conflict { message });
+        }
+    }
+    // Rewriting the dataset unchanged makes concurrent creates for it conflict, so one sees the other.
+    if let Some(dataset) = dataset {
+        let key = dataset.key();
+        let value = objects.encode(&dataset)?;
+        admitted.ops.push(Op::Put { key, value });
+    }
+    Ok(admitted)
+}
+
+/// Reads a referenced object, which must exist, and adds a precondition that it is unchanged.
+async fn require<R: Resource>(
+    objects: &Objects,
+    namespace: &str,
+    name: &str,
+    at: &Path,
+    errors: &mut FieldErrors,
+    admitted: &mut Admitted,
+) -> Result<Option<R>, AdmissionError> {
+    if R::INFO.name_rule.problem(name).is_none()
+        && let Some(found) = objects.get::<R>(namespace, name, Consistency::Linearizable).await?
+    {
+        if found.object.meta().deletion_timestamp.is_some() {
+            errors.invalid(at, name, format!("this {} is being deleted", R::INFO.kind));
+            return Ok(None);
+        }
+        admitted.compares.push(Compare::UnchangedSince { key: found.object.key(), revision: found.revision });
+        return Ok(Some(found.object));
+    }
+    let prefix = R::INFO.key(namespace, "");
+    let request = ListRequest { prefix, limit: Some(MAX_NAMES), ..ListRequest::default() };
+    let listing = objects.store.list(request).await?;
+    let mut names: Vec<&str> = listing.items.iter().filter_map(|kv| kv.key.rsplit('/').next()).collect();
+    if listing.more {
+        names.push("…");
+    }
+    let existing =
+        if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
+    errors.push_as(Cause::NotFound, at, format!("no {} named {}; {existing}", R::INFO.kind, printable(name)));
+    Ok(None)
+}

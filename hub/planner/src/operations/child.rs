@@ -1,0 +1,51 @@
+//! ③ Creates the operations that others start: runs, flow steps and the parts of a migration.
+
+use fluvial_hub_core::admission::{self, AdmissionError, Origin};
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_hub_core::stored;
+use fluvial_model::resource::{Kind, Resource};
+use serde_json::Value;
+
+use crate::apply::Change;
+use crate::context::PlannerContext;
+
+/// Why an operation cannot be created.
+pub(super) struct Refused {
+    pub why: String,
+    /// Whether waiting does not help.
+    pub is_final: bool,
+}
+
+/// Adds the creation of an operation to `change`, if admission lets it in.
+pub(super) async fn create(
+    context: &PlannerContext,
+    change: &mut Change,
+    kind: &Kind,
+    mut object: Value,
+    origin: Origin<'_>,
+) -> Result<Result<(), Refused>, ObjectError> {
+    let key = kind.info.key(stored::meta(&object, "namespace"), stored::meta(&object, "name"));
+    let admitted = match admission::admit(&context.objects, kind, &mut object, None, origin).await {
+        Ok(admitted) => admitted,
+        Err(AdmissionError::Objects(error)) => return Err(error),
+        Err(AdmissionError::Store(source)) => return Err(ObjectError::Store { key, source }),
+        Err(error) => {
+            return Ok(Err(Refused { why: fluvial_model::causes::chain(&error), is_final: error.is_final() }));
+        }
+    };
+    let value = serde_json::to_vec(&object).map_err(|source| ObjectError::Encode { key: key.clone(), source })?;
+    for compare in admitted.compares {
+        // The parts of a migration are created together, and have the same preconditions.
+        if !change.txn.compares.contains(&compare) {
+            change.txn.compares.push(compare);
+        }
+    }
+    change.txn.ops.extend(admitted.ops);
+    change.put_bytes(key, None, value);
+    Ok(Ok(()))
+}
+
+/// An operation as admission takes it.
+pub(super) fn to_value(operation: &impl Resource) -> Result<Value, ObjectError> {
+    operation.to_value().map_err(|source| ObjectError::Encode { key: operation.key(), source })
+}

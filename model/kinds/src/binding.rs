@@ -1,0 +1,122 @@
+//! ①③ Binds an operation to the datasets that it was made for, so that it never works on a later one of the same name.
+//!
+//! Admission records their uids in `status.datasetUids`, and the planner adds those of datasets that appear later. Runs,
+//! flow steps and the parts of a migration inherit the uids of their parent.
+//!
+//! Invariant: the uid of a name changes only to that of the same dataset, renamed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use crate::kinds::{DataFlow, DataRestore, Dataset};
+use crate::resource::Resource as _;
+
+/// The status reason of an operation whose dataset was deleted.
+pub const DATASET_DELETED: &str = "DatasetDeleted";
+
+/// The uids of datasets, by name.
+pub type DatasetUids = BTreeMap<String, String>;
+
+/// The dataset that an operation of this kind and spec works on. A restore into a directory only names snapshots.
+fn dataset_of<'a>(kind: &str, spec: &'a Value) -> Option<&'a str> {
+    if kind == DataRestore::INFO.kind && spec["storage"].as_str().is_none_or(str::is_empty) {
+        return None;
+    }
+    let fields = ["/dataset", "/dataset/name", "/from/dataset/name", "/to/dataset/name"];
+    fields.iter().find_map(|field| spec.pointer(field)?.as_str()).filter(|name| !name.is_empty())
+}
+
+/// The names of the datasets that an operation is bound to. Those of a flow are the ones that its steps name before any
+/// has run.
+#[must_use]
+pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
+    if kind != DataFlow::INFO.kind {
+        return dataset_of(kind, &operation["spec"]).map(str::to_owned).into_iter().collect();
+    }
+    let Ok(flow) = DataFlow::from_value(operation) else { return BTreeSet::new() };
+    let lookup = |reference: &str| flow.spec.parameters.get(reference.strip_prefix("parameters.")?).cloned();
+    let named = flow.spec.steps.iter().filter_map(|step| {
+        let spec = Value::Object(step.spec.0.clone());
+        crate::substitution::fill_text(dataset_of(step.kind.kind().info.kind, &spec)?, &lookup).ok()
+    });
+    named.collect()
+}
+
+/// Whether `dataset` is the one with this uid, or has taken over its copies and history.
+#[must_use]
+pub fn is_same(uid: &str, dataset: &Dataset) -> bool {
+    dataset.metadata.uid == uid || dataset.status.iter().flat_map(|status| &status.earlier_uids).any(|it| it == uid)
+}
+
+/// What an operation is bound to.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Binding {
+    pub uids: DatasetUids,
+    /// Says which dataset is gone, if one is.
+    pub lost: Option<String>,
+}
+
+impl Binding {
+    /// Adds one name: `known` is the uid that it had so far, and `found` the dataset that has it now.
+    pub fn add(&mut self, name: &str, known: Option<&str>, found: Option<&Dataset>) {
+        let found = found.filter(|dataset| dataset.metadata.deletion_timestamp.is_none());
+        let same = found.filter(|dataset| known.is_none_or(|uid| is_same(uid, dataset)));
+        let Some(uid) = same.map(|dataset| dataset.metadata.uid.as_str()).or(known) else { return };
+        self.uids.insert(name.to_owned(), uid.to_owned());
+        if same.is_none() {
+            let advice = match found {
+                Some(_) => "; the dataset that has this name now is another one, and needs a new operation",
+                None => "",
+            };
+            self.lost.get_or_insert(format!("dataset {name}, for which the operation was made, was deleted{advice}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_name_is_bound_to_the_first_dataset_that_has_it() {
+        let dataset = |metadata: Value, earlier: &[&str]| {
+            Some(Dataset::from_value(&json!({ "metadata": metadata, "status": { "earlierUids": earlier } })).unwrap())
+        };
+        let deleting = || dataset(json!({ "uid": "a", "deletionTimestamp": "2026-01-01T00:00:00Z" }), &[]);
+        for (known, found, uid, is_lost) in [
+            (None, None, None, false),
+            (None, deleting(), None, false),
+            (None, dataset(json!({ "uid": "a" }), &[]), Some("a"), false),
+            (Some("a"), dataset(json!({ "uid": "a" }), &[]), Some("a"), false),
+            (Some("a"), dataset(json!({ "uid": "c" }), &["a", "b"]), Some("c"), false),
+            (Some("a"), dataset(json!({ "uid": "b" }), &[]), Some("a"), true),
+            (Some("a"), deleting(), Some("a"), true),
+            (Some("a"), None, Some("a"), true),
+        ] {
+            let mut binding = Binding::default();
+            binding.add("d", known, found.as_ref());
+            assert_eq!(
+                (binding.uids.get("d").map(String::as_str), binding.lost.is_some()),
+                (uid, is_lost),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_flow_is_bound_to_the_datasets_of_its_steps() {
+        let step = |kind: &str, spec: Value| json!({ "name": "s", "kind": kind, "spec": spec });
+        let steps = [
+            step("DataLoad", json!({ "dataset": { "name": "${parameters.p}" } })),
+            step("DataLoad", json!({ "dataset": { "name": "${steps.s.result}" } })),
+            step("DataMigrate", json!({ "from": { "dataset": { "name": "b" } }, "version": "${steps.s.result}" })),
+            step("DataRestore", json!({ "dataset": "c", "storage": "s" })),
+            step("DataRestore", json!({ "dataset": "d", "directory": "/d" })),
+        ];
+        let flow = json!({ "spec": { "parameters": { "p": "a" }, "steps": steps } });
+        assert_eq!(Vec::from_iter(names("DataFlow", &flow)), ["a", "b", "c"]);
+    }
+}

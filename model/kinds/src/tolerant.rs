@@ -1,0 +1,147 @@
+//! ① How clients read a status that a newer hub wrote: a state that they do not know is no error.
+//!
+//! The type's schema says where its enums are. An unknown value is read as one that claims nothing, such as `Pending`, or
+//! as absent, and is returned beside the result so that it can be shown.
+//!
+//! Invariants: specs are read strictly; hubs never read this way, so they cannot write a stand-in back.
+
+use std::fmt;
+
+pub use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::names::printable;
+use crate::resource::{DecodeError, Resource, read_value, schema};
+
+/// What an unknown value is read as: the first of these that its enum has.
+const STAND_INS: [&str; 3] = ["Unknown", "Pending", "Incomplete"];
+
+/// A value that this release does not know.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unknown {
+    /// Such as `status.homes[0].state`.
+    pub path: String,
+    pub value: String,
+}
+
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} is {}, which this release does not know", self.path, printable(&self.value))
+    }
+}
+
+/// Reads an object, whose status may have unknown values.
+///
+/// # Errors
+/// If anything else does not match the kind's schema.
+pub fn object<R: Resource>(object: &Value) -> Result<(R, Vec<Unknown>), DecodeError> {
+    R::from_value(object).map(|read| (read, Vec::new())).or_else(|error| {
+        let (mut object, mut unknown) = (object.clone(), Vec::new());
+        let Some(status) = object.get_mut("status") else { return Err(error) };
+        replace_unknown(&schema::<R>().as_value()["properties"]["status"], status, "status", &mut unknown);
+        Ok((R::from_value(&object)?, unknown))
+    })
+}
+
+/// Reads a status, or another answer of the hub, that may have unknown values.
+///
+/// # Errors
+/// If anything else does not match the type.
+pub fn answer<T: DeserializeOwned + JsonSchema>(answer: &Value) -> Result<(T, Vec<Unknown>), DecodeError> {
+    read_value(answer).map(|read| (read, Vec::new())).or_else(|_| {
+        let (mut answer, mut unknown) = (answer.clone(), Vec::new());
+        replace_unknown(schema::<T>().as_value(), &mut answer, "", &mut unknown);
+        Ok((read_value(&answer)?, unknown))
+    })
+}
+
+/// A schema and those that it combines.
+fn branches(schema: &Value) -> Vec<&Value> {
+    let inner = ["allOf", "anyOf", "oneOf"].into_iter().filter_map(|key| schema[key].as_array()).flatten();
+    std::iter::once(schema).chain(inner.flat_map(branches)).collect()
+}
+
+/// The values of an enum; empty for any other schema.
+fn variants(schema: &Value) -> Vec<&str> {
+    let listed = branches(schema).into_iter().filter_map(|branch| branch["enum"].as_array());
+    listed.flatten().filter_map(Value::as_str).collect()
+}
+
+fn stand_in(variants: &[&str]) -> Option<&'static str> {
+    STAND_INS.into_iter().find(|stand_in| variants.contains(stand_in))
+}
+
+/// Returns false if `value` itself is unknown and has no stand-in, so that it must be left out.
+fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut Vec<Unknown>) -> bool {
+    let inner = |find: &dyn Fn(&Value) -> Option<&Value>| branches(schema).into_iter().find_map(find);
+    match value {
+        Value::String(text) => {
+            let variants = variants(schema);
+            // Fluid writes an empty phase.
+            if variants.is_empty() || text.is_empty() || variants.contains(&text.as_str()) {
+                return true;
+            }
+            unknown.push(Unknown { path: path.to_owned(), value: text.clone() });
+            let Some(stand_in) = stand_in(&variants) else { return false };
+            stand_in.clone_into(text);
+        }
+        Value::Array(items) => {
+            let (schema, mut number) = (inner(&|it| it.get("items")).unwrap_or(&Value::Null), 0);
+            items.retain_mut(|item| {
+                number += 1;
+                replace_unknown(schema, item, &format!("{path}[{}]", number - 1), unknown)
+            });
+        }
+        Value::Object(fields) => fields.retain(|name, field| {
+            let path = if path.is_empty() { printable(name) } else { format!("{path}.{}", printable(name)) };
+            inner(&|it| it["properties"].get(name).or(it.get("additionalProperties")))
+                .is_none_or(|schema| replace_unknown(schema, field, &path, unknown))
+        }),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::kinds::{DataMigrate, KINDS, Operation as _, OperationPhase};
+
+    #[test]
+    fn unknown_values_are_tolerated_in_a_status_but_not_in_a_spec() {
+        let mut migrate =
+            json!({ "status": { "phase": "Expired", "progress": { "bottleneck": "moon", "filesDone": 2 } } });
+        assert!(DataMigrate::from_value(&migrate).is_err());
+        let (read, mut unknown) = object::<DataMigrate>(&migrate).unwrap();
+        let progress = &read.operation_status().unwrap().progress;
+        assert_eq!((read.phase(), progress.bottleneck, progress.files_done), (OperationPhase::Pending, None, 2));
+        unknown.sort();
+        let unknown = Vec::from_iter(unknown.iter().map(|it| (it.path.as_str(), it.value.as_str())));
+        assert_eq!(unknown, [("status.phase", "Expired"), ("status.progress.bottleneck", "moon")]);
+        migrate["spec"] = json!({ "mode": "teleport" });
+        assert!(object::<DataMigrate>(&migrate).is_err());
+    }
+
+    #[test]
+    fn every_required_enum_of_a_status_has_a_stand_in() {
+        fn check(schema: &Value, path: &str) {
+            for branch in branches(schema) {
+                for (name, field) in branch["properties"].as_object().into_iter().flatten() {
+                    let is_required = branch["required"].as_array().is_some_and(|all| all.contains(&json!(name)));
+                    let variants = variants(field);
+                    assert!(!is_required || variants.is_empty() || stand_in(&variants).is_some(), "{path}.{name}");
+                    check(field, &format!("{path}.{name}"));
+                }
+                for inner in ["items", "additionalProperties"].into_iter().filter_map(|key| branch.get(key)) {
+                    check(inner, path);
+                }
+            }
+        }
+        for kind in KINDS {
+            check(&(kind.schema)().as_value()["properties"]["status"], kind.info.kind);
+        }
+    }
+}
