@@ -509,6 +509,11 @@ spec:
                     description: The state observed at that time, for each event rule.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
+              datasetUids:
+                type: object
+                description: The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+                additionalProperties:
+                  type: string
               version:
                 type: integer
                 format: int64

@@ -251,6 +251,18 @@ spec:
                 description: |-
                   How many files may have left the source; by default half. With more, a sync stops, and a migration keeps the
                   previous copy.
+              allowEmpty:
+                type: boolean
+                description: 'With mode `sync` or `cutover`: a source without files may empty the mirror.'
+              allowStale:
+                type: boolean
+                description: 'With mode `sync`, without `follow`: if the source cannot be listed, read a copy of its last known version.'
+              keepForeign:
+                type: boolean
+                description: 'With mode `sync` or `cutover`: stop rather than replace or take over a file that Fluvial did not write.'
+              deleteBefore:
+                type: boolean
+                description: 'With mode `sync` or `cutover`: remove the files that have left the source before copying, to make room.'
               follow:
                 type: object
                 properties:
@@ -275,6 +287,22 @@ spec:
                 minimum: 0
                 description: 'With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.'
                 maximum: 4294967295
+              allowLeftOut:
+                type: boolean
+                description: 'With mode `cutover`: switch although the source has entries that the dataset cannot hold.'
+              oldSource:
+                type: boolean
+                description: 'With mode `verify`: compare the sources that a cutover has left with what it copied, in place of checking copies.'
+              readSource:
+                type: boolean
+                description: |-
+                  With mode `cutover`, or `oldSource`: read every file of the source, even if its size, time and ETag are unchanged.
+                  A cutover then reads the mirror too, and compares the objects' metadata and tags.
+              takeOver:
+                type: boolean
+                description: |-
+                  With modes `sync` and `verify`: make the copy this dataset's, though it is claimed by another fleet, was a deleted
+                  dataset's source, or has changed since the hub's snapshot.
               dryRun:
                 type: boolean
                 description: 'Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.'
@@ -942,7 +970,8 @@ spec:
                       pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
             description: |-
               Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
-              `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`.
+              `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
+              `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`.
             required:
             - from
             - to
@@ -1190,6 +1219,11 @@ spec:
                     description: The state observed at that time, for each event rule.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
+              datasetUids:
+                type: object
+                description: The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+                additionalProperties:
+                  type: string
               version:
                 type: integer
                 format: int64
@@ -1352,6 +1386,18 @@ spec:
                     type: integer
                     format: int64
                     description: The files of the dataset that the target had before.
+                  heldBack:
+                    type: integer
+                    format: int64
+                    description: Files that have left the source and stay at the target, because others could not be copied.
+                  replacedForeign:
+                    type: integer
+                    format: int64
+                    description: Of the changed files, those that replace one that Fluvial did not write.
+                  takenOver:
+                    type: integer
+                    format: int64
+                    description: Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
                 description: What the last pass did, or what a dry run found to do.
                 x-kubernetes-preserve-unknown-fields: true
               follow:
@@ -1387,6 +1433,33 @@ spec:
                     type: string
                     format: date-time
                     description: Until then, a pass lists only what notifications have named.
+                  removals:
+                    type: array
+                    items:
+                      description: The files that a follower has recently removed from one mirror, less those that it has added since.
+                      type: object
+                      properties:
+                        storage:
+                          type: string
+                        hours:
+                          description: By the hour, oldest first.
+                          type: array
+                          items:
+                            description: The removals of the hour that began at `time`.
+                            type: object
+                            properties:
+                              time:
+                                type: string
+                                format: date-time
+                              files:
+                                type: integer
+                                format: int64
+                            x-kubernetes-preserve-unknown-fields: true
+                        stopped:
+                          description: The limit has stopped the follower, so they count however old they become.
+                          type: boolean
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: For each target that has recently lost files.
                 description: How far behind its source a followed mirror is.
                 x-kubernetes-preserve-unknown-fields: true
               targets:
@@ -1570,6 +1643,18 @@ spec:
                           description: The files of the dataset that the target had before.
                           type: integer
                           format: int64
+                        heldBack:
+                          description: Files that have left the source and stay at the target, because others could not be copied.
+                          type: integer
+                          format: int64
+                        replacedForeign:
+                          description: Of the changed files, those that replace one that Fluvial did not write.
+                          type: integer
+                          format: int64
+                        takenOver:
+                          description: Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
+                          type: integer
+                          format: int64
                       x-kubernetes-preserve-unknown-fields: true
                     progress:
                       description: The progress of an operation, in files, bytes and seconds.
@@ -1660,6 +1745,11 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
                 description: The copies that were checked.
+              excluded:
+                type: array
+                items:
+                  type: string
+                description: 'After a cutover: the paths in the mirror that it has left out of the dataset.'
               passes:
                 type: object
                 properties:
@@ -1744,10 +1834,16 @@ spec:
                   nextTime:
                     type: string
                     format: date-time
+                  tookOver:
+                    type: boolean
+                    description: '`takeOver` has been used, so it does not hold for later passes.'
                   deadline:
                     type: string
                     format: date-time
                     description: When a cutover gives up.
+                  result:
+                    type: string
+                    description: The result of a cutover that has switched, and waits for the scan of its new source.
                 description: What the controller remembers between the passes of an operation.
                 x-kubernetes-preserve-unknown-fields: true
               infos:

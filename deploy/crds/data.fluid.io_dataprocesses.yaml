@@ -4922,6 +4922,11 @@ spec:
                     description: The state observed at that time, for each event rule.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
+              datasetUids:
+                type: object
+                description: The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+                additionalProperties:
+                  type: string
               result:
                 type: string
                 description: The output that the process wrote to the file named by `FLUVIAL_RESULT`, for later steps to use.

@@ -301,6 +301,10 @@ spec:
                 type: integer
                 format: int64
                 description: The number of the current version.
+              nextVersion:
+                type: integer
+                format: int64
+                description: The lowest number of a new version. A restored hub skips those that it may have given out since its snapshot.
               versions:
                 type: array
                 items:
@@ -436,6 +440,45 @@ spec:
               sourceCluster:
                 type: string
                 description: The cluster that reads `spec.mounts`.
+              sourceFolders:
+                type: array
+                items:
+                  description: Where a dataset's folder was found. It stays with that machine and file system.
+                  type: object
+                  properties:
+                    uri:
+                      type: string
+                    cluster:
+                      type: string
+                    machine:
+                      description: The rest is empty until an agent has said it. This is the machine's boot and view of mounts.
+                      type: string
+                    mountPoint:
+                      type: string
+                    fileSystem:
+                      description: The type of the file system, such as `ext4`.
+                      type: string
+                    place:
+                      description: Its path in that file system.
+                      type: object
+                      properties:
+                        kind:
+                          description: The kinds of stores that Fluvial writes to.
+                          type: string
+                        server:
+                          description: The server, or for a folder its machine or file system. Empty if it is not known.
+                          type: string
+                        bucket:
+                          type: string
+                        path:
+                          description: Empty for the top, otherwise with a leading and without a trailing slash.
+                          type: string
+                      x-kubernetes-preserve-unknown-fields: true
+                    isNetwork:
+                      description: The file system is on a server, so other machines may have the same folder.
+                      type: boolean
+                  x-kubernetes-preserve-unknown-fields: true
+                description: Where the folders among them are.
               scannedTime:
                 type: string
                 format: date-time
@@ -593,7 +636,7 @@ spec:
                       region:
                         type: string
                         description: Its region in that cloud.
-                    description: The mirror, with the options and Secrets of its Storage.
+                    description: The mirror, with the options and Secrets of its Storage. Each pattern in `exclude` is one path that is not the dataset's.
                     x-kubernetes-preserve-unknown-fields: true
                   replaces:
                     type: array
@@ -606,6 +649,36 @@ spec:
                   time:
                     type: string
                     format: date-time
+                  oldSources:
+                    type: object
+                    properties:
+                      root:
+                        type: string
+                        description: The manifest of the files that were cut over, and their number.
+                      files:
+                        type: integer
+                        format: int64
+                      executor:
+                        type: string
+                        description: The cluster whose agent made the last pass.
+                      patterns:
+                        type: array
+                        items:
+                          description: The `include` and `exclude` of a source.
+                          type: object
+                          properties:
+                            include:
+                              type: array
+                              items:
+                                type: string
+                            exclude:
+                              type: array
+                              items:
+                                type: string
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: The patterns that each source had.
+                    description: The sources of the spec as they were when the dataset left them.
+                    x-kubernetes-preserve-unknown-fields: true
                 description: The mirror that is read in place of `spec.mounts`.
                 x-kubernetes-preserve-unknown-fields: true
               writeHold:
@@ -648,7 +721,27 @@ spec:
                   refusal:
                     type: string
                     description: Why the copies were kept.
-                description: A request to remove copies, which waits for a scan of the sources or was refused after it.
+                  verify:
+                    type: array
+                    items:
+                      type: string
+                    description: 'With a refusal: the Storages whose copies must be verified before the request is repeated.'
+                  isAll:
+                    type: boolean
+                    description: The dataset gives up its files, so nothing has to stay.
+                  verified:
+                    type: array
+                    items:
+                      type: string
+                    description: The copies that stay and were verified for this request.
+                  checkOnly:
+                    type: boolean
+                    description: Nothing is removed until the request is repeated.
+                  approvedTime:
+                    type: string
+                    format: date-time
+                    description: 'With `checkOnly`: when all checks had passed.'
+                description: A request to remove copies, which is being checked or was refused.
                 x-kubernetes-preserve-unknown-fields: true
               writesNoticed:
                 type: string
@@ -672,6 +765,9 @@ spec:
                     cluster:
                       type: string
                     uri:
+                      type: string
+                    server:
+                      description: The server of its bucket, as its Storage names it.
                       type: string
                     root:
                       description: The manifest root that was verified there; empty until one is.
@@ -758,6 +854,48 @@ spec:
                             message:
                               type: string
                           x-kubernetes-preserve-unknown-fields: true
+                        excludedAsSource:
+                          description: |-
+                            Set for a mirror that has been the source: the paths that were not the dataset's then. The files that Fluvial did not
+                            write at other paths are the dataset's again after the next cutover.
+                          type: array
+                          items:
+                            type: string
+                        verifiedTime:
+                          description: When its files and those of its kept versions were last read.
+                          type: string
+                          format: date-time
+                      x-kubernetes-preserve-unknown-fields: true
+                    claim:
+                      description: What the hub knows of the record in the Storage that says whose a copy is.
+                      type: object
+                      properties:
+                        counter:
+                          description: Rises with each pass, and each change of the copy's role or tags. The record's is never higher.
+                          type: integer
+                          format: int64
+                        recorded:
+                          description: A hash of the role and tags in the record; empty for a copy without tags.
+                          type: string
+                        writing:
+                          description: The hash that an agent is recording, and the id of that request.
+                          type: object
+                          properties:
+                            hash:
+                              type: string
+                            id:
+                              description: Never used again, so that an old report counts for nothing.
+                              type: string
+                          x-kubernetes-preserve-unknown-fields: true
+                        unconfirmed:
+                          description: The hub was restored, and has not compared the record yet. Nothing is written to the copy until then.
+                          type: boolean
+                        conflict:
+                          description: Why the copy is no longer this dataset's. Nothing is written to it until it is taken over.
+                          type: string
+                        takenOver:
+                          description: A user has taken it over, which the record does not say yet.
+                          type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
               sourceSites:

@@ -53,6 +53,7 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         | Work::Engine(_)
         | Work::Remove(_)
         | Work::Keep(_)
+        | Work::Claim(_)
         | Work::Serve(_)
         | Work::Restore(_)
         | Work::Repository(_)

@@ -217,7 +217,7 @@ impl Ledger {
                 Acceptance::Duplicate => known.is_some_and(|known| known.secrets != incoming.secrets),
                 Acceptance::Stale | Acceptance::Contradiction => false,
             };
-            (decision, is_put.then(|| Change::Assign(incoming.clone())))
+            (decision, is_put.then(|| Change::Assign(incoming.clone().into())))
         })
     }
 
@@ -231,7 +231,7 @@ impl Ledger {
             let known = known.filter(|known| known.generation <= generation);
             let is_changed = |known: &&Assignment| !known.unassigned || known.generation < generation;
             let unassigned = known.filter(is_changed).map(|known| Assignment { generation, ..as_unassigned(known) });
-            ((), unassigned.map(Change::Assign))
+            ((), unassigned.map(|it| Change::Assign(it.into())))
         })
     }
 
@@ -244,7 +244,7 @@ impl Ledger {
             let held_now = held.all().map(|entry| &*entry.assignment);
             let gone = held_now
                 .filter(|known| !known.unassigned && mentioned.is_some_and(|mentioned| !mentioned.contains(&known.id)));
-            let gone = gone.map(|known| Change::Assign(as_unassigned(known)));
+            let gone = gone.map(|known| Change::Assign(as_unassigned(known).into()));
             // Hubs repeat the position every few seconds; an idle agent should not write to disk.
             ((), gone.chain((held.position != position).then_some(Change::Position(position))).collect::<Vec<_>>())
         })
@@ -319,7 +319,7 @@ impl Ledger {
             }
             let sequence = last.map_or(now, |last| now.max(last.sequence + 1));
             let reported = StoredReport { generation, sequence, report: report.clone() };
-            ((), Some(Change::StoreReport(id.to_owned(), reported)))
+            ((), Some(Change::StoreReport(id.to_owned(), reported.into())))
         })
     }
 

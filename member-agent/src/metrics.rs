@@ -118,6 +118,7 @@ fn has_problem(report: &Report) -> bool {
         Report::Load(report) => &report.problem,
         Report::Process(report) => &report.problem,
         Report::Keep(report) => &report.problem,
+        Report::Claim(report) => &report.problem,
         Report::Leave(report) => &report.problem,
     };
     problem.is_some()

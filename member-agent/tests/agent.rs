@@ -71,6 +71,7 @@ impl Bed {
             sources: vec![self.endpoint("source")],
             current_root: None,
             changes: None,
+            folders: Default::default(),
         })
     }
 
@@ -87,6 +88,8 @@ impl Bed {
             verify: MigrateVerify::Checksum,
             cancel: false,
             pass: None,
+            folders: Default::default(),
+            guard: None,
         }
     }
 
@@ -305,6 +308,7 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
         target: bed.endpoint("target"),
         mirror_root: None,
         area: None,
+        guard: None,
     }));
     bed.hub.report(&id, "a removed home", |report| matches!(report, Report::Remove(remove) if remove.removed)).await;
     assert!(!bed.path("target").exists());
@@ -355,6 +359,7 @@ async fn permanent_failure_is_reported_with_a_reason() {
         sources: vec![bed.endpoint("missing")],
         current_root: None,
         changes: None,
+        folders: Default::default(),
     };
     let id = bed.hub.assign(Work::Scan(work));
     let failed = |report: &Report| matches!(report, Report::Scan(scan) if scan.problem.is_some());

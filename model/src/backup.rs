@@ -17,10 +17,11 @@ use crate::kinds::{
     BackupRepository, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset, DatasetStatus, OperationPhase,
     Placement, Progress, SecretKeySelector, Storage, StorageSpec,
 };
+use crate::neighbours::{Occupant, Role};
 use crate::report::{BackupReport, Problem};
 use crate::route::{self, NoRoute, Route, Source};
 use crate::uri::Uri;
-use crate::{chosen_version, kept};
+use crate::{chosen_version, folders, kept};
 
 pub mod repository;
 pub mod restore;
@@ -35,6 +36,32 @@ pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
     }
     endpoint.secrets.insert(REPOSITORY_PASSWORD.to_owned(), password);
     Some(endpoint)
+}
+
+/// The place of a repository, unless it was refused that place.
+#[must_use]
+pub fn occupant(repository: &BackupRepository) -> Option<Occupant> {
+    let mut conditions = repository.status.iter().flat_map(|status| &status.conditions);
+    let mut endpoint = endpoint(repository).filter(|_| !conditions.any(|it| it.reason == Problem::OVERLAP))?;
+    endpoint.secrets.remove(REPOSITORY_PASSWORD);
+    Some(Occupant {
+        role: Role::Repository,
+        namespace: String::new(),
+        name: repository.metadata.name.clone(),
+        copy: String::new(),
+        endpoint,
+        cluster: repository.spec.cluster.clone(),
+        found_at: None,
+    })
+}
+
+/// Why backups do not apply a repository's retention, and what to do.
+fn retention_paused(repository: &BackupRepository) -> String {
+    format!(
+        "the retention is not applied, because it is from before the hub was restored: check it, then run `fluvial repository \
+         prune {}`",
+        repository.metadata.name
+    )
 }
 
 /// A running operation's repository with the options and Secrets that it has now.
@@ -209,9 +236,13 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         root: route.source.root.clone(),
         sources: route.source.endpoints.clone(),
         catalog: catalog(dataset, inputs.placements),
-        retention: repository.spec.retention.clone(),
+        retention: repository.spec.retention.clone().filter(|_| !repository.is_retention_paused()),
         check: spec.check,
         expects_files: route.source.root.is_none() && rescan::expects_files(dataset),
+        folders: match route.source.root {
+            Some(_) => Default::default(),
+            None => folders::check(dataset, &route.executor, inputs.clusters),
+        },
     };
     Plan { status, assignment: Some((route.executor, work)), dataset: None }
 }
@@ -265,6 +296,9 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         message.extend(status.version.map(|number| format!(" of version {number}")));
         if !written.remark.is_empty() {
             message.push_str(&format!("; {}", written.remark));
+        }
+        if let Some(repository) = inputs.repository.filter(|it| it.is_retention_paused()) {
+            message += &format!("; {}", retention_paused(repository));
         }
         let operation = &mut status.operation;
         if let Some(remark) =

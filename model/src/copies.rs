@@ -8,30 +8,23 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
+use crate::claims::Hold;
+use crate::kinds::dataset::history::Version;
+pub use crate::kinds::dataset::{IN_USE, UNTRACKED};
 use crate::kinds::dataset::{Removal, scanned};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::uri::contains;
 use crate::versions::{self, Found, Keeping, keeping_in};
-use crate::{cutover, kept};
+use crate::{cutover, home_state, kept};
 
-/// The condition of a Dataset that lists the copies which stayed in deleted Storages.
-pub const UNTRACKED: &str = "UntrackedCopies";
-/// How many of them it lists, newest first.
+/// How many copies the condition [`UNTRACKED`] lists, newest first.
 const MAX_LISTED: usize = 10;
 /// How long a removal may rest on the verification of another copy.
 const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 /// How long it may wait for its scan.
 const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
 
-/// Whether a source of the dataset lies in this copy. Such a copy is not replaced by a newer one, since sources are
-/// never deleted.
-#[must_use]
-pub fn holds_source(home: &Home, dataset: &Dataset) -> bool {
-    dataset.sources().iter().any(|mount| contains(&home.uri, &mount.mount_point))
-}
-
-/// Records its Storage's uid in every home that lacks it, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
+/// Records its Storage's uid and server in every home, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
 /// A cutover follows the options and Secrets of its Storage.
 pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>, now: Timestamp) {
     cutover::reconcile(status, storages);
@@ -39,7 +32,7 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
     status.homes.retain_mut(|home| {
         let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
         match storage {
-            Some(storage) => home.storage_uid.clone_from(&storage.metadata.uid),
+            Some(storage) => (home.storage_uid, home.server) = (storage.metadata.uid.clone(), storage.server()),
             None => {
                 let area =
                     if home.kept_bytes > 0 { format!(", with files in {}", kept::DIRECTORY) } else { String::new() };
@@ -48,16 +41,20 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
         }
         storage.is_some()
     });
-    if notes.is_empty() {
-        return;
+    if !notes.is_empty() {
+        note_untracked(status, "StorageDeleted", notes, now);
     }
+}
+
+/// Adds to the condition [`UNTRACKED`].
+pub(crate) fn note_untracked(status: &mut DatasetStatus, reason: &str, mut notes: Vec<String>, now: Timestamp) {
     let earlier = status.conditions.iter().filter(|condition| condition.kind == UNTRACKED);
     notes.extend(earlier.flat_map(|condition| condition.message.split("; ")).take(MAX_LISTED - 1).map(str::to_owned));
     let condition = Condition {
         kind: UNTRACKED.to_owned(),
         status: ConditionStatus::True,
         observed_generation: status.observed_generation,
-        reason: "StorageDeleted".to_owned(),
+        reason: reason.to_owned(),
         message: notes.join("; "),
         last_transition_time: now,
     };
@@ -101,7 +98,9 @@ pub enum Refusal {
         "{0} is the last copy that keeps {1}: migrate that version to another Storage, or untag it and stop using it"
     )]
     KeepsVersion(String, String),
-    #[error("the mirror {0} is its source, which is never removed: cut over to another Storage, or keep the copies")]
+    #[error("{0}; or keep the copies")]
+    NotOwner(String),
+    #[error("the copy {0} is its source, which is never removed: cut over to another Storage, or keep the copies")]
     IsSource(String),
     #[error(
         "dataset {0} cannot take its copies: it must be an idle dataset of the hub with the same sources and no copies"
@@ -109,92 +108,132 @@ pub enum Refusal {
     UnfitRecipient(String),
 }
 
-/// Asks for the removal of the chosen copies, and returns them. Without a filter the caller gives up all copies but a mirror
-/// that is the source, as before deleting the dataset. With one the dataset must keep its files, so the copies wait for
-/// [`decide_removal`], unless another copy has been verified since an earlier request.
+/// Asks for the removal of the chosen copies, and returns them. Without a filter the caller gives up all copies but one that is
+/// the source, as before deleting the dataset. With one the dataset must keep its files and its kept versions.
+///
+/// The request goes through [`check_removal`] and the agents' gates. With `check_only` it stops there, and the next request for the
+/// same copies rests on that.
 ///
 /// # Errors
 /// See [`Refusal`]; nothing is changed then.
-pub fn remove(dataset: &mut Dataset, filter: Filter<'_>, now: Timestamp) -> Result<Vec<Home>, Refusal> {
+pub fn remove(
+    dataset: &mut Dataset,
+    filter: Filter<'_>,
+    check_only: bool,
+    now: Timestamp,
+) -> Result<Vec<Home>, Refusal> {
     let Some(mut status) = dataset.status.clone() else { return Ok(Vec::new()) };
     let is_all = filter == Filter::default();
-    let is_chosen = |home: &&Home| if is_all { !is_source(home, dataset) } else { filter.matches(home) };
+    let is_chosen = |home: &&Home| if is_all { !dataset.has_source_in(home) } else { filter.matches(home) };
     let chosen: Vec<Home> = status.homes.iter().filter(is_chosen).cloned().collect();
     let Some(first) = chosen.first() else { return Ok(chosen) };
     let earlier = status.removal.take();
-    let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none());
+    let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none() && earlier.approved_time.is_none());
     let is_leaving = |home: &&Home| {
-        home.state != HomeState::Removing
-            && (chosen.contains(home) || pending.is_some_and(|it| it.copies.contains(&home.id())))
+        let is_pending = pending.is_some_and(|it| !it.check_only && !check_only && it.copies.contains(&home.id()));
+        home.state != HomeState::Removing && (chosen.contains(home) || is_pending)
     };
     let leaving: Vec<Home> = status.homes.iter().filter(is_leaving).cloned().collect();
     check_removable(dataset, &status, &leaving)?;
     if !is_all {
         check_versions(dataset, &status, &leaving)?;
     }
-    let is_fresh = |home: &Home| {
-        earlier.as_ref().is_some_and(|earlier| home.verified_time > earlier.requested_time)
-            && now.duration_since(home.verified_time) <= VERIFICATION_VALIDITY
-    };
-    if is_all || leaving.is_empty() || substitutes(&status, &leaving).any(is_fresh) {
+    let copies: Vec<String> = leaving.iter().map(Home::id).collect();
+    let is_same = |earlier: &&Removal| earlier.copies == copies && earlier.is_all == is_all;
+    let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
+    let is_fresh = |time: Timestamp| earlier.as_ref().is_some_and(|it| time > it.requested_time) && is_recent(time);
+    let is_approved = earlier.as_deref().filter(is_same).is_some_and(|earlier| {
+        earlier.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving, earlier).is_none()
+    });
+    if leaving.is_empty() || (is_approved && !check_only) {
         mark(&mut status, &leaving);
-    } else if !keeps_source(dataset, &leaving) && substitutes(&status, &leaving).next().is_none() {
+    } else if !is_all && dataset.sources().is_empty() && substitutes(&status, &leaving).next().is_none() {
         return Err(Refusal::OnlyCopy(first.uri.clone()));
-    } else {
-        let copies: Vec<String> = leaving.iter().map(Home::id).collect();
+    } else if let Some(pending) = pending.filter(is_same) {
         // A request that is repeated must not restart a long scan.
-        let removal = pending.filter(|pending| pending.copies == copies).cloned().unwrap_or_else(|| {
-            status.scans_requested += 1;
-            Removal { copies, scan: status.scans_requested, requested_time: now, refusal: None }
-        });
+        status.removal = Some(Box::new(Removal { check_only: check_only && pending.check_only, ..pending.clone() }));
+    } else {
+        let fresh = status.homes.iter().filter(|home| home.keeping.verified_time.is_some_and(is_fresh));
+        let mut verified: Vec<String> = fresh.map(Home::id).collect();
+        // Several copies are verified one after another, with a request between them.
+        let before = earlier.as_deref().filter(|it| is_same(it) && !it.verify.is_empty() && !verified.is_empty());
+        verified.extend(before.iter().flat_map(|earlier| earlier.verified.clone()));
+        let stands_in = |home: &Home| is_fresh(home.verified_time) || verified.contains(&home.id());
+        let needs_scan = !is_all && !substitutes(&status, &leaving).any(stands_in);
+        status.scans_requested += u64::from(needs_scan);
+        let scan = if needs_scan { status.scans_requested } else { 0 };
+        let removal = Removal { copies, scan, requested_time: now, is_all, verified, check_only, ..Removal::default() };
         status.removal = Some(Box::new(removal));
     }
     dataset.status = Some(status);
     Ok(chosen)
 }
 
-/// Once the scan for a removal has ended, marks its copies, or records why they stay.
-pub(crate) fn decide_removal(
+/// Once the scan for a removal has ended, records why its copies stay, or returns them for their agents to check, with the time of
+/// the request.
+pub(crate) fn check_removal(
     dataset: &Dataset,
     status: &mut DatasetStatus,
     clusters: &BTreeMap<String, Cluster>,
     is_scanning: bool,
     now: Timestamp,
-) {
-    let is_late = |removal: &Removal| now.duration_since(removal.requested_time) > SCAN_TIMEOUT;
-    let answered = status.scans_answered;
-    let is_due = |it: &mut Box<Removal>| it.refusal.is_none() && (answered >= it.scan || !is_scanning || is_late(it));
-    let Some(mut removal) = status.removal.take_if(is_due) else { return };
+) -> Option<(Vec<Home>, Timestamp)> {
+    let mut removal = status.removal.clone().filter(|it| it.refusal.is_none() && it.approved_time.is_none())?;
+    let is_late = now.duration_since(removal.requested_time) > SCAN_TIMEOUT;
+    let is_answered = status.scans_answered >= removal.scan;
+    if !is_answered && is_scanning && !is_late {
+        return None;
+    }
     let leaving: Vec<Home> = status.homes.iter().filter(|home| removal.copies.contains(&home.id())).cloned().collect();
     let is_away = |home: &&Home| {
         !matches!(clusters.get(&home.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
     };
-    let checked = check_removable(dataset, status, &leaving).and_then(|()| check_versions(dataset, status, &leaving));
-    removal.refusal = if let Err(refusal) = checked {
-        Some(refusal.to_string())
+    let checked = check_removable(dataset, status, &leaving)
+        .and_then(|()| if removal.is_all { Ok(()) } else { check_versions(dataset, status, &leaving) });
+    let source_problem =
+        || source_problem(dataset, status, &leaving, is_answered && !is_late).filter(|_| removal.scan > 0);
+    let (problem, stand_ins) = if let Err(refusal) = checked {
+        (refusal.to_string(), None)
     } else if let Some(home) = leaving.iter().find(is_away) {
-        Some(format!("cluster {} is not connected", home.cluster))
+        (format!("cluster {} is not connected", home.cluster), None)
+    } else if let Some(problem) = source_problem() {
+        (problem, Some(substitutes(status, &leaving).collect()))
+    } else if let Some((version, keepers)) = unverified(dataset, status, &leaving, &removal) {
+        (format!("no copy that stays is known to still have {version}"), Some(keepers))
     } else {
-        let problem = source_problem(dataset, status, &leaving, answered >= removal.scan && !is_late(&removal));
-        problem.map(|problem| match substitutes(status, &leaving).next() {
-            Some(other) => format!(
-                "{problem}; check the copy that stays with `fluvial verify {} --storage {} -n {}`, then try again",
-                dataset.metadata.name, other.storage, dataset.metadata.namespace
-            ),
-            None => format!(
-                "{problem}, and no intact copy would stay: migrate it to another Storage, or delete the dataset"
-            ),
-        })
+        return Some((leaving, removal.requested_time));
     };
-    match removal.refusal {
-        Some(_) => status.removal = Some(removal),
-        None => mark(status, &leaving),
+    removal.verify = stand_ins.iter().flat_map(|homes: &Vec<&Home>| homes).map(|home| home.storage.clone()).collect();
+    removal.refusal = Some(match (removal.verify.first(), stand_ins) {
+        (Some(storage), _) => format!(
+            "{problem}; check the copy that stays with `fluvial verify {} --storage {storage} -n {}`, then try again",
+            dataset.metadata.name, dataset.metadata.namespace
+        ),
+        (None, Some(_)) => {
+            format!("{problem}, and no intact copy would stay: migrate it to another Storage, or delete the dataset")
+        }
+        (None, None) => problem,
+    });
+    status.removal = Some(removal);
+    None
+}
+
+/// Records why the copies of the pending removal stay.
+pub(crate) fn refuse_removal(status: &mut DatasetStatus, why: &str) {
+    status.removal.iter_mut().for_each(|removal| removal.refusal = Some(why.to_owned()));
+}
+
+/// Marks the copies of a removal that has passed all checks, unless only those were asked for.
+pub(crate) fn approve_removal(status: &mut DatasetStatus, now: Timestamp) {
+    status.removal.iter_mut().for_each(|removal| removal.approved_time = Some(now));
+    if let Some(removal) = status.removal.take_if(|removal| !removal.check_only) {
+        status.homes.iter_mut().filter(|home| removal.copies.contains(&home.id())).for_each(home_state::retired);
     }
 }
 
 /// Why the sources cannot stand in for these copies.
 fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], is_answered: bool) -> Option<String> {
-    Some(if !keeps_source(dataset, leaving) {
+    Some(if dataset.sources().is_empty() {
         "it has no other source".to_owned()
     } else if !is_answered {
         "no cluster has listed its sources".to_owned()
@@ -210,22 +249,37 @@ fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], i
     })
 }
 
-/// Whether a home is a mirror that the dataset reads as its source.
-fn is_source(home: &Home, dataset: &Dataset) -> bool {
-    home.mirror && holds_source(home, dataset)
+/// The tagged, pinned and rolled-back versions that leaving copies have, each with one of those and the copies that stay and
+/// keep it. A pinned one that is still at the sources needs no copy.
+fn at_stake<'a>(
+    dataset: &'a Dataset,
+    status: &'a DatasetStatus,
+    leaving: &'a [Home],
+) -> impl Iterator<Item = (&'a Version, &'a Home, Vec<&'a Home>)> {
+    let needed = status.kept_versions().filter(|it| !it.tags.is_empty() || status.version_at_sources() != Some(it));
+    needed.filter_map(move |version| {
+        let keeps = |home: &&Home| matches!(keeping_in(dataset, home, version), Some(Keeping::Kept(_)));
+        let leaves = leaving.iter().find(|home| keeping_in(dataset, home, version).is_some())?;
+        Some((version, leaves, status.homes.iter().filter(|home| !leaving.contains(home)).filter(keeps).collect()))
+    })
 }
 
-/// Refuses to give up the last copy that keeps a tagged, pinned or rolled-back version. A pinned one may still be at the sources.
+/// Refuses to give up the last copy that keeps a version.
 fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
-    for version in status.kept_versions() {
-        let keeps = |home: &Home| matches!(keeping_in(dataset, home, version), Some(Keeping::Kept(_)));
-        let stays = status.homes.iter().any(|home| !leaving.contains(home) && keeps(home))
-            || (version.tags.is_empty() && status.version_at_sources() == Some(version));
-        if let Some(last) = leaving.iter().find(|home| !stays && keeping_in(dataset, home, version).is_some()) {
-            return Err(Refusal::KeepsVersion(last.uri.clone(), kept::label(version)));
-        }
-    }
-    Ok(())
+    let lost = at_stake(dataset, status, leaving).find(|(.., keepers)| keepers.is_empty());
+    lost.map_or(Ok(()), |(version, last, _)| Err(Refusal::KeepsVersion(last.uri.clone(), kept::label(version))))
+}
+
+/// A version that would stay only on the word of the catalog, and the copies that are said to keep it.
+fn unverified<'a>(
+    dataset: &'a Dataset,
+    status: &'a DatasetStatus,
+    leaving: &'a [Home],
+    removal: &Removal,
+) -> Option<(String, Vec<&'a Home>)> {
+    let mut versions = at_stake(dataset, status, leaving).filter(|_| !removal.is_all);
+    let found = versions.find(|(.., keepers)| !keepers.iter().any(|home| removal.verified.contains(&home.id())));
+    found.map(|(version, _, keepers)| (kept::label(version), keepers))
 }
 
 fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
@@ -235,11 +289,10 @@ fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) 
     if let Some((kind, names)) = status.operation_ref.iter().next() {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
-    leaving.iter().find(|home| is_source(home, dataset)).map_or(Ok(()), |home| Err(Refusal::IsSource(home.uri.clone())))
-}
-
-fn keeps_source(dataset: &Dataset, leaving: &[Home]) -> bool {
-    !dataset.sources().is_empty() && !leaving.iter().any(|home| holds_source(home, dataset))
+    if let Some(home) = leaving.iter().find(|home| dataset.has_source_in(home)) {
+        return Err(Refusal::IsSource(home.uri.clone()));
+    }
+    leaving.iter().find_map(Hold::of).map_or(Ok(()), |hold| Err(Refusal::NotOwner(hold.into_message())))
 }
 
 /// The Ready copies that stay, and have the current version or the same as those that leave.
@@ -249,7 +302,7 @@ fn substitutes<'a>(status: &'a DatasetStatus, leaving: &'a [Home]) -> impl Itera
 }
 
 fn mark(status: &mut DatasetStatus, leaving: &[Home]) {
-    status.homes.iter_mut().filter(|home| leaving.contains(home)).for_each(|home| home.state = HomeState::Removing);
+    status.homes.iter_mut().filter(|home| leaving.contains(home)).for_each(home_state::retired);
 }
 
 /// Gives the copies of `from`, and the version that they hold, to the dataset that replaces it under another name. No file moves,
@@ -359,7 +412,7 @@ mod tests {
     fn the_only_copy_and_copies_in_use_are_not_removed() {
         let mut dataset = Dataset::new("default", "d", DatasetSpec::default());
         dataset.status = Some(status(&["one", "two"]));
-        let remove = |dataset: &mut Dataset, filter| remove(dataset, filter, Timestamp::UNIX_EPOCH);
+        let remove = |dataset: &mut Dataset, filter| remove(dataset, filter, false, Timestamp::UNIX_EPOCH);
         let of = |storage| Filter { storage: Some(storage), cluster: None };
         assert_eq!(remove(&mut dataset, of("other")), Ok(Vec::new()));
         assert_eq!(remove(&mut dataset, of("one")).unwrap().len(), 1);

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 
+use crate::endpoint::RESERVED_PATTERNS;
 use crate::kept;
 use crate::kinds::dataset::Cutover;
-use crate::kinds::{DatasetStatus, Home, Storage};
-use crate::source_filter::literal_pattern;
+use crate::kinds::{DatasetStatus, Home, Mount, Storage};
+use crate::source_filter::literal_path;
 use crate::uri::contains;
 
 /// The directory of a Storage that has the exports of the catalog.
@@ -54,8 +55,15 @@ pub(crate) fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, 
         cutover.source.options.clone_from(&storage.spec.options);
         cutover.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
     }
-    let reserved = reserved_in(storage, &cutover.source.mount_point).iter().map(|name| literal_pattern(name));
-    let missing: Vec<String> = reserved.filter(|pattern| !cutover.source.exclude.contains(pattern)).collect();
-    status.scans_requested += u64::from(!missing.is_empty());
-    cutover.source.exclude.extend(missing);
+    status.scans_requested += u64::from(exclude_reserved(&mut cutover.source, storage));
+}
+
+/// Leaves Fluvial's own directories out of a mirror that is a source. Returns whether that changed it.
+pub(crate) fn exclude_reserved(source: &mut Mount, storage: &Storage) -> bool {
+    let reserved = reserved_in(storage, &source.mount_point).iter().zip(RESERVED_PATTERNS);
+    let missing = reserved.filter(|(name, _)| !source.exclude.iter().any(|pattern| literal_path(pattern) == **name));
+    let missing: Vec<String> = missing.map(|(_, pattern)| pattern.to_owned()).collect();
+    let has_changed = !missing.is_empty();
+    source.exclude.extend(missing);
+    has_changed
 }

@@ -14,19 +14,19 @@ use self::caches::fraction;
 pub use self::context::{Inputs, JobInput, Plan, WorkById};
 use self::context::{condition, key, report};
 pub use self::mounts::paused_mount;
-use crate::desired::{Endpoint, RemoveWork, ScanWork, Work};
+pub use self::removals::leaving;
+use crate::desired::{Endpoint, ScanWork, Work};
 use crate::display::human_bytes;
+use crate::guard::FolderCheck;
 use crate::kinds::dataset::scanned;
 use crate::kinds::{
-    CacheLocation, CacheLocationStatus, Cluster, ClusterState, DatasetPhase, DatasetSpec, DatasetStatus, Home,
-    HomeState,
+    CacheLocation, CacheLocationStatus, Cluster, ClusterState, DatasetPhase, DatasetSpec, DatasetStatus,
 };
 use crate::lending::{self, Access};
 use crate::meta::ConditionStatus;
 use crate::report::{CachePhase, Problem, Report, ScanReport};
-use crate::uri::Uri;
 use crate::versions::{self, Found};
-use crate::{registration, route};
+use crate::{copies, folders, registration, route};
 
 mod areas;
 mod caches;
@@ -37,7 +37,9 @@ mod identities;
 mod mountable;
 mod mounts;
 mod old_agents;
+mod ownership;
 mod pins;
+mod removals;
 pub mod rescan;
 mod runtimes;
 pub mod writes;
@@ -66,8 +68,13 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     versions::start_history(&mut next.status, inputs.now);
     writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
+    folders::reconcile(inputs.dataset, &mut next.status);
     scan(inputs, &mut next);
-    homes(inputs, &mut next);
+    copies::reconcile(&mut next.status, inputs.storages, inputs.now);
+    ownership::plan(inputs, &mut next);
+    removals::decide(inputs, &mut next);
+    areas::plan(inputs, &mut next);
+    removals::carry_out(inputs, &mut next);
     let pins = pins::resolve(inputs, &mut next);
     caches::plan(inputs, &pins, &mut next);
     mounts::plan(inputs, &pins, &mut next);
@@ -120,7 +127,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         return;
     }
     let allow_empty = writes::access(&dataset.spec.access_modes) != writes::WriteAccess::None;
-    let work = Work::Scan(ScanWork {
+    let scan = ScanWork {
         dataset: key(dataset),
         generation,
         request: request.clone(),
@@ -128,10 +135,14 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         allow_empty,
         current_root: next.status.root.clone().filter(|_| known && next.status.digested),
         changes,
-    });
+        folders: FolderCheck::default(),
+    };
     let (mut reported, mut waiting) = (Vec::new(), false);
-    let scanners = engine.map_or_else(|| scanners(inputs, work.sources()), |engine| Ok(vec![engine.cluster]));
+    let scanners = engine.map_or_else(|| scanners(inputs, &scan.sources), |engine| Ok(vec![engine.cluster]));
     for cluster in scanners.map_err(|why| reported.push(why)).unwrap_or_default() {
+        let accepts_move = rescan::is_requested_by_user(dataset);
+        let check = FolderCheck { accepts_move, ..folders::check(dataset, &cluster, inputs.clusters) };
+        let work = Work::Scan(ScanWork { folders: check, ..scan.clone() });
         next.assignments.insert((cluster.clone(), WorkById(work.clone())));
         let current = match report(inputs, &cluster, &work) {
             Some(Report::Scan(scan)) if scan.generation == generation && scan.request == request => Some(scan),
@@ -153,7 +164,16 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
                 return;
             }
-            Some(ScanReport { found: Some(version), listed_as, has_rewrites, skipped, files, top_mode, .. }) => {
+            Some(ScanReport {
+                found: Some(version),
+                listed_as,
+                has_rewrites,
+                skipped,
+                files,
+                top_mode,
+                folders,
+                ..
+            }) => {
                 let status = &mut next.status;
                 // If the sources are unchanged, keep the version and everything learned about it since.
                 let same = known && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
@@ -171,6 +191,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 status.rescan_handled = rescan::requested(dataset);
                 rescan::end(status);
                 status.source_cluster = Some(cluster.clone());
+                folders::record(dataset, status, &cluster, folders);
                 (status.scanned_time, status.full_scan_time) = (Some(inputs.now), full_scan_time);
                 let has_appeared = !known && is_unreadable(status);
                 let separator = if skipped.is_empty() { "" } else { "; " };
@@ -199,8 +220,12 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         }
     }
     let all_failed = !reported.is_empty() && !waiting;
-    // Whoever asks for a scan waits for its result, and must not be shown the failure of an earlier one.
-    let is_failure_outdated = is_unreadable(&next.status) && rescan::is_requested_by_user(dataset);
+    let absent = folders::clusters(dataset, inputs.clusters, &BTreeSet::new()).filter(|_| reported.is_empty());
+    let absent = absent.and_then(|clusters| clusters.into_iter().next());
+    // Whoever asks for a scan waits for its result, and must see what for, and not the failure of an earlier one.
+    let is_failure_outdated =
+        (is_unreadable(&next.status) || absent.is_some()) && rescan::is_requested_by_user(dataset);
+    reported.extend(absent.map(|cluster| format!("waiting for cluster {cluster}, which has the dataset's folder")));
     if known && !all_failed && !is_failure_outdated {
         // The known version remains valid.
         return;
@@ -244,23 +269,32 @@ fn is_unreadable(status: &DatasetStatus) -> bool {
 }
 
 /// The clusters that may be able to scan the mounts, most likely first. Only a Storage's own cluster scans files in it,
-/// since the same path on another machine is different data. A registered dataset is scanned by the cluster that
-/// registered it.
+/// since the same path on another machine is different data, and a folder that has been listed stays where it is. A
+/// registered dataset is scanned by the cluster that registered it.
 ///
 /// # Errors
-/// If the sources need an identity that none of them lends.
+/// If the sources need an identity that none of them lends, or their cluster was removed.
 fn scanners(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, String> {
     let registered_by = registration::cluster_of(inputs.dataset).filter(|_| inputs.dataset.cutover().is_none());
     let registered_by = registered_by.map(|cluster| BTreeSet::from([cluster.to_owned()]));
-    let owners =
-        registered_by.unwrap_or_else(|| route::owners(&route::mount_endpoints(inputs.dataset), inputs.storages));
     let known = inputs.dataset.status.as_ref().and_then(|s| s.source_cluster.clone());
-    let mut order: Vec<String> = known.into_iter().filter(|name| owners.is_empty() || owners.contains(name)).collect();
-    if owners.is_empty() {
-        order.extend(inputs.clusters.keys().cloned());
-    } else {
-        order.extend(owners);
+    let is_cut_over_to_folder = inputs.dataset.cutover().is_some() && sources.iter().any(|it| it.uri.is_folder());
+    let owners = route::owners(sources, inputs.storages);
+    let bound = folders::clusters(inputs.dataset, inputs.clusters, &owners).filter(|_| registered_by.is_none());
+    let bound = bound.or_else(|| known.clone().filter(|_| is_cut_over_to_folder).map(|cluster| vec![cluster]));
+    if let Some(gone) = bound.as_ref().filter(|names| !names.iter().any(|name| inputs.clusters.contains_key(name))) {
+        return Err(format!(
+            "the folder is in cluster {}, which does not exist; if another has the same files, name it with `fluvial dataset \
+             set-source --cluster`",
+            gone.join(", ")
+        ));
     }
+    let mut order = bound.unwrap_or_else(|| {
+        let owners = registered_by.unwrap_or(owners);
+        let known = known.into_iter().filter(|name| owners.is_empty() || owners.contains(name));
+        let others = if owners.is_empty() { inputs.clusters.keys().cloned().collect() } else { owners.clone() };
+        known.chain(others).collect()
+    });
     let refusal = |name: &String| lending::refusal(inputs.clusters, name, sources, Access::Read);
     let first_refusal = order.first().and_then(refusal);
     order.retain(|name| refusal(name).is_none());
@@ -274,48 +308,6 @@ fn scanners(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, St
     });
     old_agents::try_last(inputs, &mut order);
     Ok(order)
-}
-
-/// Assigns the removal of retired homes to an agent that reaches them, then drops them from the status.
-fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
-    crate::copies::reconcile(&mut next.status, inputs.storages, inputs.now);
-    let is_scanning = next.assignments.iter().any(|(_, work)| matches!(work.0, Work::Scan(_)));
-    crate::copies::decide_removal(inputs.dataset, &mut next.status, inputs.clusters, is_scanning, inputs.now);
-    areas::plan(inputs, next);
-    let mut kept: Vec<Home> = Vec::new();
-    let mut stuck = Vec::new();
-    for home in std::mem::take(&mut next.status.homes) {
-        if home.state != HomeState::Removing {
-            kept.push(home);
-            continue;
-        }
-        let place = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok());
-        let Some((storage, uri)) = place else { continue };
-        let work = Work::Remove(RemoveWork {
-            dataset: key(inputs.dataset),
-            target: route::storage_endpoint(storage, uri),
-            mirror_root: home.mirror.then(|| home.root.clone()),
-            area: crate::kept::area(&home, storage).filter(|_| !home.keeping.written_for.is_empty()),
-        });
-        match report(inputs, &home.cluster, &work) {
-            Some(Report::Remove(reported)) if reported.removed => {}
-            reported => {
-                if let Some(Report::Remove(reported)) = reported
-                    && let Some(problem) = &reported.problem
-                {
-                    stuck.push(format!("{}: {}: {}", home.uri, problem.reason, problem.message));
-                }
-                next.assignments.insert((home.cluster.clone(), WorkById(work)));
-                kept.push(home);
-            }
-        }
-    }
-    next.status.homes = kept;
-    if stuck.is_empty() {
-        next.status.conditions.retain(|c| c.kind != "HomesRemoved");
-    } else {
-        condition(inputs, &mut next.status, "HomesRemoved", ConditionStatus::False, "Retrying", &stuck.join("; "));
-    }
 }
 
 fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {

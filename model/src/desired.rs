@@ -8,24 +8,25 @@
 
 mod acceptance;
 mod comparison;
+mod copies;
 mod follows;
 mod pinned;
 mod process;
 
 pub use fluvial_base::cache::{DatasetKey, caches_of};
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::acceptance::{Acceptance, accept};
 pub use self::comparison::Comparison;
+pub use self::copies::{ClaimWork, Keep, KeepWork, MigrateWork, Pass, Relay, RemoveWork, ServeWork, Task};
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
 pub use self::process::{ProcessMount, ProcessWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
-use crate::kinds::{LoadTier, MigrateVerify, Retention};
+use crate::guard::{FolderCheck, Guard};
+use crate::kinds::{LoadTier, Retention};
 use crate::manifest::{Digest, short_hash};
-use crate::transfer::MirrorRules;
 use crate::uri::Uri;
 
 /// The key prefix of all assignments.
@@ -70,6 +71,8 @@ pub struct ScanWork {
     /// The root of the last scan, and the prefixes of the paths that have changed since. An agent may list everything instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<(String, Vec<String>)>,
+    #[serde(default, skip_serializing_if = "FolderCheck::is_empty")]
+    pub folders: FolderCheck,
 }
 
 /// Keep a dataset in the cache.
@@ -164,176 +167,6 @@ pub struct ExternalCache {
     pub workers: Vec<String>,
 }
 
-/// Copy a dataset into a Storage.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct MigrateWork {
-    pub dataset: DatasetKey,
-    /// The uid of the DataMigrate, which identifies the work in all journals.
-    pub operation: String,
-    pub sources: Vec<Endpoint>,
-    /// The version to copy, if the sources are a home; else what the sources hold now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub root: Option<String>,
-    /// The location of the copy.
-    pub target: Endpoint,
-    /// Whether others may write into the target: it is in an object store, and not in a Storage.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub shares_target: bool,
-    /// The sources are read through another agent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub relay: Option<Relay>,
-    /// 0 leaves the number to the agent, except in a restore.
-    pub streams: u32,
-    #[serde(default)]
-    pub verify: MigrateVerify,
-    /// Stop, and remove what was written, unless that was in place.
-    #[serde(default)]
-    pub cancel: bool,
-    /// Without it the work is a new copy that takes all files or leaves nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pass: Option<Box<Pass>>,
-}
-
-impl MigrateWork {
-    /// The number that reports on this work carry.
-    #[must_use]
-    pub fn pass_number(&self) -> u32 {
-        self.pass.as_ref().map_or(0, |pass| pass.number)
-    }
-
-    #[must_use]
-    pub fn task(&self) -> &Task {
-        self.pass.as_ref().map_or(&Task::Create, |pass| &pass.task)
-    }
-
-    #[must_use]
-    pub fn is_dry_run(&self) -> bool {
-        self.pass.as_ref().is_some_and(|pass| pass.dry_run)
-    }
-
-    #[must_use]
-    pub fn updates_mirror(&self) -> bool {
-        matches!(self.task(), Task::Mirror { .. }) && !self.is_dry_run()
-    }
-
-    #[must_use]
-    pub fn reads_source(&self) -> bool {
-        self.pass.as_ref().is_some_and(|pass| pass.reads_source)
-    }
-
-    #[must_use]
-    pub fn comparison(&self) -> Option<&Comparison> {
-        self.pass.as_ref()?.comparison.as_ref()
-    }
-
-    #[must_use]
-    pub fn keep(&self) -> Option<&Keep> {
-        self.pass.as_ref()?.keep.as_ref()
-    }
-}
-
-/// One of the passes of an operation. It reports the files that it cannot copy, and keeps the others.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Pass {
-    /// Counts from 1.
-    pub number: u32,
-    pub task: Task,
-    /// Only plan.
-    pub dry_run: bool,
-    /// Stop before the first byte if the plan reads more.
-    pub max_bytes: Option<u64>,
-    /// When it was assigned, by the hub's clock. Its listing is no older.
-    pub assigned: Timestamp,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keep: Option<Keep>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub follows: Option<Follows>,
-    /// Read every file at both ends, whatever the journal has recorded.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub reads_source: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub comparison: Option<Comparison>,
-}
-
-/// The versions that a pass over a mirror must not lose, or that a check reads too.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Keep {
-    /// Where their files are set aside. It is opened with the target's options.
-    pub area: Uri,
-    pub roots: Vec<String>,
-}
-
-/// Leave in a home's area only the files of some versions, and add those that it takes over from another home.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct KeepWork {
-    pub dataset: DatasetKey,
-    pub request: String,
-    pub area: Endpoint,
-    /// The manifest of the home.
-    pub root: String,
-    /// The versions whose files stay, the imports among them.
-    pub roots: Vec<String>,
-    pub imports: Vec<Endpoint>,
-}
-
-/// What a pass does to its target.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(tag = "task", rename_all = "lowercase")]
-pub enum Task {
-    /// Make a new copy.
-    Create,
-    /// Continue a new copy that another operation left incomplete.
-    Continue,
-    /// Update a mirror, whose last pass ended with `previous_root`.
-    Mirror {
-        previous_root: Option<String>,
-        #[serde(flatten)]
-        rules: MirrorRules,
-    },
-    /// Compare a copy with the work's root, and repair it from the sources if there are any.
-    Check,
-}
-
-/// An agent that relays sources which the executor cannot reach.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Relay {
-    pub cluster: String,
-    /// The relay's listen address, `HOST:PORT`. If empty, the relay dials the executor.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub address: String,
-}
-
-/// Serve a migration's sources to its executor for as long as this is assigned.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ServeWork {
-    pub dataset: DatasetKey,
-    /// The uid of the DataMigrate.
-    pub operation: String,
-    /// The only cluster whose agent may read.
-    pub peer: String,
-    /// The peer's listen address, `HOST:PORT`, dialled in case the peer cannot dial this agent; empty if it does not
-    /// listen.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub peer_address: String,
-    pub sources: Vec<Endpoint>,
-    /// The reader removes what a listing lacks, so it must learn what was skipped.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub for_mirror: bool,
-}
-
-/// Remove a home that was replaced.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct RemoveWork {
-    pub dataset: DatasetKey,
-    pub target: Endpoint,
-    /// For a mirror, from which only Fluvial's files are removed: its manifest, or empty if it has none yet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mirror_root: Option<String>,
-    /// Its area, if files may have been set aside.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub area: Option<Uri>,
-}
-
 /// Mount a dataset on the member's machine. The dataset's cache assignment provides the data.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MountWork {
@@ -393,6 +226,8 @@ pub struct BackupWork {
     /// Fail if the sources have no files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expects_files: bool,
+    #[serde(default, skip_serializing_if = "FolderCheck::is_empty")]
+    pub folders: FolderCheck,
 }
 
 /// Restore all or part of a snapshot: a copy whose source is a repository.
@@ -422,6 +257,8 @@ pub struct RepositoryWork {
     /// The request ID; a new value runs the task again.
     pub request: String,
     pub task: RepositoryTask,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guard: Option<Box<Guard>>,
 }
 
 /// A repository maintenance task.
@@ -481,6 +318,7 @@ pub enum Work {
     Migrate(MigrateWork),
     Remove(RemoveWork),
     Keep(KeepWork),
+    Claim(ClaimWork),
     Mount(MountWork),
     Serve(ServeWork),
     Backup(BackupWork),
@@ -513,6 +351,7 @@ impl Work {
             | Self::Engine(_)
             | Self::Remove(_)
             | Self::Keep(_)
+            | Self::Claim(_)
             | Self::Mount(_)
             | Self::Repository(_)
             | Self::Paused(_)
@@ -539,6 +378,7 @@ impl Work {
                 w.target.uri.path().rsplit('/').next().unwrap_or_default()
             ),
             Self::Keep(w) => format!("keep/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
+            Self::Claim(w) => format!("claim/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
             Self::Mount(w) => format!("mount/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.mount),
             Self::Serve(w) => format!("serve/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
             Self::Backup(w) => format!("backup/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
@@ -564,6 +404,7 @@ impl Work {
             Self::Migrate(w) => &w.dataset,
             Self::Remove(w) => &w.dataset,
             Self::Keep(w) => &w.dataset,
+            Self::Claim(w) => &w.dataset,
             Self::Mount(w) => &w.dataset,
             Self::Serve(w) => &w.dataset,
             Self::Backup(w) => &w.dataset,
@@ -589,6 +430,7 @@ impl Work {
             Self::Engine(_)
             | Self::Migrate(_)
             | Self::Remove(_)
+            | Self::Claim(_)
             | Self::Mount(_)
             | Self::Restore(_)
             | Self::Repository(_)
@@ -610,6 +452,31 @@ impl Work {
         }
     }
 
+    /// What the work must check before it changes its target.
+    #[must_use]
+    pub fn guard(&self) -> Option<&Guard> {
+        match self.underlying() {
+            Self::Migrate(w) | Self::Restore(RestoreWork { copy: w, .. }) => w.guard.as_deref(),
+            Self::Remove(w) => w.guard.as_deref(),
+            Self::Keep(w) => w.guard.as_deref(),
+            Self::Repository(w) => w.guard.as_deref(),
+            Self::Claim(w) => Some(&w.guard),
+            _ => None,
+        }
+    }
+
+    /// What the work must check before it lists the folders among its [`Self::sources`].
+    #[must_use]
+    pub fn folders(&self) -> Option<&FolderCheck> {
+        match self {
+            Self::Scan(w) => Some(&w.folders),
+            Self::Migrate(w) => Some(&w.folders),
+            Self::Serve(w) => Some(&w.folders),
+            Self::Backup(w) => Some(&w.folders),
+            _ => None,
+        }
+    }
+
     /// Every endpoint that the work opens, [`Self::sources`] first.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
@@ -618,6 +485,7 @@ impl Work {
             Self::Migrate(w) => (&[], w.comparison().is_none().then_some(&w.target)),
             Self::Remove(w) => (&[], Some(&w.target)),
             Self::Keep(w) => (&[], Some(&w.area)),
+            Self::Claim(w) => (&[], Some(&w.target)),
             Self::Backup(w) => (&[], Some(&w.repository)),
             Self::Restore(w) => (&w.copy.sources, Some(&w.copy.target)),
             Self::Repository(w) => (&[], Some(&w.endpoint)),

@@ -12,9 +12,14 @@ use crate::kinds::source::EncryptOption;
 use crate::kinds::{Dataset, Mount, SecretKeySelector, Storage};
 use crate::manifest::{RelativePath, Root, short_hash};
 use crate::meta::ObjectMeta;
+use crate::place::{self, Place};
 use crate::registration::CLUSTER_LABEL;
 use crate::source_filter::{SourceFilter, literal_path};
 use crate::uri::Uri;
+
+/// The patterns by which a cutover to a whole Storage leaves out Fluvial's directories there, in case they appear. One that exists
+/// at the cutover is left out like any other path, without the final slash.
+pub(crate) const RESERVED_PATTERNS: [&str; 2] = ["/.fluvial-versions/", "/_catalog/"];
 
 /// A storage location to read or write, with references to its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -114,6 +119,21 @@ impl Endpoint {
     #[must_use]
     pub fn server(&self) -> &str {
         self.options.get("endpoint").map_or("", String::as_str)
+    }
+
+    /// What it is, as far as its names say. `machine` is where a folder is, or empty if that is not known.
+    #[must_use]
+    pub fn place(&self, machine: &str) -> Option<Place> {
+        let uri = self.uri.to_string();
+        let server = || place::server(&uri, &self.options, |key| self.secrets.contains_key(key));
+        Place::new(&uri, &if self.uri.is_folder() { machine.to_owned() } else { server() })
+    }
+
+    /// Whether a reader that knows no filters would show other files than the dataset's. Nothing new is put into a Storage that a
+    /// source takes up, so [`RESERVED_PATTERNS`] alone do not count.
+    pub(crate) fn needs_filter(&self) -> bool {
+        let SourceFilter { include, exclude, follow_links } = &self.filter;
+        *follow_links || !include.is_empty() || exclude.iter().any(|it| !RESERVED_PATTERNS.contains(&it.as_str()))
     }
 
     /// The other people's files in a mirror that is written: each of a cutover's patterns matches one path.

@@ -26,6 +26,8 @@ pub const NESTED_SOURCES: &str = "nested-sources";
 pub const VERSIONS: &str = "versions";
 /// A node copies files and parts for the agent of its cluster.
 pub const SHARED_COPIES: &str = "shared-copies";
+/// Work on the claims of copies. An agent without it passes over the guards of other work, as it always has.
+pub const CLAIMS: &str = "claims";
 
 /// Passes that read every file of the sources, or compare them with a version.
 pub const SOURCE_COMPARISON: &str = "source-comparison";
@@ -36,6 +38,7 @@ pub const AGENT_IDENTITY: &str = "agent-identity";
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
+    CLAIMS,
     DIRECT_WRITES,
     KEPT_VERSIONS,
     MIRROR_RULES,
@@ -85,6 +88,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         Work::Cache(cache) => cache.hold.is_some() || hides_files(&cache.write_targets),
         _ => false,
     };
+    features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
     features.extend(work.endpoints().any(|it| it.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
     features.extend(works_in_passes.then(|| SYNC.to_owned()));

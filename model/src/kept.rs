@@ -4,14 +4,13 @@
 //! pass since was told to keep it; the area has files only of the roots in `written_for`; a home has a pass or maintenance
 //! under way, never both.
 
+pub use crate::claim::DIRECTORY;
+use crate::home_state;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{DatasetStatus, Home, HomeState, Storage};
+use crate::kinds::{DatasetStatus, Home, Storage};
 use crate::manifest::short_hash;
 use crate::report::Inventory;
 use crate::uri::Uri;
-
-/// The directory of a Storage that has the areas.
-pub const DIRECTORY: &str = ".fluvial-versions";
 
 /// Where a home's files are set aside. A mirror that takes up its whole Storage has no such place.
 #[must_use]
@@ -76,7 +75,7 @@ pub(crate) fn retire(status: &mut DatasetStatus, old: &Home, new: &Home) -> Vec<
     let waiting = to_hand_over(status, old, new);
     for home in &mut status.homes {
         if home.id() == old.id() && waiting.is_empty() {
-            home.state = HomeState::Removing;
+            home_state::retired(home);
         } else if home.id() == old.id() || home.keeping.replaced_by == Some(old.id()) {
             home.keeping.replaced_by = Some(new.id());
         }

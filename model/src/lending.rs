@@ -14,6 +14,7 @@ use fluvial_api::loans::Lender;
 pub use fluvial_api::loans::{Access, Borrower, Loans};
 
 use crate::desired::{Endpoint, RestoreWork, Work};
+use crate::guard::Guard;
 use crate::kinds::{BackupRepository, Cluster, IdentityGrant, Storage};
 use crate::uri::Uri;
 
@@ -56,7 +57,22 @@ pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, 
     if work.endpoints().any(|endpoint| endpoint.identity.is_some()) {
         endpoints_mut(work.to_mut()).into_iter().for_each(|endpoint| lend(loans, cluster, endpoint));
     }
+    if work.guard().into_iter().flat_map(Guard::endpoints).any(|endpoint| endpoint.identity.is_some()) {
+        let neighbours = guard_mut(work.to_mut()).into_iter().flat_map(|guard| &mut guard.neighbours);
+        neighbours.filter_map(|it| it.endpoint.as_mut()).for_each(|endpoint| lend(loans, cluster, endpoint));
+    }
     work
+}
+
+fn guard_mut(work: &mut Work) -> Option<&mut Guard> {
+    match work {
+        Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => w.guard.as_deref_mut(),
+        Work::Remove(w) => w.guard.as_deref_mut(),
+        Work::Repository(w) => w.guard.as_deref_mut(),
+        Work::Claim(w) => Some(&mut w.guard),
+        Work::Paused(w) => guard_mut(&mut w.paused),
+        _ => None,
+    }
 }
 
 fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
@@ -74,6 +90,7 @@ fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
         Work::Backup(w) => w.sources.iter_mut().chain([&mut w.repository]).collect(),
         Work::Keep(w) => w.imports.iter_mut().chain([&mut w.area]).collect(),
         Work::Remove(w) => vec![&mut w.target],
+        Work::Claim(w) => vec![&mut w.target],
         Work::Repository(w) => vec![&mut w.endpoint],
         Work::Paused(w) => endpoints_mut(&mut w.paused),
         // Other programs never get the identity.

@@ -14,6 +14,7 @@ pub mod backup;
 pub mod bandwidth;
 pub mod budget;
 mod chosen_version;
+pub mod claims;
 pub mod cluster_profiles;
 pub mod concurrency;
 pub mod copies;
@@ -27,6 +28,9 @@ pub mod enrolment;
 pub mod expiry;
 pub mod features;
 pub mod flow;
+pub mod folders;
+pub mod guard;
+mod home_state;
 mod json;
 pub mod kept;
 pub mod kueue;
@@ -35,6 +39,7 @@ pub mod liveness;
 pub mod load;
 pub mod metrics;
 pub mod migration;
+pub mod neighbours;
 pub mod notification;
 pub mod peer_cache;
 pub mod placement;
@@ -43,6 +48,7 @@ pub mod process;
 pub mod ranking;
 pub mod reads;
 pub mod report;
+pub mod restored;
 pub mod rotation;
 pub mod route;
 pub mod schedule;
@@ -56,5 +62,6 @@ pub use fluvial_api::{
     registration, resource, schema, selector, tolerant, uri, usage,
 };
 pub use fluvial_base::{
-    audit, backends, backoff, causes, file_report, health, manifest, source_filter, storage_check, store, transfer,
+    audit, backends, backoff, causes, claim, file_report, health, manifest, place, source_filter, storage_check, store,
+    transfer,
 };

@@ -11,7 +11,6 @@ pub use fluvial_base::transfer::DEFAULT_STREAMS;
 
 pub use self::context::{Inputs, Plan};
 use self::context::{Next, State};
-pub use self::location::target_uri;
 pub(crate) use self::running::{not_cleaned_up, phase_reason};
 use crate::desired::{MigrateWork, Task};
 use crate::kinds::dataset::scanned;
@@ -25,6 +24,7 @@ mod cutover;
 pub mod external;
 pub mod fan_out;
 pub mod follow;
+mod guards;
 mod home;
 mod location;
 mod mirror;
@@ -51,6 +51,11 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     };
     if next == Next::Continue {
         next = begin(&mut state);
+        if let Next::Assign(executor, work) = &mut next
+            && let Err(refusal) = guards::attach(&mut state, executor, work)
+        {
+            next = refusal;
+        }
     }
     if inputs.operation.spec.follow.is_some() {
         follow::update_lag(inputs.operation, &mut state.status, inputs.now);
@@ -121,6 +126,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     let report = mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;
+    guards::ended(state, cluster, &work, &report);
     let spec = &state.inputs.operation.spec;
     match work.task() {
         _ if spec.undo || spec.old_source => old_sources::ended(state, &report),

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 pub use fluvial_base::cache::{CachePhase, CacheReport, VolumeWriters};
+use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +64,7 @@ pub enum Report {
     Migrate(MigrateReport),
     Remove(RemoveReport),
     Keep(KeepReport),
+    Claim(ClaimReport),
     Mount(MountReport),
     Serve(ServeReport),
     Backup(BackupReport),
@@ -97,6 +99,9 @@ pub struct ScanReport {
     /// The mode of the top directory, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,
+    /// Where the folders among the sources were found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<SourceFolder>,
     pub problem: Option<Problem>,
 }
 
@@ -280,6 +285,20 @@ pub struct PassResult {
     /// Absent if the pass had no versions to keep, or has changed nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inventory: Option<Inventory>,
+    /// As [`ScanReport::folders`], if the pass has listed them itself.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<SourceFolder>,
+}
+
+/// The result of looking at a claim. A refusal is a problem with the reason `Overlap` or `NotOwner`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClaimReport {
+    /// Neither the claim nor any file of the copy is there.
+    pub is_missing: bool,
+    /// Despite a refusal, the copy is what the hub thinks it is.
+    pub has_known_files: bool,
+    pub problem: Option<Problem>,
 }
 
 /// What a home has of its kept versions.

@@ -2,8 +2,8 @@
 //!
 //! A local path (`file://`), or a store whose credentials are kept in a cluster, is reachable only by that cluster's
 //! agent. Other object stores are reachable by all agents. A local mount outside any Storage may be a shared file
-//! system, so as a last resort another agent may try the same path. That is safe because it compares the files with the
-//! manifest first.
+//! system, so as a last resort another agent may try the same path. A cache compares the files with the
+//! manifest, and a copy must show that it has the same folder (see `folders`).
 //!
 //! If no agent reaches both ends, the target's agent reads through the source's (`relay`). One of the two must listen;
 //! the other dials.
@@ -180,7 +180,8 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
     let endpoints = mount_endpoints(dataset);
     if !endpoints.is_empty() && engines().next().is_none() {
         let cluster = status.and_then(|status| status.source_cluster.clone());
-        let is_registered = registration::cluster_of(dataset).is_some() || !owners(&endpoints, storages).is_empty();
+        let is_in_storage = owners(&endpoints, storages).iter().any(|it| cluster.as_ref().is_none_or(|own| own == it));
+        let is_registered = registration::cluster_of(dataset).is_some() || is_in_storage;
         let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
         found.push(Source {
             endpoints,

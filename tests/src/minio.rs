@@ -190,9 +190,15 @@ impl Minio {
             .replace("SECRET_KEY", &self.secret_key)
     }
 
-    /// The keys of all objects of a bucket, sorted: up to a thousand.
+    /// [`Self::all_keys`] without the claims of copies.
     #[track_caller]
     pub fn keys(&self, bucket: &str) -> Vec<String> {
+        self.all_keys(bucket).into_iter().filter(|key| !key.contains(".fluvial-versions/claims/")).collect()
+    }
+
+    /// The keys of all objects of a bucket, sorted: up to a thousand.
+    #[track_caller]
+    pub fn all_keys(&self, bucket: &str) -> Vec<String> {
         let url = self.bucket(bucket).list_objects_v2(Some(&self.credentials())).sign(SIGNATURE_VALID);
         let found =
             ListObjectsV2::parse_response(&self.text(url.as_str())).expect("MinIO should return an object listing");

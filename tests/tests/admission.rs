@@ -142,9 +142,16 @@ fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
     };
     change("before");
     api.wait_until("dataset", "d", "/status", |status| status["operationRef"].is_null());
-    run(api, "dataset rename d other", 0, "renamed");
+    // `dataset rename` refuses while a schedule names the dataset.
+    let rename = |old: &str, new: &str| {
+        api.path_dataset(new, &up.folder().join("first"));
+        let path = format!("/apis/data.fluid.io/v1alpha1/namespaces/default/datasets/{old}/copies?to={new}");
+        api.kubectl(&["create", "--raw", &path, "-f", "/dev/null"]).unwrap();
+        run(api, &format!("dataset delete {old}"), 0, "deleted");
+    };
+    rename("d", "other");
     until_dataset_deleted(api, "datamigrate", "changed");
-    run(api, "dataset rename other d", 0, "renamed");
+    rename("other", "d");
     change("after");
 }
 

@@ -419,6 +419,17 @@ fn every_crate_inherits_the_workspace_lints() {
 }
 
 #[test]
+fn states_of_copies_change_only_by_named_transitions() {
+    let files = ["model/src", "hub"].into_iter().flat_map(|folder| rust_files(&repo_root().join(folder)));
+    let sets_state = |file: &PathBuf| {
+        let text = std::fs::read_to_string(file).unwrap();
+        text.split("#[cfg(test)]").next().unwrap().contains(" = HomeState::")
+    };
+    let found: Vec<_> = files.filter(|file| !file.to_string_lossy().contains("/tests")).filter(sets_state).collect();
+    assert_eq!(found, [repo_root().join("model/src/home_state.rs")]);
+}
+
+#[test]
 fn source_files_are_tidy() {
     let mut faults = Vec::new();
     let mut seen = 0;

@@ -33,8 +33,8 @@ fn apply(api: &Api, kind: &str, name: &str, spec: &Value) {
 
 #[track_caller]
 fn assert_close(counted: u64, planned: u64, what: &str) {
-    // A probe writes a few bytes.
-    assert!(counted.abs_diff(planned) <= planned / 20 + 100, "{counted} counted, {planned} planned: {what}");
+    // Plans leave out probes and claims, each of a few hundred bytes.
+    assert!(counted.abs_diff(planned) <= planned / 20 + 4000, "{counted} counted, {planned} planned: {what}");
 }
 
 /// The dataset `d` at the server `source`, and the Storages `one` and `two` of the cluster `aws` at the server `target`.

@@ -22,7 +22,7 @@ fn far_store(files: usize) -> (Up, MemoryS3, Line) {
 }
 
 #[test]
-fn parallelism_bounds_the_connections_and_a_change_costs_three_requests() {
+fn parallelism_bounds_the_connections_and_a_change_costs_five_requests() {
     let (up, store, line) = far_store(60);
     up.api.fluvial(&["sync", "d", "--to=far", "--parallelism=1", "--wait"]).unwrap();
     // Four files, each of which may open a connection and then find another one free.
@@ -32,7 +32,8 @@ fn parallelism_bounds_the_connections_and_a_change_costs_three_requests() {
     store.take_requests();
     fs::write(up.folder().join("source/7"), "changed").unwrap();
     up.api.fluvial(&["sync", "d", "--to=far", "--wait"]).unwrap();
-    assert_eq!(store.take_requests(), Requests { list: 2, put: 1, ..Requests::default() });
+    // The claim is read and written.
+    assert_eq!(store.take_requests(), Requests { list: 2, get: 1, put: 2, ..Requests::default() });
     assert_eq!(store.get_object("bucket", "d/7").unwrap(), "changed");
 }
 

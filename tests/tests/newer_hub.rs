@@ -10,7 +10,8 @@ use crate::sync::run;
 
 fn answer(path: &str) -> Option<Value> {
     let time = "2026-01-01T00:00:00Z";
-    let object = |name: &str, status: Value| json!({ "metadata": { "name": name }, "status": status });
+    let object =
+        |name: &str, status: Value| json!({ "metadata": { "name": name, "namespace": "default" }, "status": status });
     let version = json!({ "number": 1, "root": "r", "time": time, "cause": "teleport" });
     let (_, rest) = path.rsplit_once("/v1alpha1/").unwrap_or(("", path));
     Some(match rest.trim_start_matches("namespaces/default/") {

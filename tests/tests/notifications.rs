@@ -79,7 +79,8 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     // The scan and the pass each list the three keys.
     assert_eq!(source.take_requests(), Requests { list: 6, get: 2, ..Requests::default() });
     let asked = target.take_requests();
-    assert!(asked.list == 0 && asked.put == 2 && asked.total() < 20, "{asked:?}");
+    // Two files and the claim are written.
+    assert!(asked.list == 0 && asked.put == 3 && asked.total() < 20, "{asked:?}");
     let mirrored = ["0007", "new/one", "old/last"].map(|key| target.get_object("copies", &format!("set/{key}")));
     assert_eq!(mirrored, [Some("changed".into()), Some("new".into()), None]);
     let status = &api.get("dataset", "set").unwrap()["status"];

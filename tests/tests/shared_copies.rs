@@ -22,6 +22,8 @@ const AGENT: &str = "a";
 /// The target refuses all requests of this node.
 const STRANGER: &str = "stranger";
 const SECRET: &str = "the-secret-of-the-source";
+/// The object that says whose the mirror is.
+const CLAIM: usize = 1;
 const ALL: usize = usize::MAX;
 const MEDIUM: usize = 256 << 10;
 
@@ -171,7 +173,7 @@ impl Bed {
             let found = self.target.get_object("target", &format!("set/{path}"));
             assert!(found.is_some_and(|found| found == *contents), "{path} is missing or differs");
         }
-        assert_eq!(self.target.count_objects_and_uploads("target"), (self.files.len(), 0));
+        assert_eq!(self.target.count_objects_and_uploads("target"), (self.files.len() + CLAIM, 0));
     }
 }
 
@@ -233,7 +235,7 @@ fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     assert_eq!(bed.federation.api.ended("copy").0, "Failed");
     let report = bed.run("op report copy -o csv");
     assert!(report.lines().any(|row| row.contains(&late.path) && row.contains("node that was lost")), "{report}");
-    assert_eq!(bed.target.count_objects_and_uploads("target"), (bed.files.len() - 1, 0));
+    assert_eq!(bed.target.count_objects_and_uploads("target"), (bed.files.len() - 1 + CLAIM, 0));
     bed.until_logged("member-a", &["left out of a copy", "n1", "silent"]);
 
     bed.allow(&["n1"], ALL);

@@ -5,6 +5,7 @@ mod deletion;
 mod kept;
 mod live;
 mod loads;
+mod ownership;
 mod rules;
 mod volumes;
 mod writers;

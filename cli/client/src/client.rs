@@ -268,7 +268,7 @@ pub(crate) async fn bytes(client: &Client, call: Call<'_>) -> Result<Vec<u8>, Fa
 ///
 /// # Errors
 /// See [`Failure`].
-pub(crate) async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Value, Failure> {
+pub async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Value, Failure> {
     let text = bytes(client, Call { method: Method::GET, path, content: None, accept }).await?;
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }

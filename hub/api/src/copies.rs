@@ -100,7 +100,7 @@ pub(super) fn warnings(mut lines: Vec<String>) -> Vec<String> {
         lines.push(format!("copies stay in {omitted} more locations"));
     }
     if !lines.is_empty() {
-        lines.push("copies are kept unless the deletion is made with `fluvial delete --remove-copies`".to_owned());
+        lines.push("`fluvial delete --remove-copies` removes copies, except one that has become a source".to_owned());
     }
     lines
 }

@@ -7,9 +7,10 @@ use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::dataset_controller::{self, Inputs, JobInput, Plan};
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::{
-    CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement,
+    CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Home, Placement,
 };
 use fluvial_model::meta::{Condition, OwnerReference};
+use fluvial_model::neighbours::Registry;
 use fluvial_model::placement::Decision;
 use fluvial_model::process::NO_DATASET;
 use fluvial_model::report::StoredReport;
@@ -24,8 +25,8 @@ use super::apply::Change;
 use super::context::PlannerContext;
 use super::event::{self, Notice};
 use super::failures::Failures;
-use super::gather;
 use super::informer::{DatasetName, InformerCache, NamespacedName, QueueItem, Revisioned};
+use super::{gather, registry};
 
 /// Maximum CacheLocations written before yielding to other changes.
 const LOCATION_BATCH: usize = 1000;
@@ -104,7 +105,12 @@ async fn plan(
     name: &DatasetName,
     Stored { object: mut dataset, revision }: Stored<Dataset>,
 ) -> Result<bool, ObjectError> {
-    let next = decide(context, informer, name, &dataset);
+    let mut next = decide(context, informer, &informer.registry, name, &dataset);
+    let leaving = dataset.status.iter().chain([&next.status]).flat_map(dataset_controller::leaving);
+    let places: Vec<_> = leaving.filter_map(Home::place).collect();
+    if !places.is_empty() {
+        next = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
+    }
     let mut change = Change::default();
     record_engine_exit(context, &mut change, &dataset, &next.status)?;
     if next.status != dataset.status.clone().unwrap_or_default() {
@@ -202,7 +208,13 @@ async fn write_statuses(
     Ok(is_all)
 }
 
-fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName, dataset: &Dataset) -> Plan {
+fn decide(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    registry: &Registry,
+    name: &DatasetName,
+    dataset: &Dataset,
+) -> Plan {
     let placements: Vec<(&Placement, &Decision)> = informer
         .placements
         .range((name.namespace().to_owned(), String::new())..)
@@ -234,6 +246,7 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         mounts: &mounts,
         jobs: &job_inputs(informer, name, dataset),
         runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
+        registry,
         now: context.clock.now(),
     })
 }

@@ -13,6 +13,7 @@ mod loans;
 mod locations;
 mod names;
 mod operations;
+mod places;
 mod runtimes;
 mod work;
 mod work_queue;
@@ -20,17 +21,19 @@ mod work_queue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_model::desired::{Work, split_assignment_key};
 use fluvial_model::kinds::{
-    BackupRepository, CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, IdentityGrant, Link, Operation as _,
-    Placement, Storage,
+    BackupRepository, CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, IdentityGrant, Link, Namespace,
+    Operation as _, Placement, Storage,
 };
 use fluvial_model::lending::{self, Loans};
+use fluvial_model::neighbours::Registry;
 use fluvial_model::placement::Decision;
 use fluvial_model::report::{Report, StoredReport, split_report_key};
 use fluvial_model::resource::Resource;
-use fluvial_model::store::{Event, KeyValue, Revision};
+use fluvial_model::store::{EPOCH_KEY, Event, KeyValue, Revision};
 use fluvial_raft::{Consistency, ListRequest, Listing, StoreError, Watch};
 use tracing::warn;
 
@@ -97,6 +100,8 @@ pub(super) struct InformerCache {
     pub(super) revision: Revision,
     /// When this hub began to plan.
     pub(super) leading_since: Option<std::time::Instant>,
+    /// The fleet, without any neighbours.
+    pub(super) registry: Registry,
     pub(super) datasets: Datasets,
     pub(super) operations: Operations,
     pub(super) repositories: BTreeMap<String, Revisioned<BackupRepository>>,
@@ -296,6 +301,11 @@ impl InformerCache {
             self.grants.remove(name);
             self.grants.extend(read(objects, kv).map(|at| (name.to_owned(), at.value)));
             self.refresh_loans();
+        } else if key == EPOCH_KEY {
+            self.registry.fleet.epoch = json(kv, |json| serde_json::from_slice(json)).unwrap_or_default();
+        } else if key == Namespace::INFO.key("", DEFAULT_NAMESPACE) {
+            // It is made with the fleet, is never deleted, and outlasts a restore.
+            self.registry.fleet.id = read::<Namespace>(objects, kv).map(|at| at.value.metadata.uid).unwrap_or_default();
         } else if key.starts_with(&Link::INFO.prefix()) {
             if let Some(at) = read::<Link>(objects, kv) {
                 self.links.insert(at.value.metadata.name.clone(), at.value);

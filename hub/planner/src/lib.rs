@@ -22,6 +22,7 @@ mod operations;
 mod parts;
 mod placement;
 mod placement_health;
+mod registry;
 mod repository;
 mod runtime_check;
 mod standby;

@@ -8,6 +8,7 @@ use fluvial_model::kinds::{BackupRepository, DataBackup};
 use super::apply::Change;
 use super::context::PlannerContext;
 use super::informer::{InformerCache, assignments, repository_owner};
+use super::registry;
 
 pub(super) async fn reconcile(
     context: &PlannerContext,
@@ -19,14 +20,21 @@ pub(super) async fn reconcile(
     if let Some(current) = informer.repositories.get(name) {
         let assigned = assignments!(informer, &owner, Repository).next();
         let backups = informer.operations.of_kind::<DataBackup>().filter(|backup| backup.spec.repository == name);
-        let next = repository::step(&repository::Inputs {
+        let inputs = repository::Inputs {
             repository: &current.value,
             clusters: &informer.clusters,
             last_backup: backups.filter_map(|backup| backup.status.as_ref()?.operation.finished_time).max(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
+            registry: &informer.registry,
             now: context.clock.now(),
-        });
+        };
+        let mut next = repository::step(&inputs);
+        let created = next.assignment.as_ref().filter(|(_, work)| work.guard.is_some());
+        if let Some(place) = created.and_then(|(cluster, work)| work.endpoint.place(cluster)) {
+            let registry = registry::around(context, informer, vec![place]).await?;
+            next = repository::step(&repository::Inputs { registry: &registry, ..inputs });
+        }
         if next.status != current.value.status.clone().unwrap_or_default() {
             let updated = BackupRepository { status: Some(next.status), ..current.value.clone() };
             change.put(context, &updated, Some(current.revision))?;

@@ -21,8 +21,8 @@ use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
 use crate::status::ApiError;
 
-/// `DELETE datasets/NAME/copies?storage=&cluster=&dryRun=`. Each copy leaves `status.homes` when its files are gone;
-/// `status.removal.refusal` says why they stay after all.
+/// `DELETE datasets/NAME/copies?storage=&cluster=&check=&dryRun=`. Each copy leaves `status.homes` when its files are gone;
+/// `status.removal.refusal` says why they stay after all. With `check=true` the removal stops at `status.removal.approvedTime`.
 pub(super) async fn remove(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -34,7 +34,7 @@ pub(super) async fn remove(
     let refused = |message: String| ApiError::Conflict { subject: subject(&name), message };
     let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
     let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
-    let chosen = copies::remove(&mut dataset, filter, state.issuer.clock.now())
+    let chosen = copies::remove(&mut dataset, filter, options.text("check") == Some("true"), state.issuer.clock.now())
         .map_err(|refusal| refused(refusal.to_string()))?;
     for home in &chosen {
         // Otherwise the files would be deleted unexpectedly, whenever the cluster reconnects.

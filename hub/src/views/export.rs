@@ -15,13 +15,15 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_hub_sql::parquet::{Part, TableWriter};
 use fluvial_model::catalog::{TABLES, Table};
+use fluvial_model::cutover::CATALOG_DIRECTORY;
 use fluvial_model::desired::Endpoint;
-use fluvial_model::kinds::Storage;
+use fluvial_model::kinds::{BackupRepository, Cluster, Dataset, Storage};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::names::printable;
+use fluvial_model::neighbours::{self, Target};
 use fluvial_model::resource::Resource as _;
-use fluvial_model::route;
 use fluvial_model::uri::Uri;
+use fluvial_model::{backup, route};
 use fluvial_raft::Consistency;
 use futures::{FutureExt as _, StreamExt as _};
 use jiff::Timestamp;
@@ -33,12 +35,10 @@ use super::state::ViewsState;
 use super::{rights, upload};
 use crate::access::{Bearer, Caller, Verb};
 use crate::api::{QUERY_RESOURCE, allowed};
-use crate::catalog::{Limits, QueryEngine, RowFilter};
+use crate::catalog::{Format, Limits, QueryEngine, RowFilter};
 use crate::rights::AuthorizationCache;
 use crate::status::{ApiError, Subject};
 
-/// No namespace has this name, so no home lies below it.
-const DIRECTORY: &str = fluvial_model::cutover::CATALOG_DIRECTORY;
 const PART_BYTES: usize = 16 * 1024 * 1024;
 /// The time for one table: enough for some billion files.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
@@ -115,9 +115,10 @@ pub(super) async fn create(
     let permit =
         permit.map_err(|_| ApiError::TooManyRequests { message: "this hub is running another export".into() })?;
 
-    let directory = format!("{DIRECTORY}/{name}");
+    let directory = format!("{CATALOG_DIRECTORY}/{name}");
     let uri = format!("{}/{directory}", storage.spec.uri.trim_end_matches('/'));
     let endpoint = route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).map_err(internal)?);
+    check_place(&state, &storage, Uri::parse(&uri).map_err(internal)?).await?;
     let engine = state.catalog.with_limits(Limits { time: TABLE_TIMEOUT, connections: 1, ..Limits::default() });
     let export = Box::new(Export { state, extensions, engine, filter, storage, endpoint, directory });
     export.put("_STARTED", format!("{started_at}\n").into()).await.map_err(|error| match error {
@@ -145,6 +146,40 @@ pub(super) async fn create(
         })
     });
     Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(chunks.map(Ok::<_, Infallible>))).into_response())
+}
+
+/// Refuses a directory that lies in a source, a copy or a repository, whose readers would get the catalog.
+async fn check_place(state: &ViewsState, storage: &Storage, uri: Uri) -> Result<(), ApiError> {
+    #[derive(Deserialize)]
+    struct Row {
+        namespace: String,
+        dataset: String,
+    }
+    fn by_name<R: fluvial_model::resource::Resource>(all: Vec<crate::objects::Stored<R>>) -> BTreeMap<String, R> {
+        all.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
+    }
+    // Schemes and servers have several spellings, so this only narrows the search.
+    let rest = format!("{}{}/", uri.authority(), uri.path()).replace('\'', "''");
+    let is_above = format!("instr('{rest}', rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
+    let sql = format!(
+        "select namespace, dataset from sources where {is_above} union select namespace, dataset from homes where {is_above}"
+    );
+    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
+    let objects = &state.objects;
+    let storages = by_name(objects.list::<Storage>(Consistency::Linearizable).await?);
+    let clusters = by_name(objects.list::<Cluster>(Consistency::Stale).await?);
+    let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
+    let mut occupants: Vec<_> = repositories.iter().filter_map(|it| backup::occupant(&it.object)).collect();
+    for Row { namespace, dataset } in serde_json::from_slice::<Vec<Row>>(&answer.bytes).map_err(internal)? {
+        let found = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
+        occupants.extend(found.iter().flat_map(|found| neighbours::of_dataset(&found.object, &storages)));
+    }
+    let endpoint = &route::storage_endpoint(storage, uri);
+    let target =
+        Target { endpoint, cluster: &storage.spec.cluster, dataset: ("-", ""), advice: "choose another Storage" };
+    let refused =
+        |message| ApiError::Conflict { subject: Subject::new(&Storage::INFO, &storage.metadata.name), message };
+    neighbours::guard(target, &occupants, &clusters).map(drop).map_err(refused)
 }
 
 /// Checks that the caller may export to `storage` now, and returns the rows that they may see.

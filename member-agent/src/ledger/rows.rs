@@ -1,6 +1,7 @@
 //! The ledger's tables: read whole when it is opened, written change by change.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use fluvial_model::desired::Work;
 use fluvial_model::features;
@@ -116,13 +117,13 @@ fn assignments(connection: &Connection, held: &mut LedgerState) -> Result<(), Fa
     while let Some(row) = rows.next()? {
         let (id, work, secrets): (String, String, String) = (row.get(0)?, row.get(2)?, row.get(3)?);
         let content = |source| Fault::Content(id.clone(), source);
-        held.apply(Change::Assign(Assignment {
+        held.apply(Change::Assign(Arc::new(Assignment {
             generation: read(row.get(1)?),
             work: Work::from_json(work.as_bytes()).map_err(content)?,
             secrets: serde_json::from_str(&secrets).map_err(content)?,
             unassigned: row.get(4)?,
             id,
-        }));
+        })));
     }
     Ok(())
 }
@@ -140,7 +141,7 @@ fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault>
             sequence: read(row.get(2)?),
             report: Report::from_json(report.as_bytes()).map_err(|source| Fault::Content(id.clone(), source))?,
         };
-        held.apply(Change::StoreReport(id.clone(), reported));
+        held.apply(Change::StoreReport(id.clone(), Arc::new(reported)));
         if row.get(4)? {
             held.apply(Change::Stored(id));
         }
@@ -168,7 +169,8 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
         execute(&format!("DELETE FROM {prefix}reports WHERE id = ?1"), params![id])
     };
     match change {
-        Change::Assign(Assignment { id, generation, work, secrets, unassigned }) => {
+        Change::Assign(assignment) => {
+            let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
             let (needed, generation) = (features::needed(work), stored(*generation));
             let (work, secrets) = (json(id, work.to_json())?, json(id, serde_json::to_string(secrets))?);
             let (to, from) = if needed.is_empty() {
@@ -187,7 +189,8 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
             execute(&format!("REPLACE INTO {to}reports SELECT * FROM {from}reports WHERE id = ?1"), params![id])?;
             forget(from, id)?;
         }
-        Change::StoreReport(id, StoredReport { generation, sequence, report }) => {
+        Change::StoreReport(id, reported) => {
+            let StoredReport { generation, sequence, report } = &**reported;
             let is_gated = connection.prepare_cached("SELECT 1 FROM gated_assignments WHERE id = ?1")?.exists([id])?;
             let table = if is_gated { "gated_reports" } else { "reports" };
             execute(

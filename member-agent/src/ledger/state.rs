@@ -13,9 +13,9 @@ use super::types::{Assignment, Position};
 /// A single ledger mutation.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
-    Assign(Assignment),
+    Assign(Arc<Assignment>),
     /// Sets an assignment's latest report and marks it unsent.
-    StoreReport(String, StoredReport),
+    StoreReport(String, Arc<StoredReport>),
     /// The hub has stored this assignment's latest report.
     Stored(String),
     /// Marks all reports unsent, because the hub may have lost them.
@@ -68,12 +68,12 @@ impl LedgerState {
         match change {
             Change::Assign(assignment) => {
                 let last_report = self.entries.get(&assignment.id).and_then(|entry| entry.last_report.clone());
-                self.touch(assignment.id.clone(), Entry { assignment: Arc::new(assignment), last_report, changed: 0 });
+                self.touch(assignment.id.clone(), Entry { assignment, last_report, changed: 0 });
             }
             Change::StoreReport(id, report) => {
                 let Some(entry) = self.entries.get(&id).cloned() else { return };
                 self.unsent.insert(id.clone());
-                self.touch(id, Entry { last_report: Some(Arc::new(report)), ..entry });
+                self.touch(id, Entry { last_report: Some(report), ..entry });
             }
             Change::Stored(id) => {
                 self.unsent.remove(&id);

@@ -560,6 +560,7 @@ fn involves_node(work: &Work, node: &str, scans: bool) -> bool {
         | Work::Paused(_)
         | Work::Remove(_)
         | Work::Keep(_)
+        | Work::Claim(_)
         | Work::Serve(_)
         | Work::Leave(_)
         | Work::Backup(_)

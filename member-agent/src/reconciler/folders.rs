@@ -94,6 +94,7 @@ mod tests {
                 sources: sources(uri),
                 current_root: None,
                 changes: None,
+                folders: Default::default(),
             })
         };
         let reason = |work: &Work, caches| refused(work, Some(&allowed), caches).map(|problem| problem.reason);
@@ -114,6 +115,7 @@ mod tests {
             peer_address: String::new(),
             sources: sources(&below),
             for_mirror: false,
+            folders: Default::default(),
         });
         assert_eq!(reason(&serve, false), None, "its machines read");
         let remove = Work::Remove(RemoveWork {
@@ -121,6 +123,7 @@ mod tests {
             target: sources(&below).remove(0),
             mirror_root: None,
             area: None,
+            guard: None,
         });
         assert_eq!(reason(&remove, false).as_deref(), Some("Unreachable"));
         assert_eq!(reason(&remove, true), None);

@@ -62,6 +62,7 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
             Work::Scan(_)
             | Work::Remove(_)
             | Work::Keep(_)
+            | Work::Claim(_)
             | Work::Serve(_)
             | Work::Backup(_)
             | Work::Repository(_)
@@ -89,6 +90,7 @@ fn finished(report: &Report) -> bool {
         Report::Process(process) => !matches!(process.phase, ProcessPhase::Waiting | ProcessPhase::Running),
         Report::Remove(remove) => remove.removed || given_up(&remove.problem),
         Report::Keep(keep) => keep.inventory.is_some() || given_up(&keep.problem),
+        Report::Claim(claim) => claim.problem.as_ref().is_none_or(Problem::is_refusal),
         Report::Leave(leave) => leave.left,
     }
 }

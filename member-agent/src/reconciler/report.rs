@@ -44,6 +44,8 @@ fn reason(error: &TransferError) -> &'static str {
         }
         TransferError::SourceUnlisted(_) => Problem::SOURCE_UNREADABLE,
         TransferError::Incomplete { .. } => Problem::INCOMPLETE,
+        TransferError::Overlap { .. } => Problem::OVERLAP,
+        TransferError::NotOwner { .. } => Problem::NOT_OWNER,
         TransferError::ReadOnly { .. } => "ReadOnly",
         TransferError::NoSpace { .. } => "NoSpace",
         TransferError::Unreachable { .. } | TransferError::Damaged { .. } | TransferError::Server { .. } => {
@@ -230,6 +232,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             listed_as: copied.listed_root.map(|root| root.to_string()),
             has_rewrites: copied.has_rewrites,
             foreign: copied.foreign.clone(),
+            folders: Vec::new(),
             reserved: Vec::new(),
             inventory: copied.inventory.as_ref().map(inventory),
         })),

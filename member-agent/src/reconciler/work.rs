@@ -14,6 +14,7 @@ mod context;
 mod engine;
 mod engine_cache;
 mod engine_mount;
+mod gates;
 mod kept;
 mod migrate;
 mod mount;
@@ -29,8 +30,9 @@ use fluvial_model::backoff::Backoff;
 use fluvial_model::desired::{Endpoint, PausedWork, RestoreWork, ScanWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::report::{
-    BackupReport, CachePhase, CacheReport, KeepReport, LeaveReport, MigratePhase, MigrateReport, MountReport, Problem,
-    RemoveReport, Report, RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport, Version,
+    BackupReport, CachePhase, CacheReport, ClaimReport, KeepReport, LeaveReport, MigratePhase, MigrateReport,
+    MountReport, Problem, RemoveReport, Report, RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport,
+    Version,
 };
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Access, ScanHistory, TransferError};
@@ -212,6 +214,9 @@ impl WorkContext {
             };
             return pause_result.map_err(|error| (Some(work), error));
         }
+        if !is_cancelled && let Err(error) = self.check_folders(&work).await {
+            return Err((Some(work), error));
+        }
         let done = match &work {
             Work::Scan(scan) if !self.env.caches && is_on_machines(scan) => self.scan_elsewhere(id, generation).await,
             Work::Scan(scan) => self.scan(scan, &secrets, cancel).await,
@@ -221,6 +226,7 @@ impl WorkContext {
             Work::Migrate(migrate) => self.migrate(id, generation, migrate, &secrets, cancel).await,
             Work::Remove(remove) => self.remove(remove, &secrets, cancel).await,
             Work::Keep(keep) => Box::pin(self.maintain_area(keep, &secrets)).await,
+            Work::Claim(claim) => Box::pin(self.claim(claim, &secrets)).await,
             Work::Backup(backup) => self.backup(id, generation, backup, &secrets, cancel).await,
             Work::Restore(restore) if restore.copy.cancel => {
                 self.discard(&restore.copy, &secrets).await.map(backup::unfinished)
@@ -291,6 +297,10 @@ impl WorkContext {
             }),
             Work::Remove(_) => Report::Remove(RemoveReport { removed: false, problem: Some(problem) }),
             Work::Keep(_) => Report::Keep(KeepReport { inventory: None, problem: Some(problem) }),
+            Work::Claim(_) => {
+                let problem = Problem { retrying: !problem.is_refusal(), ..problem };
+                Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
+            }
             Work::Serve(_) => Report::Serve(ServeReport { problem: Some(problem) }),
             Work::Load(load) => self.load_failed(id, load, problem),
             Work::Process(_) | Work::Paused(_) => process::failed(problem),
@@ -350,6 +360,7 @@ impl WorkContext {
             problem: None,
             skipped: found.skipped.line(),
             files: found.skipped.non_empty(),
+            folders: self.find_folders(&work.sources).await,
             top_mode: top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
         }))
     }
@@ -428,6 +439,7 @@ impl WorkContext {
             Work::Scan(_)
             | Work::Remove(_)
             | Work::Keep(_)
+            | Work::Claim(_)
             | Work::Serve(_)
             | Work::Backup(_)
             | Work::Repository(_)
@@ -444,6 +456,7 @@ impl WorkContext {
 fn is_polled(work: &Work, problem: &Problem) -> bool {
     match work {
         Work::Scan(_) => true,
+        Work::Claim(_) => !problem.is_refusal(),
         Work::Cache(cache) if cache.external.is_none() && !cache.adopted => cache_versions::may_pass(problem),
         _ => false,
     }

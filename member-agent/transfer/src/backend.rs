@@ -38,8 +38,8 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
 pub use self::attributes::Attributes;
-pub(crate) use self::types::if_present;
 pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, is_md5_tag, written_mode};
+pub(crate) use self::types::{PROBE, if_present};
 use crate::TransferError;
 use crate::location::Access;
 

@@ -292,6 +292,18 @@ pub enum TransferError {
         #[source]
         source: ReadError,
     },
+    /// The target has files in common with a source, a repository or another copy.
+    #[error("{message}")]
+    Overlap {
+        /// The place, whose it is, and what to do.
+        message: String,
+    },
+    /// The target's claim is somebody else's, or ahead of the hub.
+    #[error("{message}")]
+    NotOwner {
+        /// The place, whose it is, and what to do.
+        message: String,
+    },
     /// The manifest could not be built.
     #[error("build manifest: {why}")]
     Build {

@@ -3,6 +3,7 @@
 //! A row is written only after its data is durable at the target; target data without a row is compared or copied
 //! again. One file holds all of an agent's jobs. A mirror is one job that never ends: its rows say which files are Fluvial's.
 
+mod claims;
 mod ownership;
 
 use std::collections::HashMap;
@@ -104,6 +105,7 @@ CREATE TABLE IF NOT EXISTS intents (job TEXT NOT NULL, key BLOB NOT NULL, PRIMAR
 CREATE TABLE IF NOT EXISTS replaced (
   job TEXT NOT NULL, key BLOB NOT NULL, path TEXT NOT NULL, PRIMARY KEY (job, key)
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS claims (place TEXT PRIMARY KEY, kept_in TEXT NOT NULL, claim TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
 
 /// The tables with rows for single files.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use fluvial_base::backends;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::place::{self, Place};
 use fluvial_base::source_filter::SourceFilter;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
@@ -95,6 +96,14 @@ impl Location {
             Some(at) => format!("{scheme}://{}", &rest[at + 1..]),
             None => bare.to_owned(),
         }
+    }
+
+    /// What it is, as far as its names say.
+    pub(crate) fn place(&self) -> Option<Place> {
+        let mut options = self.options.clone();
+        options.extend(self.option("endpoint").map(|endpoint| ("endpoint".to_owned(), endpoint.to_owned())));
+        let has_hidden_server = |key: &str| key != "endpoint" && self.secrets.contains_key(key);
+        Place::new(&self.uri, &place::server(&self.uri, &options, has_hidden_server))
     }
 
     /// Refuses an option that the backend neither reads nor ignores.

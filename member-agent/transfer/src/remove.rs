@@ -6,13 +6,14 @@ use fluvial_base::transfer::MirrorRules;
 use crate::TransferError;
 use crate::backend::Detail;
 use crate::copy::{CopyContext, CopyJob, Mode, copy, forget};
-use crate::location::Location;
+use crate::gate::Permit;
 
-/// Removes the tree at a location. Succeeds if it does not exist.
+/// Removes a whole tree. Succeeds if it does not exist.
 ///
 /// # Errors
 /// If the backend fails, or the location is a whole bucket or file system.
-pub async fn remove_tree(location: &Location) -> Result<(), TransferError> {
+pub async fn remove_tree(permit: &Permit) -> Result<(), TransferError> {
+    let location = permit.target();
     // Opening as a target rejects the file system root, and finds a directory that was never committed.
     location.open_target()?.remove_all().await?;
     location.open()?.remove_all().await
@@ -24,10 +25,11 @@ pub async fn remove_tree(location: &Location) -> Result<(), TransferError> {
 /// As [`copy()`].
 pub async fn remove_mirror(
     job: &str,
-    location: &Location,
+    permit: &Permit,
     previous: Option<Root>,
     ctx: CopyContext,
 ) -> Result<(), TransferError> {
+    let location = permit.target();
     let (journal, mode) = (ctx.journal.clone(), Mode::Mirror { previous, rules: MirrorRules::unlimited() });
     let report = copy(CopyJob { mode, ..CopyJob::new(job, Vec::new(), location.clone()) }, ctx).await?;
     let target = location.open_in_place()?;

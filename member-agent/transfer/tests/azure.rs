@@ -102,7 +102,7 @@ async fn every_request_type_is_retried() {
     copy(job("1", local(&bench.path("source")), there.clone()), bench.context()).await.unwrap();
     copy(job("2", there.clone(), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("back"));
-    remove_tree(&there).await.unwrap();
+    remove_tree(&permit(&there).await).await.unwrap();
     let asked = proxy.asked.lock().unwrap();
     for kind in ["comp=blocklist", "comp=block&", "comp=list&"] {
         assert!(asked.iter().any(|line| line.contains(kind)), "{kind} was never requested: {asked:?}");

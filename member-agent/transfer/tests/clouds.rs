@@ -109,7 +109,7 @@ async fn copy_between_stores_preserves_the_root() {
     assert_eq!((first.root, first.totals), (second.root, second.totals));
     assert_same(&bench.path("source"), &bench.path("back"));
     // Removing a whole bucket is refused.
-    let refused = remove_tree(&gcs.location("")).await;
+    let refused = remove_tree(&permit(&gcs.location("")).await).await;
     assert!(matches!(refused, Err(TransferError::BadLocation { .. })), "{refused:?}");
 }
 
@@ -169,7 +169,7 @@ async fn every_request_type_is_retried() {
         copy(job("1", local(&bench.path("source")), there.clone()), bench.context()).await.unwrap();
         copy(job("2", there.clone(), local(&bench.path("back"))), bench.context()).await.unwrap();
         assert_same(&bench.path("source"), &bench.path("back"));
-        remove_tree(&there).await.unwrap();
+        remove_tree(&permit(&there).await).await.unwrap();
         let asked = proxy.asked.lock().unwrap();
         for kind in ["?uploads", "partNumber=", "uploadId=", "DELETE "] {
             assert!(asked.iter().any(|line| line.contains(kind)), "{kind} was never requested: {asked:?}");
@@ -193,7 +193,7 @@ async fn retries_after_lost_responses_are_safe() {
         copy(job("1", local(&bench.path("source")), there.clone()), bench.context()).await.unwrap();
         copy(job("2", there.clone(), local(&bench.path("back"))), bench.context()).await.unwrap();
         assert_same(&bench.path("source"), &bench.path("back"));
-        remove_tree(&there).await.unwrap();
+        remove_tree(&permit(&there).await).await.unwrap();
     }
 }
 

@@ -85,7 +85,7 @@ async fn existing_target_is_rejected_and_preserved() {
     write(&bench.path("target"), "mine", b"1", 0o644, 1);
     let refused = copy(job("1", local(&bench.path("source")), local(&bench.path("target"))), bench.context()).await;
     assert!(matches!(refused, Err(TransferError::TargetExists { .. })), "{refused:?}");
-    discard("1", &local(&bench.path("target")), &bench.journal()).await.unwrap();
+    discard("1", &permit(&local(&bench.path("target"))).await, &bench.journal()).await.unwrap();
     assert_eq!(fs::read(bench.path("target").join("mine")).unwrap(), b"1");
     copy(job("2", local(&bench.path("target")), minio.location("x")), bench.context()).await.unwrap();
     let refused = copy(job("3", local(&bench.path("source")), minio.location("x")), bench.context()).await;
@@ -168,7 +168,7 @@ async fn the_next_copy_of_a_series_reads_only_what_changed() {
         let file = fluvial_base::manifest::File { size: 4, mtime_ns: 1, mode: 0o644, digest: None };
         target("2").open().unwrap().put(&RelativePath::parse("added").unwrap(), &file, "oops".into()).await.unwrap();
         assert_eq!(run("3").await, (4, LARGE + 2));
-        remove_tree(&target("3")).await.unwrap();
+        remove_tree(&permit(&target("3")).await).await.unwrap();
         assert_eq!(run("4").await, (LARGE + 6, 0));
     }
 }

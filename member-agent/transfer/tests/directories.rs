@@ -130,7 +130,7 @@ async fn discarded_copy_of_an_empty_tree_leaves_no_directory() {
     let target = local(&bench.path("target"));
     copy(job("1", local(&bench.path("source")), target.clone()), bench.context()).await.unwrap();
     assert!(bench.path("target").is_dir());
-    discard("1", &target, &bench.journal()).await.unwrap();
+    discard("1", &permit(&target).await, &bench.journal()).await.unwrap();
     assert!(!bench.path("target").exists());
 }
 

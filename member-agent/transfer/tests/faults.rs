@@ -235,7 +235,7 @@ async fn constantly_changing_source_fails_naming_the_path() {
         copy_between(job("1", source, target.clone()), bench.context(), mounts, target.open_target().unwrap()).await;
     let Err(TransferError::Incomplete { what }) = refused else { panic!("{refused:?}") };
     assert!(what.starts_with("1 failed: \"plain.txt\" (it changed"), "{what}");
-    discard("1", &target, &bench.journal()).await.unwrap();
+    discard("1", &permit(&target).await, &bench.journal()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -426,7 +426,7 @@ async fn objects_of_another_writer_in_a_shared_target_are_kept() {
     let store = target.open().unwrap();
     let exists = async |path| store.stat(&RelativePath::parse(path).unwrap()).await.is_ok();
     assert_eq!([exists("ours").await, exists("directory/theirs").await], [true, true]);
-    discard_from_shared("1", &target, &bench.journal()).await.unwrap();
+    discard_from_shared("1", &permit(&target).await, &bench.journal()).await.unwrap();
     assert_eq!([exists("ours").await, exists("directory/theirs").await], [false, true]);
 }
 
@@ -441,7 +441,7 @@ async fn directory_that_somebody_fills_during_the_copy_is_kept() {
     let job = job("1", source, target.clone());
     copy_between(job.clone(), bench.context(), mounts, wrap(&target, nothing(), fill)).await.unwrap_err();
     copy(job, bench.context()).await.expect_err("their directory is not the copy");
-    discard("1", &target, &bench.journal()).await.unwrap();
+    discard("1", &permit(&target).await, &bench.journal()).await.unwrap();
     assert!(bench.path("target/theirs").exists() && !bench.path("target.partial").exists());
 }
 

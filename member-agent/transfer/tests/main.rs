@@ -10,6 +10,7 @@ mod copies;
 mod credentials;
 mod directories;
 mod faults;
+mod gate;
 mod hf;
 mod in_place;
 mod kept_versions;

@@ -109,7 +109,7 @@ async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
         assert_eq!(counts(&sync(&bench, &source, &target).await), [0; 5]);
 
         // Under another name, so that only the manifest says whose the files are.
-        remove_mirror("another agent", &target, Some(done.root), bench.context()).await.unwrap();
+        remove_mirror("another agent", &permit(&target).await, Some(done.root), bench.context()).await.unwrap();
         assert_eq!((get(&target, "same").await, get(&target, "new/large").await), (None, None));
         assert!(get(&target, "old/theirs").await.is_some() && get(&target, "taken").await.is_some());
     }
@@ -199,7 +199,7 @@ async fn attributes_follow_an_object_through_copies_renames_and_edits() {
         [(["a", "b"], "application/json"), (["a", "b"], "text/plain"), (["c", "d"], "text/plain")]
     {
         attributes.content_type = Some(content_type.into());
-        fluvial_transfer::remove_tree(&chain[0]).await.unwrap();
+        fluvial_transfer::remove_tree(&permit(&chain[0]).await).await.unwrap();
         put(&chain[0], names[0], b"{}", &attributes).await;
         put(&chain[0], names[1], &bytes(1, 9 << 20), &attributes).await;
         for pair in chain.windows(2) {
@@ -346,7 +346,7 @@ async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
     assert_eq!(["notes", "config/other", "keys/key", "token"].map(read), ["theirs", "theirs", "secret", "secret"]);
     assert!(["keys/new", "absent", "way"].iter().all(|name| home.join(name).symlink_metadata().is_err()));
     assert_eq!((get(&local(&home), "token").await, get(&local(&home.join("keys")), "key").await), (None, None));
-    fluvial_transfer::remove_tree(&local(&home)).await.unwrap_err();
+    fluvial_transfer::remove_tree(&permit(&local(&home)).await).await.unwrap_err();
     assert!(home.join("notes").exists());
 }
 
@@ -376,7 +376,7 @@ async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_
         for target in &targets {
             sync(&bench, &source, target).await;
         }
-        fluvial_transfer::remove_tree(&direct).await.unwrap();
+        fluvial_transfer::remove_tree(&permit(&direct).await).await.unwrap();
         put(&direct, new, b"all of them", &none).await;
         put(&direct, "after", b"before", &none).await;
         for target in &targets {
@@ -454,5 +454,7 @@ async fn removals_can_come_first_and_renames_still_cost_nothing() {
     let rules = MirrorRules { delete_before: true, ..MirrorRules::default() };
     let done = copy(with_rules(rules, mirror(&source, &target, None)), bench.context()).await.unwrap();
     assert_eq!((counts(&done), done.bytes_copied), ([1, 0, 1, 1, 0], 8));
-    assert_eq!(proxy.asked.lock().unwrap()[0], "DELETE /bucket/mirror/dumps/old");
+    let asked = proxy.asked.lock().unwrap();
+    let at = |request: &str| asked.iter().position(|it| it.starts_with(request)).unwrap();
+    assert!(at("DELETE /bucket/mirror/dumps/old") < at("PUT /bucket/mirror/new"), "{asked:?}");
 }

@@ -152,14 +152,14 @@ async fn a_cancelled_copy_stops_soon_and_is_discarded_without_a_trace() {
         let stopped = tokio::time::timeout(Duration::from_secs(2), run).await.unwrap().unwrap();
         assert!(matches!(stopped, Err(TransferError::Cancelled { .. })), "{stopped:?}");
         let journal: Journal = bench.journal();
-        discard("1", &target, &journal).await.unwrap();
-        discard("1", &target, &journal).await.unwrap();
+        discard("1", &permit(&target).await, &journal).await.unwrap();
+        discard("1", &permit(&target).await, &journal).await.unwrap();
         assert!(!bench.path("target").exists() && !bench.path("target.partial").exists());
         assert_eq!(fs::read_dir(minio.data.path().join(BUCKET)).unwrap().count(), 0);
         // Another job may now use the target.
         copy(job("2", source, target), bench.context()).await.unwrap();
         if to_s3 {
-            fluvial_transfer::remove_tree(&minio.location("x")).await.unwrap();
+            fluvial_transfer::remove_tree(&permit(&minio.location("x")).await).await.unwrap();
         }
     }
 }
@@ -184,7 +184,7 @@ async fn slow_writes_do_not_appear_after_discard() {
     ctx.cancel.cancel();
     let stopped = run.await.unwrap();
     assert!(matches!(stopped, Err(TransferError::Cancelled { .. })), "{stopped:?}");
-    discard("1", &target, &bench.journal()).await.unwrap();
+    discard("1", &permit(&target).await, &bench.journal()).await.unwrap();
     proxy.settled();
     assert_eq!(fs::read_dir(minio.data.path().join(BUCKET)).unwrap().count(), 0);
 }

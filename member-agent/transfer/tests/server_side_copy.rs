@@ -38,7 +38,7 @@ async fn copied(
     copy(job("3", minio.location("other"), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("back"));
     for prefix in ["home", "other"] {
-        fluvial_transfer::remove_tree(&minio.location(prefix)).await.unwrap();
+        fluvial_transfer::remove_tree(&permit(&minio.location(prefix)).await).await.unwrap();
     }
     let copies = *copies.lock().unwrap();
     Seen { report, gets, copies }

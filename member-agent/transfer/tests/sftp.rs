@@ -118,7 +118,7 @@ async fn a_tree_goes_there_and_back_while_connections_break() {
     write(&server.home(), "other/file", b"1", 0o644, TIME);
     server.give_to_user(&server.home());
     symlink("../../other", server.home().join("homes/1/out")).unwrap();
-    remove_tree(&home).await.unwrap();
+    remove_tree(&permit(&home).await).await.unwrap();
     assert_eq!(names(&server.home()), ["homes", "other", "other/file"]);
 }
 

@@ -67,7 +67,7 @@ async fn a_hierarchical_azure_account_is_written_and_emptied_by_its_abfs_uri() {
         lake.open().unwrap().remove(&path(name)).await.unwrap();
     }
     assert_eq!(names.lock().unwrap().len(), 4);
-    remove_tree(&lake).await.unwrap();
+    remove_tree(&permit(&lake).await).await.unwrap();
     assert_eq!(*names.lock().unwrap(), BTreeSet::new());
 }
 
@@ -77,7 +77,7 @@ async fn folders_of_a_hierarchical_gcs_bucket_go_with_their_tree() {
     lock(&gcs.contents).folders = Some(BTreeSet::new());
     let target = gcs.location_at(gcs.port, "team/x");
     copy(job("1", source(&bench), target.clone()), bench.context()).await.unwrap();
-    remove_tree(&target).await.unwrap();
+    remove_tree(&permit(&target).await).await.unwrap();
     assert_eq!(lock(&gcs.contents).folders, Some(["team/".to_owned()].into()));
 }
 

@@ -149,7 +149,7 @@ async fn an_abandoned_copy_leaves_no_upload(store: &Store, bench: &Bench) {
     let target = store.write_only("abandoned", rule);
     copy(upload(bench, &target, 1), bench.context()).await.unwrap_err();
     assert_eq!(store.unfinished_uploads().await, 1);
-    discard(&target.uri, &target, &bench.journal()).await.unwrap();
+    discard(&target.uri, &permit(&target).await, &bench.journal()).await.unwrap();
     assert_eq!(store.unfinished_uploads().await, 0);
 }
 
@@ -202,7 +202,7 @@ async fn uploads_without_a_known_id_are_found(store: &Store, bench: &Bench) {
         });
         assert_eq!(copy(upload(bench, &target, 3), bench.context()).await.is_ok(), is_repeated);
         assert_eq!(store.unfinished_uploads().await, usize::from(!is_repeated));
-        discard(&target.uri, &target, &bench.journal()).await.unwrap();
+        discard(&target.uri, &permit(&target).await, &bench.journal()).await.unwrap();
         assert_eq!(store.unfinished_uploads().await, 0);
     }
 

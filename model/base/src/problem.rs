@@ -32,8 +32,18 @@ impl Problem {
     pub const SOURCE_UNREADABLE: &str = "SourceUnreadable";
     /// The reason when a server does not answer.
     pub const UNREACHABLE: &str = "Unreachable";
+    /// The reason when a target has files in common with a source, a repository or another copy.
+    pub const OVERLAP: &str = "Overlap";
+    /// The reason when the claim of a copy is somebody else's, or ahead of the hub.
+    pub const NOT_OWNER: &str = "NotOwner";
     /// The reason when sources that had files have none.
     pub const SOURCE_EMPTY: &str = "SourceEmpty";
+
+    /// Whether the gate has refused the work, which has changed nothing.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        [Self::OVERLAP, Self::NOT_OWNER].contains(&self.reason.as_str())
+    }
 }
 
 fn truncated<S: Serializer>(message: &str, serializer: S) -> Result<S::Ok, S::Error> {

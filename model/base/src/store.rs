@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit;
 
+/// The key of the store's epoch, as decimal text. A restore changes it.
+pub const EPOCH_KEY: &str = "/system/epoch";
+
 /// A point in the store's history. 0 is "before anything"; the first transaction that writes makes revision 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Revision(pub u64);

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use super::{answers, endpoint};
+use super::{answers, endpoint, retention_paused};
 use crate::desired::{DatasetKey, RepositoryTask, RepositoryWork};
 use crate::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
 use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult, Cluster};
 use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::neighbours::{self, Registry, Role, Target};
 use crate::report::{Problem, RepositoryReport};
 
 /// The inputs for reconciling a repository.
@@ -23,6 +24,8 @@ pub struct Inputs<'a> {
     pub assigned: Option<(&'a str, &'a RepositoryWork)>,
     /// The assigned agent's report.
     pub report: Option<&'a RepositoryReport>,
+    /// With the neighbours of a repository that is yet to be created.
+    pub registry: &'a Registry,
     pub now: Timestamp,
 }
 
@@ -47,6 +50,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     {
         fold(inputs, &mut status, work, report);
     }
+    show_retention(inputs, &mut status);
     let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
     let kept =
         inputs.assigned.map(|(cluster, _)| cluster).filter(|name| inputs.clusters.get(*name).is_some_and(answers));
@@ -65,9 +69,43 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         ready(inputs, &mut status, ConditionStatus::Unknown, "NoCluster", &message);
         return Plan { status, assignment: None };
     };
+    let mut guard = None;
+    if task == (RepositoryTask::List { create: true }) && status.observed_generation == 0 {
+        let advice = "choose another location, or set spec.create to false to open a repository that is there";
+        let target = Target { endpoint: &endpoint, cluster: &cluster, dataset: ("", ""), advice };
+        let others = inputs.registry.occupants.iter().filter(|it| it.role != Role::Repository);
+        match neighbours::guard(target, others, inputs.clusters) {
+            Ok(found) => guard = Some(Box::new(found)),
+            Err(why) => {
+                ready(inputs, &mut status, ConditionStatus::False, Problem::OVERLAP, &why);
+                return Plan { status, assignment: None };
+            }
+        }
+    }
     let metadata = &repository.metadata;
     let repository = DatasetKey { namespace: String::new(), name: metadata.name.clone(), uid: metadata.uid.clone() };
-    Plan { status, assignment: Some((cluster, RepositoryWork { repository, endpoint, request, task })) }
+    Plan { status, assignment: Some((cluster, RepositoryWork { repository, endpoint, request, task, guard })) }
+}
+
+fn show_retention(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus) {
+    const CONDITION: &str = "RetentionApplied";
+    let repository = inputs.repository;
+    status.restored_generation.take_if(|_| !repository.is_retention_paused());
+    if status.restored_generation.is_none() {
+        return status.conditions.retain(|condition| condition.kind != CONDITION);
+    }
+    // The first condition is shown as `Ready`.
+    if !status.conditions.is_empty() {
+        let condition = Condition {
+            kind: CONDITION.to_owned(),
+            status: ConditionStatus::False,
+            observed_generation: repository.metadata.generation,
+            reason: "HubRestored".to_owned(),
+            message: retention_paused(repository),
+            last_transition_time: inputs.now,
+        };
+        set_condition(&mut status.conditions, condition);
+    }
 }
 
 /// The next task and its request ID; `None` if nothing is pending.
@@ -121,7 +159,7 @@ fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &Reposit
         RepositoryTask::Prune { .. } => {
             status.prune_handled = handled(&work.request);
             if report.found.is_some() {
-                status.last_prune_time = Some(inputs.now);
+                (status.last_prune_time, status.restored_generation) = (Some(inputs.now), None);
             }
         }
         RepositoryTask::Check { read_data } => {

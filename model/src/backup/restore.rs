@@ -12,18 +12,20 @@ use jiff::Timestamp;
 use super::{endpoint, refreshed_repository};
 use crate::dataset_controller::derive_phase_and_sizes;
 use crate::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
+use crate::guard::Guard;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
-    BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
+    BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home,
     MigrateVerify, OperationPhase, Storage, StorageSpec,
 };
 use crate::meta::{RESTORE_SCOPE, TRUSTED};
 use crate::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
+use crate::neighbours::{self, Registry, Role, Target};
 use crate::report::{MigratePhase, Problem, RestoreReport};
 use crate::route::{self, Source};
 use crate::uri::Uri;
 use crate::versions::Found;
-use crate::{copies, kept};
+use crate::{claims, copies, home_state, kept};
 
 /// The inputs for reconciling a restore.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +39,8 @@ pub struct Inputs<'a> {
     pub assigned: Option<(&'a str, &'a RestoreWork)>,
     /// The assigned agent's report.
     pub report: Option<&'a RestoreReport>,
+    /// With the neighbours of the target of a restore that begins.
+    pub registry: &'a Registry,
     pub now: Timestamp,
 }
 
@@ -112,6 +116,10 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
+    let guard = match guard(inputs, &storage, &target) {
+        Ok(guard) => guard,
+        Err(why) => return fail(status, Problem::OVERLAP, why),
+    };
     status.reasons.clone_from(&route.reasons);
     status.uri = target.uri.to_string();
     let message = format!("{} from {} by {}", route.name, route.source.what, route.executor);
@@ -135,6 +143,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
             streams: spec.parallelism.unwrap_or(DEFAULT_STREAMS),
             cancel: false,
             pass: None,
+            guard: Some(Box::new(guard)),
+            folders: Default::default(),
         },
         snapshot: if spec.snapshot.is_empty() { "latest".to_owned() } else { spec.snapshot.clone() },
         namespaces: metadata.annotations.get(RESTORE_SCOPE).map(|scope| scope.split(',').map(str::to_owned).collect()),
@@ -142,6 +152,36 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         paths: spec.paths.clone(),
     };
     Plan { status, assignment: Some((route.executor, work)), dataset: None, remove_finalizer: false }
+}
+
+/// What the target must not overlap, and the claim of a new copy.
+fn guard(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) -> Result<Guard, String> {
+    let (spec, meta) = (&inputs.operation.spec, &inputs.operation.metadata);
+    let (dataset, origin) = ((&*meta.namespace, &*spec.dataset), spec.origin(&meta.namespace));
+    // Lost files go back to where they were.
+    let is_own_source = |it: &neighbours::Occupant| {
+        it.role == Role::Source
+            && it.namespace == meta.namespace
+            && [dataset, origin].iter().any(|(ns, name)| it.is_of(ns, name))
+    };
+    let occupants = inputs.registry.occupants.iter().filter(|it| spec.directory.is_none() || !is_own_source(it));
+    let advice = if spec.directory.is_some() { "choose another directory" } else { "choose another Storage" };
+    let target = Target { endpoint, cluster: &storage.spec.cluster, dataset, advice };
+    let mut guard = neighbours::guard(target, occupants, inputs.clusters)?;
+    if spec.directory.is_none() {
+        let owner = Dataset::new(dataset.0, dataset.1, DatasetSpec::default());
+        let home = new_home(inputs, storage, endpoint);
+        let claim = claims::wanted(&owner, &DatasetStatus::default(), &home, &inputs.registry.fleet);
+        guard.claim = claims::token(&home, storage, claim, Some(&meta.uid));
+    }
+    Ok(guard)
+}
+
+/// The copy that the restore makes, which is the first to write its claim.
+fn new_home(inputs: &Inputs<'_>, storage: &Storage, target: &Endpoint) -> Home {
+    let mut home = Home::new(storage, &target.uri, &inputs.operation.metadata.uid, false, inputs.now);
+    home.claim.counter = 1;
+    home
 }
 
 /// The restore target: a Storage for routing, and the exact endpoint.
@@ -259,22 +299,8 @@ fn complete(
     let storage = inputs.storages.get(&spec.storage);
     let storage =
         storage.ok_or_else(|| ("StorageNotFound", format!("Storage {} was deleted meanwhile", spec.storage)))?;
-    let home = Home {
-        storage: spec.storage.clone(),
-        storage_uid: storage.metadata.uid.clone(),
-        cluster: storage.spec.cluster.clone(),
-        uri: work.copy.target.uri.to_string(),
-        root: version.root.clone(),
-        bytes: version.totals.bytes,
-        files: version.totals.files,
-        state: HomeState::Ready,
-        mirror: false,
-        verified_time: inputs.now,
-        operation: inputs.operation.metadata.uid.clone(),
-        kept: Vec::new(),
-        kept_bytes: 0,
-        keeping: Default::default(),
-    };
+    let mut home = new_home(inputs, storage, &work.copy.target);
+    home_state::completed(&mut home, &version, inputs.now);
     if !home.is_in(storage) {
         let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
         return Err(("StorageNotFound", message));
@@ -298,7 +324,7 @@ fn complete(
             let mut known = filled(known, &version, home.clone());
             // A Storage holds one version, so an older home there is removed.
             for other in others.iter().filter(|other| other.storage == home.storage && !other.mirror) {
-                if !copies::holds_source(other, &dataset) {
+                if !dataset.has_source_in(other) {
                     kept::retire(&mut known, other, &home);
                 }
             }

@@ -107,6 +107,7 @@ impl World {
             assigned,
             report,
             now: NOW,
+            registry: Box::leak(Box::default()),
         })
     }
 
@@ -122,6 +123,7 @@ impl World {
             assigned,
             report,
             now: NOW,
+            registry: Box::leak(Box::default()),
         })
     }
 }

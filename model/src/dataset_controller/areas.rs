@@ -2,14 +2,17 @@
 //! of a replaced home to its successor before it is removed.
 
 use super::context::{Inputs, Plan, WorkById, condition, key, report};
+use super::ownership;
+use crate::claims::Hold;
 use crate::desired::{Endpoint, KeepWork, Work};
+use crate::guard::Guard;
 use crate::kinds::dataset::{Maintenance, MaintenanceFailure};
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::manifest::short_hash;
 use crate::meta::ConditionStatus;
 use crate::report::{Inventory, KeepReport, Report};
 use crate::versions::{Keeping, keeping};
-use crate::{copies, features, kept, route};
+use crate::{features, home_state, kept, route};
 
 /// The dataset has these conditions only while they are false.
 const VERSIONS_KEPT: &str = "VersionsKept";
@@ -22,9 +25,9 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let Some(storage) = inputs.storages.get(&home.storage) else { continue };
         home.keeping.fills_storage = home.mirror && kept::area(&home, storage).is_none();
         home.keeping.pass.take_if(|operation| !inputs.syncs.contains(operation));
-        if home.state == HomeState::Removing {
+        if home.state == HomeState::Removing || home.claim.conflict.is_some() {
             home.keeping.maintenance = None;
-        } else if home.keeping.pass.is_none() {
+        } else if home.keeping.pass.is_none() && Hold::of(&home).is_none() {
             let problem = maintain(inputs, next, &mut home, storage).err();
             problems.extend(problem.map(|why| format!("{}: {why}", home.uri)));
         }
@@ -180,6 +183,7 @@ fn work(
         root: home.root.clone(),
         roots: task.roots.clone(),
         imports: task.imports.iter().map(import).collect::<Option<Vec<Endpoint>>>()?,
+        guard: Some(Box::new(ownership::guard(inputs, status, home, Guard::default()))),
     }))
 }
 
@@ -190,7 +194,7 @@ fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<Stri
         let old = &status.homes[at];
         let Some(id) = old.keeping.replaced_by.as_ref().filter(|_| old.state != HomeState::Removing) else { continue };
         let successor = status.homes.iter().find(|new| new.id() == *id && new.state != HomeState::Removing);
-        let Some(new) = successor.filter(|_| !copies::holds_source(old, inputs.dataset)) else {
+        let Some(new) = successor.filter(|_| !inputs.dataset.has_source_in(old)) else {
             status.homes[at].keeping.replaced_by = None;
             continue;
         };
@@ -205,7 +209,7 @@ fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<Stri
             ));
         } else if roots.is_empty() && new.state == HomeState::Ready && inputs.migrations.is_empty() {
             // A running migration may be reading it.
-            status.homes[at].state = HomeState::Removing;
+            home_state::retired(&mut status.homes[at]);
         }
     }
     problems

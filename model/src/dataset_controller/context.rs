@@ -10,6 +10,7 @@ use crate::kinds::{
     CacheLocation, Cluster, Dataset, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus, Placement, Storage,
 };
 use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::neighbours::Registry;
 use crate::placement::Decision;
 use crate::report::{Report, StoredReport};
 
@@ -35,6 +36,8 @@ pub struct Inputs<'a> {
     pub jobs: &'a [JobInput<'a>],
     /// The runtimes of the same name on the hub, in order of precedence.
     pub runtimes: &'a [&'a Runtime],
+    /// With the neighbours of the copies that are to be removed.
+    pub registry: &'a Registry,
     pub now: Timestamp,
 }
 

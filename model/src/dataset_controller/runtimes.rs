@@ -247,6 +247,7 @@ mod tests {
             now: jiff::Timestamp::UNIX_EPOCH,
             syncs: &[],
             active: &[],
+            registry: Box::leak(Box::default()),
         });
         dataset.status.insert(next.status).engines.iter().map(|engine| engine.cluster.clone()).collect()
     }
@@ -273,6 +274,7 @@ mod tests {
                 now: jiff::Timestamp::UNIX_EPOCH,
                 syncs: &[],
                 active: &[],
+                registry: Box::leak(Box::default()),
             });
             let mount = &assigned(&next, "a").unwrap().0.mounts[0];
             assert_eq!((mount.mount_point.as_str(), mount.endpoint.options["own"].as_str()), (point, "1"));

@@ -15,8 +15,8 @@ use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::placement::{ClusterChoice, DatasetChoice};
 use crate::kinds::source::{EncryptOption, EncryptOptionSource};
 use crate::kinds::{
-    BoundRuntime, ClusterSpec, ClusterStatus, DatasetMountPhase, DatasetMountSpec, Mount, PlacementSpec,
-    SecretKeySelector, StorageSpec,
+    BoundRuntime, ClusterSpec, ClusterStatus, DatasetMountPhase, DatasetMountSpec, Home, HomeState, Mount,
+    PlacementSpec, SecretKeySelector, StorageSpec,
 };
 use crate::kinds::{Dataset, DatasetMount, DatasetSpec, Placement, Storage};
 use crate::placement::Decision;
@@ -93,6 +93,7 @@ impl World {
             now: self.now,
             syncs: &[],
             active: &[],
+            registry: Box::leak(Box::default()),
         })
     }
 
@@ -503,6 +504,8 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
         kept: Vec::new(),
         kept_bytes: 0,
         keeping: Default::default(),
+        claim: Default::default(),
+        server: String::new(),
     };
     world.dataset.status.as_mut().unwrap().homes.push(home);
     let next = world.plan();

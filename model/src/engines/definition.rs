@@ -85,7 +85,7 @@ impl Definition {
             Sources::Nothing if mounts.is_empty() => Ok(()),
             Sources::Nothing => Err(format!("{} holds objects, and its Dataset must have no mounts", self.name)),
             _ if mounts.is_empty() => Err("the dataset has no mounts".to_owned()),
-            _ if mounts.iter().any(|mount| !mount.endpoint.filter.is_empty()) => {
+            _ if mounts.iter().any(|mount| mount.endpoint.needs_filter()) => {
                 Err(format!("{} does not apply a source's include, exclude or followLinks", self.name))
             }
             _ if mounts.iter().any(|mount| fluvial_api::lending::is_agent(&mount.endpoint.options)) => {

@@ -92,7 +92,8 @@ fn the_suggested_command_quotes_what_a_user_wrote() {
 fn a_storage_lends_only_to_what_the_hub_derives_from_it() {
     opens("b", &dataset("s3://vault/all/x", json!({})), Access::Read).unwrap_err();
     let target = route::storage_endpoint(&storage(), Uri::parse("s3://vault/all/x").unwrap());
-    let work = Work::Remove(RemoveWork { dataset: DatasetKey::default(), target, mirror_root: None, area: None });
+    let work =
+        Work::Remove(RemoveWork { dataset: DatasetKey::default(), target, mirror_root: None, area: None, guard: None });
     let is_lent = |work: &Work| work.endpoints().all(|it| it.identity_refusal(Access::Write).is_none());
     let assigned = for_cluster(&lent(), "b", &work);
     assert!(is_lent(&assigned) && !is_lent(&work));

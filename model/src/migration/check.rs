@@ -1,13 +1,12 @@
 //! ③ Checks copies against their manifests, and repairs them from one source after another.
 
-use super::cheapest;
 use super::context::{Inputs, Next, State, failure};
 use super::start::{self, Request};
+use super::{cheapest, guards};
 use crate::budget::{self, OVER_BUDGET};
-use crate::copies::holds_source;
+use crate::claims::{self, Hold};
 use crate::desired::{Endpoint, Keep, MigrateWork, Task};
 use crate::file_report::Reason;
-use crate::kept;
 use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
 use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::manifest::short_hash;
@@ -15,6 +14,7 @@ use crate::report::MigrateReport;
 use crate::route::{self, Route, Source};
 use crate::transfer::{Payload, Traffic};
 use crate::uri::Uri;
+use crate::{home_state, kept};
 
 /// Mode `verify`: goes through the chosen copies.
 pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
@@ -23,13 +23,25 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let is_chosen = |home: &&Home| {
         let is_in = state.storage().is_none_or(|storage| home.is_in(storage));
         // A mirror that has become the source is meant to change.
-        let has_moved_on = home.mirror && holds_source(home, dataset) && state.known.root.as_ref() != Some(&home.root);
+        let has_moved_on = home.mirror && dataset.has_source_in(home) && state.known.root.as_ref() != Some(&home.root);
         is_in
             && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
             && home.state != HomeState::Removing
             && !has_moved_on
     };
-    let homes: Vec<Home> = state.known.homes.iter().filter(is_chosen).cloned().collect();
+    let mut homes: Vec<Home> = state.known.homes.iter().filter(is_chosen).cloned().collect();
+    if guards::takes_over(state) {
+        for home in homes.iter_mut().filter(|home| Hold::of(home).is_some()) {
+            claims::take_over(home, state.inputs.now);
+            state
+                .known
+                .homes
+                .iter_mut()
+                .filter(|known| known.id() == home.id())
+                .for_each(|known| known.clone_from(home));
+        }
+        state.status.passes.took_over = true;
+    }
     if homes.is_empty() {
         let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
         return state.fail("NoCopy", &format!("the dataset has no copy in {place}"));
@@ -163,7 +175,10 @@ fn repair_route(
     target: &Storage,
     tried: &[String],
 ) -> Result<Route, String> {
-    if home.mirror && holds_source(home, dataset) {
+    if let Some(hold) = Hold::of(home) {
+        return Err(hold.into_message());
+    }
+    if dataset.has_source_in(home) {
         return Err(
             "it is the dataset's source, which is never overwritten; `fluvial dataset rescan` accepts its files"
                 .to_owned(),
@@ -220,10 +235,17 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         }
         match (copy.result, work.verify) {
             (CheckResult::Intact, MigrateVerify::ReadBack) => {
-                (home.state, home.verified_time) = (HomeState::Ready, state.inputs.now)
+                home_state::found_intact(home, state.inputs.now);
+                if home.kept.is_empty() || work.keep().is_some() {
+                    home.keeping.verified_time = Some(state.inputs.now);
+                }
             }
-            (CheckResult::Damaged, _) => home.state = HomeState::Damaged,
+            (CheckResult::Damaged, _) => home_state::distrusted(home),
             _ => {}
+        }
+        // A copy from before claims gets its record now.
+        if home.claim.counter == 0 {
+            claims::outdate(home);
         }
     }
     Next::Continue

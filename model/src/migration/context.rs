@@ -15,9 +15,10 @@ use crate::kinds::{
     Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link,
     OperationPhase, Storage,
 };
+use crate::neighbours::Registry;
 use crate::report::{MigrateReport, Problem, Version};
 use crate::versions::{self, Found};
-use crate::{copies, kept, route};
+use crate::{copies, home_state, kept, route};
 
 /// The inputs for reconciling a migration.
 #[derive(Debug, Clone, Copy)]
@@ -43,8 +44,8 @@ pub struct Inputs<'a> {
     pub not_served: Option<&'a Problem>,
     /// The state of the dependency, if the migration runs after another operation.
     pub dependency_state: Option<&'a DependencyState>,
-    /// The homes of other datasets that lie inside or around the target: dataset, Storage and URI.
-    pub neighbours: &'a [(String, String, String)],
+    /// With the neighbours of the target of a pass that begins.
+    pub registry: &'a Registry,
     pub now: Timestamp,
 }
 
@@ -156,22 +157,9 @@ impl<'a> State<'a> {
 
     /// A home for the target of a pass, without a version.
     pub(super) fn new_home(&self, storage: &Storage, work: &MigrateWork) -> Home {
-        Home {
-            storage: storage.metadata.name.clone(),
-            storage_uid: storage.metadata.uid.clone(),
-            cluster: storage.spec.cluster.clone(),
-            uri: work.target.uri.to_string(),
-            root: String::new(),
-            bytes: 0,
-            files: 0,
-            state: HomeState::Incomplete,
-            verified_time: self.inputs.now,
-            operation: self.inputs.operation.metadata.uid.clone(),
-            mirror: !self.inputs.operation.spec.mode.makes_new_copy(),
-            kept: Vec::new(),
-            kept_bytes: 0,
-            keeping: Default::default(),
-        }
+        let operation = self.inputs.operation;
+        let is_mirror = !operation.spec.mode.makes_new_copy();
+        Home::new(storage, &work.target.uri, &operation.metadata.uid, is_mirror, self.inputs.now)
     }
 
     /// Whether the dataset has moved on from the version that a pass has copied.
@@ -253,18 +241,19 @@ impl<'a> State<'a> {
 
     /// Marks the copy that a failed pass has read as damaged, if it was not what the catalog says. Returns a remark on that.
     pub(super) fn blame_source(&mut self, work: &MigrateWork, reason: &str) -> String {
-        let is_source = |home: &&mut Home| work.sources.iter().any(|source| source.uri.to_string() == home.uri);
+        let is_source =
+            |home: &&mut Home| work.sources.iter().any(|source| source.place(&home.cluster) == home.place());
         let Some((source, dataset)) = self.known.homes.iter_mut().find(is_source).zip(self.inputs.dataset) else {
             return String::new();
         };
-        let may_change = source.mirror && (source.keeping.pass.is_some() || copies::holds_source(source, dataset));
+        let may_change = source.mirror && (source.keeping.pass.is_some() || dataset.has_source_in(source));
         if reason != Problem::SOURCE_CHANGED
             || may_change
             || !work.root.as_ref().is_some_and(|root| source.is_ready_with(root))
         {
             return String::new();
         }
-        source.state = HomeState::Damaged;
+        home_state::distrusted(source);
         format!("; the copy in {} is damaged, so the next run reads another", source.storage)
     }
 
@@ -304,13 +293,6 @@ pub(super) fn failure(report: &MigrateReport) -> (&str, &str) {
     report.problem.as_ref().map_or(("Internal", "the agent gave no reason"), |it| (&it.reason, &it.message))
 }
 
-/// Records in a home the version that it holds.
-pub(super) fn set_version(home: &mut Home, version: &Version, state: HomeState, now: Timestamp) {
-    home.root.clone_from(&version.root);
-    (home.bytes, home.files) = (version.totals.bytes, version.totals.files);
-    (home.state, home.verified_time) = (state, now);
-}
-
 /// The relay's assignment for serving the sources of `work` to `executor`.
 fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(String, ServeWork)> {
     let through = work.relay.as_ref().filter(|_| !work.cancel)?;
@@ -321,6 +303,7 @@ fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(S
         peer_address: route::address(executor, inputs.clusters).to_owned(),
         sources: work.sources.clone(),
         for_mirror: matches!(work.task(), Task::Mirror { .. }),
+        folders: work.folders.clone(),
     };
     Some((through.cluster.clone(), serve))
 }

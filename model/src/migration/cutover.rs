@@ -10,12 +10,14 @@ use jiff::SignedDuration;
 
 use super::context::{Next, State};
 use super::{follow, location, mirror, old_sources, protection, start};
-use crate::cutover::{end, is_mirror, reserved_in};
+use crate::cutover::{end, exclude_reserved, is_mirror, reserved_in};
 use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
 use crate::file_report::Reason;
+use crate::home_state;
 use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
-use crate::kinds::{Dataset, DatasetStatus, HomeState, Mount, OperationPhase, Storage};
+use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
+use crate::place::is_within;
 use crate::report::{MigrateReport, PassResult};
 use crate::source_filter::literal_pattern;
 use crate::uri::Uri;
@@ -186,10 +188,6 @@ fn named(paths: &[String]) -> String {
     first.join(", ") + if paths.len() > NAMED { ", …" } else { "" }
 }
 
-fn is_within(path: &str, directory: &str) -> bool {
-    path.strip_prefix(directory).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
 /// Divides the paths in the mirror that Fluvial did not write into other people's and the dataset's. `earlier` are those that
 /// were other people's when the mirror was the source before. `None` if there are too many to exclude.
 fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<(Vec<String>, Vec<String>)> {
@@ -205,10 +203,9 @@ fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<(Vec<String
 
 /// The dataset's status with the mirror as its source.
 fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, foreign: &[String]) -> DatasetStatus {
-    let reserved = reserved_in(storage, &uri.to_string()).iter().copied();
-    let excluded: BTreeSet<&str> = foreign.iter().map(String::as_str).chain(reserved).collect();
+    let excluded: BTreeSet<&str> = foreign.iter().map(String::as_str).collect();
     let mut status = state.known.clone();
-    let source = Mount {
+    let mut source = Mount {
         mount_point: uri.to_string(),
         path: "/".to_owned(),
         options: storage.spec.options.clone(),
@@ -217,6 +214,7 @@ fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, 
         exclude: excluded.into_iter().map(literal_pattern).collect(),
         ..Mount::default()
     };
+    exclude_reserved(&mut source, storage);
     let patterns = |mount: &Mount| Patterns { include: mount.include.clone(), exclude: mount.exclude.clone() };
     let old_sources = OldSources {
         root: state.status.root.clone().unwrap_or_default(),
@@ -351,7 +349,7 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let root = state.known.root.clone();
         for home in state.known.homes.iter_mut().filter(|home| is_mirror(cutover, home)) {
             if had_writers || root.as_ref() != Some(&home.root) {
-                home.state = HomeState::Incomplete;
+                home_state::may_have_changed(home);
             }
         }
     } else if state.status.operation.scan.is_none() {

@@ -2,10 +2,9 @@
 
 use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
-use super::context::{Next, State, failure, set_version};
+use super::context::{Next, State, failure};
 use super::start::{self, Request};
-use super::{check, external, location};
-use crate::copies::holds_source;
+use super::{check, external, guards, location};
 use crate::dataset_controller::rescan;
 use crate::desired::{MigrateWork, Task};
 use crate::display::human_bytes;
@@ -13,7 +12,7 @@ use crate::kinds::datamigrate::{CheckResult, MigratePlan};
 use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Progress};
 use crate::report::{MigratePhase, MigrateReport, Problem};
 use crate::transfer::Changes;
-use crate::{kept, route};
+use crate::{home_state, kept, route};
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
@@ -45,11 +44,14 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(uri) => uri,
         Err(why) => return state.fail("Invalid", &why),
     };
-    if let Some(why) = state.storage().and_then(|storage| location::overlap(state, dataset, storage, &uri)) {
-        return state.fail("Overlap", &why);
+    let continued = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
+    if let Some(storage) = state.storage()
+        && let Err(next) = guards::check_place(state, dataset, storage, &uri)
+            .and_then(|()| continued.as_ref().map_or(Ok(()), |home| guards::check_claim(state, home)))
+    {
+        return next;
     }
-    let is_continued = state.known.homes.iter().any(|home| home.is_in(target) && home.uri == uri.to_string());
-    let task = if is_continued { Task::Continue } else { Task::Create };
+    let task = if continued.is_some() { Task::Continue } else { Task::Create };
     let mut sources = match (imported, &state.chosen) {
         (Some(source), _) => vec![source],
         (None, Some(chosen)) => chosen.sources.clone(),
@@ -135,7 +137,9 @@ fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&
     let Some(target) = state.inputs.operation.target() else { return Ok(None) };
     let storage =
         state.storage().ok_or_else(|| ("StorageNotFound", format!("Storage {target} was deleted meanwhile")))?;
-    let home = state.new_home(storage, work);
+    let mut home = state.new_home(storage, work);
+    home.claim.counter =
+        work.guard.as_ref().and_then(|it| it.claim.as_ref()).map_or(0, |(_, token)| token.claim.counter);
     if !home.is_in(storage) || state.status.plan.as_ref().is_some_and(|plan| plan.to_cluster != home.cluster) {
         return Err(("StorageNotFound", format!("Storage {target} was replaced meanwhile by one at another location")));
     }
@@ -183,7 +187,7 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     }
     message += &state.record_result(work, report);
     if let Some(home) = add_home(state, work)? {
-        set_version(home, version, HomeState::Ready, now);
+        home_state::completed(home, version, now);
         let home = home.clone();
         if is_superseded {
             state.record_version(report, version);
@@ -217,7 +221,7 @@ fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &Home, new: &Home) -> 
         && old.uri != new.uri
         && old.state != HomeState::Removing
         && !old.mirror
-        && !holds_source(old, dataset)
+        && !dataset.has_source_in(old)
 }
 
 /// Whether so many files have left the source that it may have been a mistake.

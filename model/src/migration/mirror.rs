@@ -2,12 +2,13 @@
 
 use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
-use super::context::{Next, State, failure, set_version};
+use super::context::{Next, State, failure};
 use super::running::interrupt_mirror;
 use super::start::{self, Request};
-use super::{cheapest, follow, location, protection, rules};
+use super::{cheapest, follow, guards, location, protection, rules};
 use crate::dataset_controller::rescan;
 use crate::desired::{Endpoint, MigrateWork, Task};
+use crate::home_state;
 use crate::kinds::operation::RequestedScan;
 use crate::kinds::{Dataset, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::report::{MigratePhase, MigrateReport, Problem};
@@ -40,10 +41,12 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if !follow::is_due(state) {
         return Next::Idle;
     }
-    if let Some(why) = location::overlap(state, dataset, target, &uri) {
-        return state.fail("Overlap", &why);
-    }
     let home = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
+    if let Err(next) = guards::check_place(state, dataset, target, &uri)
+        .and_then(|()| home.as_ref().map_or(Ok(()), |home| guards::check_claim(state, home)))
+    {
+        return next;
+    }
     let verify = match home.as_ref().map(|home| home.state) {
         Some(HomeState::Removing) => {
             return state.wait(format!("waiting until the previous mirror at {uri} is removed"));
@@ -194,7 +197,7 @@ pub(super) fn ended(
             ));
         }
         Some(version) if is_complete => {
-            set_version(home, version, HomeState::Ready, now);
+            home_state::completed(home, version, now);
             state.status.root = Some(version.root.clone());
             if state.is_superseded(work, report) {
                 state.record_version(report, version);
@@ -206,11 +209,7 @@ pub(super) fn ended(
                 if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
             return Ok(format!("{} {outcome}: {done}{remarks}", work.target.uri));
         }
-        // A pass that changed nothing leaves whole the version that the mirror had, and damage must still be looked for.
-        Some(version) if version.root == home.root || home.state == HomeState::Damaged => {
-            set_version(home, version, home.state, home.verified_time);
-        }
-        Some(version) => set_version(home, version, HomeState::Incomplete, now),
+        Some(version) => home_state::left_unfinished(home, version, now),
         None => interrupt_mirror(state, work, report.kept),
     }
     let broken = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };

@@ -66,7 +66,8 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 /// What a result says if the mirror had a tagged version before this step, and no copy keeps it now.
 pub(super) fn warning(state: &State<'_>, work: &MigrateWork) -> String {
     let mut before = state.inputs.dataset.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
-    let mirror = before.find(|home| home.uri == work.target.uri.to_string());
+    let storage = state.inputs.operation.target();
+    let mirror = before.find(|home| home.uri == work.target.uri.to_string() && Some(&*home.storage) == storage);
     let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return String::new() };
     let tagged = state.known.versions.iter().filter(|it| !it.tags.is_empty());
     let mut had = tagged.filter(|it| mirror.root == it.root || mirror.kept.contains(&it.root));

@@ -5,9 +5,9 @@ use jiff::SignedDuration;
 use super::context::{Inputs, Next, State};
 use super::{external, space};
 use crate::desired::{MigrateWork, Relay, Task};
-use crate::kinds::{HomeState, OperationPhase, Progress};
+use crate::kinds::{OperationPhase, Progress};
 use crate::report::{MigratePhase, MigrateReport, Problem};
-use crate::route;
+use crate::{home_state, route};
 
 /// How long a pass that only looks may fail to begin. A relay needs a moment, but a store may be gone for good.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
@@ -97,7 +97,7 @@ fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
         return state.cancel("stopped; the mirror stays, and the next sync continues it");
     }
     if let Some(continued) = state.home_of(work) {
-        continued.state = HomeState::Removing;
+        home_state::retired(continued);
     }
     if state.is_stopping() {
         return state.cancel("stopped, and its partial output was removed");
@@ -110,9 +110,9 @@ fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
 pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_written: bool) {
     let operation = &state.inputs.operation.metadata.uid;
     let Some(home) = state.home_of(work).filter(|_| matches!(work.task(), Task::Mirror { .. })) else { return };
-    if has_written && home.state == HomeState::Ready {
-        home.state = HomeState::Incomplete;
-    } else if !has_written && home.root.is_empty() && home.operation == *operation {
+    if has_written {
+        home_state::may_have_changed(home);
+    } else if home.root.is_empty() && home.operation == *operation {
         let unused = home.clone();
         state.known.homes.retain(|home| *home != unused);
     }

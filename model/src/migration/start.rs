@@ -3,8 +3,10 @@
 use super::context::{Next, State, failure};
 use super::{cheapest, external, follow, rules};
 use crate::budget::{self, OVER_BUDGET};
+use crate::dataset_controller::rescan;
 use crate::desired::{DatasetKey, MigrateWork, Pass, Task};
 use crate::display::human_bytes;
+use crate::guard::FolderCheck;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{Dataset, MigrateVerify, OperationPhase, Progress, Storage};
 use crate::pricing::Prices;
@@ -12,7 +14,7 @@ use crate::report::MigrateReport;
 use crate::route::{self, NoRoute, Route, Source};
 use crate::transfer::{Changes, Payload, Traffic};
 use crate::uri::Uri;
-use crate::{bandwidth, chosen_version, features};
+use crate::{bandwidth, chosen_version, features, folders};
 
 /// What a plan says if it counts every file, though the target has some.
 pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
@@ -48,6 +50,14 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         }
     };
     if let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters).filter(|_| state.chosen.is_some()) {
+        return state.wait(why);
+    }
+    let is_direct = route.relay.is_none() && route.source.maybe_shared;
+    if is_direct
+        && folders::needs_scan(request.dataset, &route.executor, inputs.clusters)
+        && let Some(why) =
+            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+    {
         return state.wait(why);
     }
     if let Some(message) = lacks_room(state, request) {
@@ -201,6 +211,8 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         streams: operation.spec.parallelism.unwrap_or(0),
         verify: request.verify,
         cancel: false,
+        guard: None,
+        folders: FolderCheck::default(),
         pass: (request.task != Task::Create || knows_passes(state, &route.executor)).then(|| Box::new(pass)),
     }
 }

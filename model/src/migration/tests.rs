@@ -95,7 +95,7 @@ impl World {
             not_served: None,
             dependency_state: None,
             now: NOW,
-            neighbours: &[],
+            registry: Box::leak(Box::default()),
             volumes: &[],
             mounts: &[],
         }
@@ -326,6 +326,8 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
             kept: Vec::new(),
             kept_bytes: 0,
             keeping: Default::default(),
+            claim: Default::default(),
+            server: String::new(),
         };
         world.dataset.status.as_mut().unwrap().homes.push(other);
         let (cluster, work) = world.started();
@@ -490,6 +492,8 @@ fn home(storage: &str, root: &str) -> Home {
         kept: Vec::new(),
         kept_bytes: 0,
         keeping: Default::default(),
+        claim: Default::default(),
+        server: String::new(),
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, Home, HomeState};
-use crate::uri::contains;
 
 /// What a tag can promise.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,9 +56,11 @@ pub(crate) fn keeping_in(dataset: &Dataset, home: &Home, version: &Version) -> O
         format!(
             "the copy in {storage} lacks files of it, such as {path:?}: only another copy or a backup can bring them back"
         )
+    } else if home.state == HomeState::Damaged && home.claim.conflict.is_some() {
+        format!("the copy in {storage} has changed without this hub: see what it has with `fluvial verify --take-over`")
     } else if home.state == HomeState::Damaged {
         format!("the copy in {storage} is damaged: repair it with `fluvial verify --repair`")
-    } else if dataset.sources().iter().any(|source| contains(&home.uri, &source.mount_point)) {
+    } else if dataset.has_source_in(home) {
         format!("the copy in {storage} is the dataset's source, whose writers set nothing aside: {}", elsewhere())
     } else if home.keeping.fills_storage {
         format!(

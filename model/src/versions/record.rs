@@ -69,7 +69,7 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     if status.version_listed_as(found.listed_as.unwrap_or(root)).is_some() {
         record_rewrite(status);
     }
-    let number = status.versions.last().map_or(1, |last| last.number + 1);
+    let number = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
     status.versions.push(Version {
         number,
         time: found.time,

@@ -103,6 +103,9 @@ pub struct Create {
     filter: mounts::Filter,
     #[command(flatten)]
     place: mounts::Place,
+    /// A cluster that has these folders. May be repeated for a shared file system. Default: the first that finds them.
+    #[arg(long = "cluster", value_name = "CLUSTER")]
+    clusters: Vec<String>,
     /// How it may be mounted. Default: ReadOnlyMany.
     #[arg(long = "access-mode", value_name = "MODE", value_parser = ["ReadOnlyMany", "ReadWriteOnce", "ReadWriteMany"])]
     access_modes: Vec<String>,
@@ -139,6 +142,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 description: arguments.description,
                 labels: arguments.labels.into_iter().collect(),
                 rescan_every: arguments.rescan_every,
+                clusters: arguments.clusters,
                 access_modes: arguments.access_modes,
                 options: arguments.options.sorted()?,
             };
@@ -221,6 +225,8 @@ pub(crate) struct CreateParams {
     pub labels: BTreeMap<String, String>,
     /// The interval for periodic scans.
     pub rescan_every: Option<String>,
+    /// The clusters that have its folders.
+    pub clusters: Vec<String>,
     /// The access modes for mounts.
     pub access_modes: Vec<String>,
     /// Applied to every non-local mount, or to all mounts if all are local.
@@ -232,7 +238,7 @@ pub(crate) struct CreateParams {
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, namespace: &str, request: CreateParams) -> Result<Dataset> {
-    let CreateParams { name, mut mounts, description, labels, rescan_every, access_modes, options } = request;
+    let CreateParams { name, mut mounts, description, labels, rescan_every, clusters, access_modes, options } = request;
     let secret = options_secret(namespace, &name, options.secret);
     let local = |mount: &Mount| mount.mount_point.starts_with("file://");
     let all = mounts.iter().all(local);
@@ -244,6 +250,9 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     dataset.metadata.labels = labels;
     dataset.metadata.annotations.extend(description.map(|text| (DESCRIPTION.to_owned(), text)));
     dataset.metadata.annotations.extend(rescan_every.map(|every| (annotations::EVERY.to_owned(), every)));
+    if !clusters.is_empty() {
+        dataset.metadata.annotations.insert(annotations::SOURCE_CLUSTERS.to_owned(), clusters.join(","));
+    }
     let object = dataset.to_value().context("writing the dataset as JSON")?;
     in_path("namespace", namespace)?;
     let path = objects::path(&Dataset::INFO, namespace, None);

@@ -30,6 +30,10 @@ pub struct Sync {
     /// The pause between the passes of --follow. Default: five times as long as the last pass took, from 10s to 10m.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
     interval: Option<Duration>,
+    /// Overwrite a mirror that another fleet has claimed, that was a deleted dataset's source, or that has changed since the
+    /// snapshot of a restored hub.
+    #[arg(long, conflicts_with = "schedule")]
+    take_over: bool,
     /// If the source cannot be listed, read another copy of its last known version instead of failing.
     #[arg(long, conflicts_with = "follow")]
     allow_stale: bool,
@@ -54,6 +58,9 @@ pub struct Verify {
     /// Write missing and damaged files again, from another copy or the source.
     #[arg(long)]
     repair: bool,
+    /// Make the copies this hub's again that have changed since its snapshot. Tags that it does not know are given up.
+    #[arg(long, conflicts_with = "schedule")]
+    take_over: bool,
     /// After a cutover: check that nobody has written to the old source since, in place of checking the copies.
     #[arg(long, conflicts_with_all = ["storage", "repair"])]
     old_source: bool,
@@ -129,16 +136,22 @@ fn seconds(duration: Duration) -> u32 {
 }
 
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
-    let Sync { dataset, to, path, follow, interval, allow_stale, mirror, copy, schedule, start } = arguments;
+    let Sync { dataset, to, path, follow, interval, take_over, allow_stale, mirror, copy, schedule, start } = arguments;
     let spec = copy.apply(migrate::spec(&dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync));
     let follow = follow.then(|| Follow { interval_seconds: interval.map(seconds) });
-    migrate::start(kubeconfig, DataMigrateSpec { follow, allow_stale, ..mirror.apply(spec) }, &schedule, &start).await
+    migrate::start(
+        kubeconfig,
+        DataMigrateSpec { follow, take_over, allow_stale, ..mirror.apply(spec) },
+        &schedule,
+        &start,
+    )
+    .await
 }
 
 pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
-    let Verify { dataset, storage, repair, old_source, read_source, no_wait, schedule, start } = arguments;
+    let Verify { dataset, storage, repair, take_over, old_source, read_source, no_wait, schedule, start } = arguments;
     let spec = migrate::spec(&dataset, storage.as_deref(), None, MigrateMode::Verify);
-    let spec = DataMigrateSpec { repair, old_source, read_source, ..spec };
+    let spec = DataMigrateSpec { repair, take_over, old_source, read_source, ..spec };
     migrate::start(kubeconfig, spec, &schedule, &StartArgs { wait: !no_wait && !schedule.is_set(), ..start }).await
 }
 

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_model::desired::{Endpoint, Work, assignment_key, assignments_prefix, split_assignment_key};
 use fluvial_model::features;
+use fluvial_model::guard::Guard;
 use fluvial_model::kinds::Secret;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Event, KeyValue, Revision};
@@ -235,7 +236,8 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
         features: features::needed(&work),
     };
     let mut read: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
-    for reference in work.endpoints().flat_map(Endpoint::hub_secrets) {
+    let neighbours = work.guard().into_iter().flat_map(Guard::endpoints);
+    for reference in work.endpoints().chain(neighbours).flat_map(Endpoint::hub_secrets) {
         let key = Secret::INFO.key(&reference.namespace, &reference.name);
         if !read.contains_key(&key) {
             let secret = objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await?;

@@ -293,6 +293,7 @@ fn without_progress(report: &Report) -> Report {
         | Report::Repository(_)
         | Report::Process(_)
         | Report::Keep(_)
+        | Report::Claim(_)
         | Report::Leave(_) => report.clone(),
     }
 }

@@ -1,10 +1,8 @@
 //! ④⑦ The store's epoch, which an agent's cursor belongs to.
 
 use fluvial_hub_core::objects::Objects;
+pub use fluvial_model::store::EPOCH_KEY;
 use fluvial_raft::{Consistency, StoreError};
-
-/// Store key of the epoch, as decimal text. A restore changes it.
-pub const EPOCH_KEY: &str = "/system/epoch";
 
 /// Reads the store's epoch.
 ///

@@ -9,7 +9,7 @@
 //! | epoch | the time in milliseconds, above the snapshot's; agents reject hubs of an earlier epoch |
 //! | key rotations | a CA rotation continues if the next CA was active; others are discarded |
 //! | hubs, join tokens | dropped; hubs below the new id are denied |
-//! | scanned datasets | rescanned, since their sources may have changed |
+//! | datasets, repositories, assignments | as [`restored`] says: nothing is written or pruned on the snapshot's word |
 //!
 //! The timestamps exceed the old counters because no counter grows as fast as its clock: there are far fewer than a
 //! million transactions a second. This also holds when the same snapshot is restored twice.
@@ -29,16 +29,17 @@ use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_hub_core::clock::{Clock as _, SystemClock, fresh_uid};
 use fluvial_hub_core::revocations::{HUBS_BELOW, hubs_below};
 use fluvial_model::catalog::PROJECTION;
-use fluvial_model::dataset_controller::rescan;
-use fluvial_model::kinds::{Dataset, JoinToken};
+use fluvial_model::desired::ASSIGNMENTS;
+use fluvial_model::kinds::{BackupRepository, Dataset, JoinToken};
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::resource::Resource as _;
+use fluvial_model::restored;
 use fluvial_model::rotation::{Phase, Rotation, SharedKey};
 use fluvial_model::store::Revision;
 use fluvial_proto::v1;
 use fluvial_proto::v1::snapshot_record::Record;
 use fluvial_raft::{Seed, Seeding};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use secrecy::SecretString;
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -137,6 +138,8 @@ impl RestoredCounters {
 struct Restoring {
     above: RestoredCounters,
     now: Timestamp,
+    /// Of the snapshot.
+    age: SignedDuration,
     data_dir: DataDirectory,
     cluster: String,
     advertise: String,
@@ -158,7 +161,8 @@ impl Restoring {
             revision: Revision(above.revision),
             projection: PROJECTION,
         };
-        Ok(Self { above, now, data_dir, cluster, advertise, seeding: Seeding::begin(seed)?, next_hub: 0 })
+        let age = now.duration_since(contents.header.created);
+        Ok(Self { above, now, age, data_dir, cluster, advertise, seeding: Seeding::begin(seed)?, next_hub: 0 })
     }
 
     fn run(
@@ -212,10 +216,21 @@ impl Restoring {
             // retired.
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
         }
-        // A dataset that cannot be read was stored that way, and must not keep the others from being restored.
-        let is_dataset = key.starts_with(&Dataset::INFO.prefix());
-        let rescanned = is_dataset.then(|| with_rescan_request(&object.value, self.above.epoch)).flatten();
-        Ok(self.seeding.put(key, rescanned.as_deref().unwrap_or(&object.value))?)
+        let (epoch, age) = (self.above.epoch, self.age);
+        let is_assignment = key.starts_with(ASSIGNMENTS);
+        let (is_dataset, is_repository) =
+            (key.starts_with(&Dataset::INFO.prefix()), key.starts_with(&BackupRepository::INFO.prefix()));
+        // An object that cannot be read was stored that way, and must not keep the others from being restored.
+        let parsed = (is_assignment || is_dataset || is_repository).then(|| serde_json::from_slice(&object.value));
+        let Some(Ok(mut value @ Value::Object(_))) = parsed else { return Ok(self.seeding.put(key, &object.value)?) };
+        if is_dataset {
+            restored::dataset(&mut value, epoch, age);
+        } else if is_repository {
+            restored::repository(&mut value);
+        } else if !restored::assignment(&mut value) {
+            return Ok(());
+        }
+        Ok(self.seeding.put(key, &to_json(&value)?)?)
     }
 
     fn finish(
@@ -263,20 +278,6 @@ fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, SnapshotError> {
     serde_json::to_vec(value).map_err(|error| SnapshotError::damaged(error.to_string()))
 }
 
-/// Adds a rescan request to a dataset that was ever scanned. `None` if it cannot be decoded.
-fn with_rescan_request(stored: &[u8], epoch: u64) -> Option<Vec<u8>> {
-    let mut dataset: Value = serde_json::from_slice(stored).ok()?;
-    if dataset.pointer("/status/root").is_none_or(Value::is_null) {
-        return Some(stored.to_vec());
-    }
-    let metadata = dataset.get_mut("metadata")?.as_object_mut()?;
-    let annotations = metadata.entry("annotations").or_insert_with(|| Value::Object(serde_json::Map::new()));
-    annotations
-        .as_object_mut()?
-        .insert(rescan::REQUESTED.to_owned(), format!("{}{epoch}", rescan::BY_HUB_RESTORE).into());
-    serde_json::to_vec(&dataset).ok()
-}
-
 /// Waits until everything in the file system of `directory` is on the disk: one call for many small files.
 fn sync_all(directory: &Path) -> io::Result<()> {
     nix::unistd::syncfs(File::open(directory)?).map_err(io::Error::from)
@@ -301,17 +302,5 @@ mod tests {
         let wrong_clock = RestoredCounters::snapshot(second.revision, second.epoch, Timestamp::UNIX_EPOCH);
         assert_eq!(wrong_clock.revision, second.revision + MIN_REVISION_JUMP);
         assert_eq!(wrong_clock.epoch, second.epoch + 1);
-    }
-
-    #[test]
-    fn scanned_dataset_only_gains_a_rescan_request() {
-        let never = br#"{"metadata":{"name":"d"},"spec":{}}"#;
-        assert_eq!(with_rescan_request(never, 7).unwrap(), never);
-        let once = br#"{"metadata":{"name":"d","annotations":{"a":"b"}},"status":{"root":"x"}}"#;
-        let again: Value = serde_json::from_slice(&with_rescan_request(once, 7).unwrap()).unwrap();
-        let mut expected: Value = serde_json::from_slice(once).unwrap();
-        expected["metadata"]["annotations"][rescan::REQUESTED] = "restored-7".into();
-        assert_eq!(again, expected);
-        assert!(with_rescan_request(b"no json", 7).is_none());
     }
 }

@@ -11,6 +11,7 @@ use fluvial_model::versions::retention;
 use jiff::{SignedDuration, Timestamp};
 
 use super::names::DatasetName;
+use super::places::{Entries, Places};
 
 /// Requeue delay for a dataset whose scan is due but has not happened.
 const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
@@ -19,7 +20,6 @@ const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Home {
     storage: Arc<str>,
-    uri: Arc<str>,
     bytes: u64,
 }
 
@@ -29,6 +29,7 @@ struct DatasetEntry {
     /// When its next scan is due or a version expires: its key in the scan queue.
     due: Option<Timestamp>,
     homes: Box<[Home]>,
+    places: Entries,
 }
 
 /// One namespace's datasets grouped by label set; a selector matches a whole group or none of it.
@@ -43,8 +44,7 @@ pub(crate) struct Datasets {
     due: BTreeSet<(Timestamp, DatasetName)>,
     /// Homes and bytes in each Storage.
     usage: BTreeMap<Arc<str>, (u64, u64)>,
-    /// Every home: URI, Storage and dataset.
-    locations: BTreeSet<(Arc<str>, Arc<str>, DatasetName)>,
+    places: Places,
 }
 
 /// The datasets that a Placement selects.
@@ -86,16 +86,8 @@ impl Datasets {
         self.usage.get(storage).copied().unwrap_or_default()
     }
 
-    /// The homes of other datasets at or above `uri`, and the first few below it: dataset, Storage and URI.
-    pub(crate) fn homes_around(&self, uri: &str, own: &DatasetName) -> Vec<(String, String, String)> {
-        const MAX_BELOW: usize = 1000;
-        let from = |uri: &str| self.locations.range((Arc::from(uri), Arc::from(""), DatasetName::new("", ""))..);
-        let inside = format!("{}/", uri.trim_end_matches('/'));
-        let above = inside.match_indices('/').map(|(end, _)| &inside[..end]);
-        let above = above.flat_map(|above| from(above).take_while(move |(at, ..)| **at == *above));
-        let below = from(&inside).take_while(|(at, ..)| at.starts_with(&inside)).take(MAX_BELOW);
-        let others = above.chain(below).filter(|(.., name)| name != own);
-        others.map(|(at, storage, name)| (name.as_str().to_owned(), storage.to_string(), at.to_string())).collect()
+    pub(crate) const fn places(&self) -> &Places {
+        &self.places
     }
 
     /// The namespace's datasets that a Placement selects, consistent with `DatasetChoice::includes`.
@@ -113,20 +105,20 @@ impl Datasets {
         let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
         let homes: Box<[Home]> = homes
-            .map(|home| Home {
-                storage: self.storage(&home.storage),
-                uri: home.uri.as_str().into(),
-                bytes: home.bytes + home.kept_bytes,
-            })
+            .map(|home| Home { storage: self.storage(&home.storage), bytes: home.bytes + home.kept_bytes })
             .collect();
         let expiry = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
         let due = rescan::due(dataset).into_iter().chain(expiry).min();
         let old = self.known.remove_entry(&name);
+        let places = match &old {
+            Some((name, old)) => self.places.put(name, &old.places, dataset),
+            None => self.places.put(&name, &Entries::default(), dataset),
+        };
         let (name, labels) = match old {
             Some((name, old)) => {
                 changes.labels = *old.labels != dataset.metadata.labels;
                 if old.homes != homes {
-                    changes.storages = self.account(&name, &old.homes, &homes);
+                    changes.storages = self.account(&old.homes, &homes);
                 }
                 if changes.labels {
                     self.part(&name, &old.labels);
@@ -138,13 +130,13 @@ impl Datasets {
                 (name, labels)
             }
             None => {
-                changes.storages = self.account(&name, &[], &homes);
+                changes.storages = self.account(&[], &homes);
                 let labels = self.join(&name, &dataset.metadata.labels);
                 (name, labels)
             }
         };
         self.due.extend(due.map(|due| (due, name.clone())));
-        self.known.insert(name, DatasetEntry { labels, due, homes });
+        self.known.insert(name, DatasetEntry { labels, due, homes, places });
         changes
     }
 
@@ -155,7 +147,8 @@ impl Datasets {
         if let Some(due) = old.due {
             self.due.remove(&(due, name.clone()));
         }
-        self.account(name, &old.homes, &[])
+        self.places.remove(name, &old.places);
+        self.account(&old.homes, &[])
     }
 
     /// Returns up to `max` datasets whose scan is due, most overdue first, and requeues them at the back.
@@ -186,14 +179,12 @@ impl Datasets {
     }
 
     /// Moves usage from the `old` homes to the `new` ones and returns the affected Storages.
-    fn account(&mut self, name: &DatasetName, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
+    fn account(&mut self, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
         for home in old {
-            self.locations.remove(&(home.uri.clone(), home.storage.clone(), name.clone()));
             let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
             (*homes, *bytes) = (homes.saturating_sub(1), bytes.saturating_sub(home.bytes));
         }
         for home in new {
-            self.locations.insert((home.uri.clone(), home.storage.clone(), name.clone()));
             let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
             (*homes, *bytes) = (*homes + 1, bytes.saturating_add(home.bytes));
         }
@@ -251,6 +242,8 @@ mod tests {
             kept: Vec::new(),
             kept_bytes: 0,
             keeping: Default::default(),
+            server: String::new(),
+            claim: Default::default(),
         };
         let homes = homes.iter().map(home).collect();
         dataset.status = Some(DatasetStatus { root: Some("r".into()), homes, ..DatasetStatus::default() });

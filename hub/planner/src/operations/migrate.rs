@@ -16,6 +16,7 @@ use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::dataset::mounts_of;
 use crate::informer::{DatasetName, Dependent, InformerCache, Slots, assignments};
+use crate::registry;
 
 impl Handler for DataMigrate {
     const FINALIZER: Option<&'static str> = Some(MIGRATE_FINALIZER);
@@ -23,11 +24,7 @@ impl Handler for DataMigrate {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let assigned = assignments!(informer, &self.metadata.uid, Migrate).next();
-        let target = dataset.as_ref().zip(self.target().and_then(|name| informer.storages.get(name)));
-        let target = target.and_then(|(dataset, storage)| migration::target_uri(self, &dataset.object, storage).ok());
         let (namespace, name) = self.dataset().unwrap_or_default();
-        let neighbours =
-            target.map(|uri| informer.datasets.homes_around(&uri.to_string(), &DatasetName::new(namespace, name)));
         let dataset_name = DatasetName::new(namespace, name);
         let (mounts, volumes) = if self.spec.mode == MigrateMode::Cutover {
             (mounts_of(informer, &dataset_name).map(|at| &at.value).collect(), volume_clusters(informer, &dataset_name))
@@ -52,13 +49,13 @@ impl Handler for DataMigrate {
             not_served: assignments!(informer, &self.metadata.uid, Serve)
                 .find_map(|relay| relay.report?.problem.as_ref()),
             dependency_state: dependency_state.as_ref(),
-            neighbours: &neighbours.unwrap_or_default(),
+            registry: &informer.registry,
             now: context.clock.now(),
         };
         let (next, change) = if self.fans_out() {
             fan_out::step(context, &inputs).await?
         } else {
-            (migration::step(&inputs), Change::default())
+            (step(context, informer, &inputs).await?, Change::default())
         };
         let plan = Plan::new(Self { status: Some(next.status), ..self.clone() })
             .assign(next.assignment, Work::Migrate)
@@ -115,6 +112,21 @@ impl Handler for DataMigrate {
         bandwidth::closed(&informer.links, &informer.clusters, &self.slots().route, now)
             .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))
     }
+}
+
+/// The next step, with the neighbours of the target if a pass begins in it.
+async fn step(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    inputs: &Inputs<'_>,
+) -> Result<migration::Plan, ObjectError> {
+    let next = migration::step(inputs);
+    let running = inputs.assigned.map(|(_, work)| work.pass_number());
+    let begun =
+        next.assignment.as_ref().filter(|(_, work)| work.guard.is_some() && Some(work.pass_number()) != running);
+    let Some(place) = begun.and_then(|(cluster, work)| work.target.place(cluster)) else { return Ok(next) };
+    let registry = registry::around(context, informer, vec![place]).await?;
+    Ok(migration::step(&Inputs { registry: &registry, ..*inputs }))
 }
 
 /// The clusters whose pods may have the dataset as a volume.

@@ -6,10 +6,12 @@ use fluvial_model::backup::restore;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::DataRestore;
 use fluvial_model::kinds::datarestore::RESTORE_FINALIZER;
+use fluvial_model::place::Place;
 
 use super::handler::{Handler, Plan, dataset_of};
 use crate::context::PlannerContext;
 use crate::informer::{InformerCache, assignments};
+use crate::registry;
 
 impl Handler for DataRestore {
     const FINALIZER: Option<&'static str> = Some(RESTORE_FINALIZER);
@@ -17,7 +19,7 @@ impl Handler for DataRestore {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let assigned = assignments!(informer, &self.metadata.uid, Restore).next();
-        let next = restore::step(&restore::Inputs {
+        let inputs = restore::Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             repository: informer.repositories.get(&self.spec.repository).map(|at| &at.value),
@@ -25,8 +27,20 @@ impl Handler for DataRestore {
             clusters: &informer.clusters,
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
+            registry: &informer.registry,
             now: context.clock.now(),
-        });
+        };
+        let mut next = restore::step(&inputs);
+        let cluster = match &self.spec.directory {
+            Some(directory) => Some(&directory.cluster),
+            None => informer.storages.get(&self.spec.storage).map(|storage| &storage.spec.cluster),
+        };
+        // A restore says where it goes in the step that begins or plans it.
+        let is_new = self.status.as_ref().is_none_or(|status| status.uri.is_empty());
+        if let Some(place) = cluster.filter(|_| is_new).and_then(|cluster| Place::new(&next.status.uri, cluster)) {
+            let registry = registry::around(context, informer, vec![place]).await?;
+            next = restore::step(&restore::Inputs { registry: &registry, ..inputs });
+        }
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Restore);
         plan.remove_finalizer = next.remove_finalizer;

@@ -149,6 +149,8 @@ async fn dataset_with_homes_survives_deregistration() {
         kept: Vec::new(),
         kept_bytes: 0,
         keeping: Default::default(),
+        claim: Default::default(),
+        server: String::new(),
     };
     migrated.status = Some(DatasetStatus { homes: vec![home], ..DatasetStatus::default() });
     hub.put(&migrated.key(), serde_json::to_vec(&migrated).unwrap()).await;

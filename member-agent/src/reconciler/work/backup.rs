@@ -9,7 +9,7 @@ use fluvial_model::kinds::{self, Retention, SnapshotInfo};
 use fluvial_model::report::{
     BackupReport, FoundSnapshots, MigrateReport, Report, RepositoryReport, RestoreReport, WrittenSnapshot,
 };
-use fluvial_transfer::{CopyContext, Progress};
+use fluvial_transfer::{CopyContext, Intent, Progress};
 use secrecy::SecretString;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -140,7 +140,8 @@ impl WorkContext {
         };
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
-        let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
+        let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
+        context.gate = Some(self.gate_of_pass(&work.copy, secrets)?);
         let copy = async {
             let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
             Box::pin(restore(job, context)).await.map_err(|error| match error {
@@ -170,6 +171,7 @@ impl WorkContext {
         let location = target(&work.endpoint, secrets)?;
         let task = work.task.clone();
         if let RepositoryTask::List { create: true } = task {
+            self.gate(location.location.clone(), work.guard.as_deref(), secrets).open(Intent::Create).await?;
             let (location, handle, cancel) = (location.clone(), Handle::current(), cancel.clone());
             blocking(move || Repository::create(&location, &handle, cancel)).await?;
         }

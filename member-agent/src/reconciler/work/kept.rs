@@ -3,8 +3,8 @@
 use fluvial_model::desired::{KeepWork, MigrateWork};
 use fluvial_model::manifest::Root;
 use fluvial_model::report::{KeepReport, Report};
-use fluvial_transfer::Location;
 use fluvial_transfer::kept::{Keep, maintain};
+use fluvial_transfer::{Intent, Location};
 
 use super::super::report::{self, WorkError};
 use super::context::WorkContext;
@@ -26,7 +26,7 @@ impl WorkContext {
     }
 
     pub(super) async fn maintain_area(&self, work: &KeepWork, secrets: &Secrets) -> Result<Report, WorkError> {
-        let keep = Keep { area: locate::location(&work.area, secrets)?, roots: self.pulled_all(&work.roots).await? };
+        let (area, roots) = (locate::location(&work.area, secrets)?, self.pulled_all(&work.roots).await?);
         let (root, mut imports) = (work.root.parse()?, Vec::new());
         for endpoint in &work.imports {
             imports.extend(self.open_kept(&work.dataset, &locate::mount(endpoint, secrets)?)?);
@@ -37,7 +37,12 @@ impl WorkContext {
         // Syncs wait for a collection, so it must not wait for copies to end.
         let permits = if imports.is_empty() { &self.scans } else { &self.copies };
         let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
-        let inventory = maintain(&keep, root, &imports, &self.blocks).await?;
+        // The claim is that of the copy, to which the area belongs.
+        let claim = work.guard.as_ref().and_then(|guard| guard.claim.as_ref());
+        let copy = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
+        let copy = Location { uri: copy.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };
+        let permit = self.gate(copy, work.guard.as_deref(), secrets).open(Intent::Change).await?.for_area(&area.uri);
+        let inventory = maintain(&permit, &roots, root, &imports, &self.blocks).await?;
         Ok(Report::Keep(KeepReport { inventory: Some(report::inventory(&inventory)), problem: None }))
     }
 }

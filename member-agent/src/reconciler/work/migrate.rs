@@ -13,7 +13,9 @@ use fluvial_model::{cutover, transfer};
 use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
 use fluvial_transfer::copy::{Mode, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Location, Progress, TransferError, Verify};
+use fluvial_transfer::{
+    CopyContext, CopyJob, CopyReport, Intent, Progress, TransferError, Verify, remove_mirror, remove_tree,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -57,21 +59,6 @@ fn way_to_space(work: &MigrateWork) -> &'static str {
     }
 }
 
-/// Refuses a mirror that links lead into a source, or around one. The hub sees only the paths as written.
-fn check_overlap(work: &MigrateWork) -> Result<(), WorkError> {
-    let target = Path::new(work.target.uri.path());
-    let overlaps = |source: &&Endpoint| {
-        let path = Path::new(source.uri.path());
-        // A mirror may go back to a version that it keeps.
-        let is_itself = source.is_home && source.uri == work.target.uri;
-        !is_itself && source.uri.is_folder() && (locate::is_below(path, target) || locate::is_below(target, path))
-    };
-    let is_here = work.relay.is_none() && work.target.uri.is_folder();
-    let Some(source) = work.sources.iter().filter(|_| is_here).find(overlaps) else { return Ok(()) };
-    let message = format!("{} overlaps the dataset's source {}; choose another --path", work.target.uri, source.uri);
-    Err(WorkError::Problem(Problem { reason: "Overlap".to_owned(), message, retrying: false }))
-}
-
 impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation. A relay counts its own bytes, after compression.
     async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
@@ -108,7 +95,6 @@ impl WorkContext {
             Task::Create => Mode::Create,
             Task::Continue => Mode::Continue,
             Task::Mirror { previous_root, rules } => {
-                check_overlap(work)?;
                 Mode::Mirror { previous: self.pulled(previous_root.as_deref()).await?, rules: *rules }
             }
             Task::Check => Mode::Check,
@@ -139,6 +125,7 @@ impl WorkContext {
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
         let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
+        context.gate = Some(self.gate_of_pass(work, secrets)?);
         let copy = async {
             // An estimate is a listing, and must not wait for copies to end.
             let permits = if job.dry_run { &self.scans } else { &self.copies };
@@ -159,7 +146,11 @@ impl WorkContext {
         blocks::push(&self.link, &self.blocks, copied.root).await?;
         blocks::push_report(&self.link, &self.blocks, &copied.files).await?;
         let progress = report::progress(&changes.borrow());
-        Ok(numbered(self.result(work, &copied, progress)))
+        let mut report = self.result(work, &copied, progress);
+        if let Some(result) = report.result.as_mut().filter(|_| work.root.is_none() && work.relay.is_none()) {
+            result.folders = self.find_folders(&work.sources).await;
+        }
+        Ok(numbered(report))
     }
 
     /// A root whose blocks are on this machine.
@@ -303,8 +294,15 @@ impl WorkContext {
             locate::location(&work.target, &secrets).map_err(|error| WorkError::new("Invalid", &error, false))?;
         let (job, journal) = (&job_id(work), &self.journal);
         let cleaned = match work.task() {
-            _ if discards && work.shares_target => discard_from_shared(job, &target, journal).await,
-            _ if discards => discard(job, &target, journal).await,
+            _ if discards => {
+                let discarded = async {
+                    let permit = self.gate(target, work.guard.as_deref(), &secrets).open(Intent::Remove).await?;
+                    let discard = if work.shares_target { discard_from_shared } else { discard };
+                    discard(job, &permit, journal).await?;
+                    permit.release().await
+                };
+                Box::pin(discarded).await
+            }
             Task::Create | Task::Continue => abort_uploads(job, &*target.open_target()?, journal).await,
             Task::Mirror { .. } | Task::Check => abort_uploads(job, &*target.open_in_place()?, journal).await,
         };
@@ -318,29 +316,26 @@ impl WorkContext {
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets)?;
-        let removed = match work.mirror_root.as_deref() {
-            Some(root) => {
-                let previous = self.pulled(Some(root).filter(|root| !root.is_empty())).await?;
-                let context = CopyContext::new(
-                    self.journal.clone(),
-                    self.blocks.clone(),
-                    watch::Sender::default(),
-                    cancel.clone(),
-                );
-                fluvial_transfer::remove_mirror(&mirror_job(&work.dataset, &work.target), &target, previous, context)
-                    .await
+        let gate = self.gate(target.clone(), work.guard.as_deref(), secrets);
+        let previous = self.pulled(work.mirror_root.as_deref().filter(|root| !root.is_empty())).await?;
+        let removal = async {
+            let permit = gate.open(Intent::Remove).await?;
+            if work.mirror_root.is_some() {
+                let (journal, blocks) = (self.journal.clone(), self.blocks.clone());
+                let context = CopyContext::new(journal, blocks, watch::Sender::default(), cancel.clone());
+                remove_mirror(&mirror_job(&work.dataset, &work.target), &permit, previous, context).await?;
+            } else {
+                remove_tree(&permit).await?;
+                self.journal.forget_copies_at(&target.redacted())?;
             }
-            None => fluvial_transfer::remove_tree(&target)
-                .await
-                .and_then(|()| self.journal.forget_copies_at(&target.redacted())),
+            if let Some(area) = &work.area {
+                remove_tree(&permit.for_area(&area.to_string())).await?;
+            }
+            permit.release().await
         };
-        let removed = match (removed, &work.area) {
-            (Ok(()), Some(area)) => fluvial_transfer::remove_tree(&Location { uri: area.to_string(), ..target }).await,
-            (removed, _) => removed,
-        };
-        // Retry every error, since the copy must eventually be removed; the dataset shows the problem meanwhile.
-        removed.map_err(|error| match WorkError::from(error) {
-            WorkError::Problem(problem) => WorkError::Problem(Problem { retrying: true, ..problem }),
+        // Retry every error but a refusal, since the copy must eventually be removed; the dataset shows the problem meanwhile.
+        Box::pin(removal).await.map_err(|error| match WorkError::from(error) {
+            WorkError::Problem(problem) => WorkError::Problem(Problem { retrying: !problem.is_refusal(), ..problem }),
             cancelled => cancelled,
         })?;
         Ok(Report::Remove(RemoveReport { removed: true, problem: None }))

@@ -63,7 +63,8 @@ impl WorkContext {
         target: &Endpoint,
         secrets: &mut Secrets,
     ) -> Result<(), WorkError> {
-        let work = Work::Remove(RemoveWork { mirror_root: None, area: None, dataset, target: target.clone() });
+        let work =
+            Work::Remove(RemoveWork { mirror_root: None, area: None, dataset, target: target.clone(), guard: None });
         self.admit_request(&work, secrets).await
     }
 

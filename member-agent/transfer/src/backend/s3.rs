@@ -13,6 +13,7 @@
 mod attributes;
 mod checksum;
 mod client;
+mod conditional;
 mod copy;
 mod list;
 pub mod live;
@@ -33,14 +34,14 @@ use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
 
-use self::checksum::{Header, Receipts, Sum};
+use self::checksum::{Header, Receipts, Sum, sum_of_data};
 use self::client::{Client, Reply};
+pub(crate) use self::conditional::Precondition;
 use super::StorageBackend;
 use super::attributes::{AttributeSupport, Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
 use super::checksum_probe::remembered;
 use super::http::{DOT_SEGMENT, has_dot_segment};
 use super::key_ranges::KeyRange;
-use super::local::blocking;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
@@ -55,8 +56,6 @@ use crate::location::{Access, Location};
 const CONCURRENT_DELETES: usize = 32;
 /// Maximum bytes to accept when an object is larger than expected.
 const MAX_OTHER_VERSION: u64 = 16 << 20;
-/// Shorter data is checksummed inline: at most a millisecond at about 10 GB/s.
-const SUM_INLINE: usize = 8 << 20;
 /// The longest link that is read.
 const LINK_LIMIT: u64 = 4096;
 /// The longest key, in bytes.
@@ -190,6 +189,16 @@ impl S3Backend {
         Ok(Written { tag: tag_of(&reply, size), checked })
     }
 
+    /// Writes a small object of Fluvial's own, as [`conditional::put`] does.
+    pub(crate) async fn put_if(
+        &self,
+        path: &RelativePath,
+        seen: Precondition,
+        data: Bytes,
+    ) -> Result<(), TransferError> {
+        conditional::put(&self.client, &self.key(path), path, seen, data).await
+    }
+
     /// Whether an upload is verified: the store confirmed its checksum and is known to reject mismatches.
     async fn confirmed(&self, path: &RelativePath, sent: Sum, response: Option<Sum>) -> Result<bool, TransferError> {
         let Some(response) = response else { return Ok(false) };
@@ -276,7 +285,7 @@ fn tag(etag: &str, size: u64) -> Tag {
 }
 
 /// The ETag inside a tag, quoted as `If-Match` needs it.
-fn etag_of(tag: &Tag) -> String {
+pub(crate) fn etag_of(tag: &Tag) -> String {
     format!("\"{}\"", tag.0.rsplit_once('-').map_or(tag.0.as_str(), |(etag, _)| etag))
 }
 
@@ -287,15 +296,6 @@ fn is_link(head: &Reply) -> bool {
 /// The checksum that the store confirmed.
 fn sum_of(reply: &Reply) -> Option<Sum> {
     reply.header(checksum::HEADER).and_then(Sum::parse)
-}
-
-/// Checksums data, on a blocking thread if it is large.
-async fn sum_of_data(data: &Bytes) -> Result<Sum, TransferError> {
-    if data.len() < SUM_INLINE {
-        return Ok(Sum::of(data));
-    }
-    let data = data.clone();
-    blocking(move || Ok(Sum::of(&data))).await
 }
 
 fn size_of(head: &Reply) -> Option<u64> {

@@ -108,6 +108,22 @@ impl Sftp {
         Ok(backend)
     }
 
+    /// The directory's absolute path without links. Components that the server cannot resolve are taken literally.
+    pub(crate) async fn real_path(&self) -> Result<String, TransferError> {
+        let resolved = self.tree.run("resolve", &ROOT, |at| async move {
+            let mut above = Some(at.full.as_str());
+            while let Some(known) = above {
+                if let Some(real) = if_possible(at.session.real_path(known).await)? {
+                    let missing = at.full[known.len()..].trim_start_matches('/');
+                    return Ok(format!("{}/{missing}", String::from_utf8_lossy(&real).trim_end_matches('/')));
+                }
+                above = parent(known);
+            }
+            Ok(at.full.clone())
+        });
+        Ok(resolved.await?.trim_end_matches('/').to_owned())
+    }
+
     fn require_own_directory(&self) -> Result<(), TransferError> {
         let (uri, why) = (self.tree.name.clone(), "a copy needs a directory of its own".to_owned());
         parent(&self.tree.root).map(drop).ok_or(TransferError::BadLocation { uri, why })

@@ -100,7 +100,7 @@ pub(super) fn is_hex(text: &str, digits: usize) -> bool {
 }
 
 /// In the name of a probe, this precedes a random number.
-pub(super) const PROBE: &str = ".fluvial-probe-";
+pub(crate) const PROBE: &str = ".fluvial-probe-";
 /// Why a name that listings would leave out is not written.
 pub(super) const RESERVED_NAME: &str = "Fluvial uses this name for its temporary files";
 

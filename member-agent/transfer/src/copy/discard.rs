@@ -10,6 +10,7 @@ use super::listings::{listing_file, remove_listings};
 use super::spool::clear_spool;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend, TargetState};
+use crate::gate::Permit;
 use crate::journal::Stage;
 use crate::listing::{Listing, OpenMount, Rows};
 use crate::{Journal, Location, TransferError};
@@ -21,12 +22,8 @@ const CONCURRENT_REMOVALS: usize = 16;
 ///
 /// # Errors
 /// What the target or the journal report; the call can be repeated.
-pub fn discard<'a>(
-    job: &'a str,
-    target: &'a Location,
-    journal: &'a Journal,
-) -> BoxFuture<'a, Result<(), TransferError>> {
-    run(job, target, journal, false).boxed()
+pub fn discard<'a>(job: &'a str, permit: &'a Permit, journal: &'a Journal) -> BoxFuture<'a, Result<(), TransferError>> {
+    run(job, permit.target(), journal, false).boxed()
 }
 
 /// Like [`discard()`], but keeps the files that others have written into the target.
@@ -35,10 +32,10 @@ pub fn discard<'a>(
 /// As [`discard()`].
 pub fn discard_from_shared<'a>(
     job: &'a str,
-    target: &'a Location,
+    permit: &'a Permit,
     journal: &'a Journal,
 ) -> BoxFuture<'a, Result<(), TransferError>> {
-    run(job, target, journal, true).boxed()
+    run(job, permit.target(), journal, true).boxed()
 }
 
 async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -> Result<(), TransferError> {

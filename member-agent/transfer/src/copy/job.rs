@@ -13,6 +13,7 @@ use super::nodes::Cluster;
 use super::progress::{Clock, Progress};
 use crate::backend::StorageBackend;
 use crate::flow::Limits;
+use crate::gate::Gate;
 use crate::kept::{Inventory, Keep};
 use crate::location::{Location, SourceMount};
 use crate::{BlockStore, Journal, TransferError};
@@ -202,6 +203,8 @@ pub struct CopyContext {
     pub clock: Clock,
     /// The other nodes, if they can reach the sources and the target, which must be an object store.
     pub cluster: Option<Arc<dyn Cluster>>,
+    /// The gate of the target, if that has neighbours or a claim.
+    pub gate: Option<Gate>,
 }
 
 impl CopyContext {
@@ -213,7 +216,7 @@ impl CopyContext {
         progress: watch::Sender<Progress>,
         cancel: CancellationToken,
     ) -> Self {
-        Self { journal, blocks, progress, cancel, clock: Arc::new(jiff::Timestamp::now), cluster: None }
+        Self { journal, blocks, progress, cancel, clock: Arc::new(jiff::Timestamp::now), cluster: None, gate: None }
     }
 }
 

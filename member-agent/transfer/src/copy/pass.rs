@@ -25,6 +25,7 @@ use super::{directories, ends, foreign, obstacles, plan, removal, verify};
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::flow::{End, Flow, Step};
+use crate::gate::{Gate, Intent, Permit};
 use crate::journal::{Journal, Stage};
 use crate::kept::{Inventory, Keeper};
 use crate::listing::version::lacks_digests;
@@ -39,6 +40,8 @@ pub(super) async fn run(
     buffered: Buffered,
     nothing_there: bool,
 ) -> Result<CopyReport, TransferError> {
+    let gate = ctx.gate.clone().unwrap_or_else(|| Gate::new(job.target.clone()));
+    gate.open(Intent::Nothing).await?;
     let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
     let file = |which| listing_file(&ctx.journal, &job.id, which);
     let source = sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
@@ -90,7 +93,7 @@ pub(super) async fn run(
     let report = tokio::select! {
         biased;
         Err(error) = record => Err(error),
-        report = Box::pin(plan_and_apply(&shared)) => report,
+        report = Box::pin(plan_and_apply(&shared, &gate)) => report,
         never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
     };
     remove_listings(&shared.journal, &shared.job.id);
@@ -107,7 +110,7 @@ fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, Transf
     last.map(|(id, uri)| Ok(Previous { job: id, backend: Location { uri, ..job.target.clone() }.open()? })).transpose()
 }
 
-async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferError> {
+async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport, TransferError> {
     let job = &shared.job;
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
@@ -117,6 +120,7 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
     } else {
         job.max_bytes.filter(|max| planned.bytes + planned.compared_bytes > *max).map(|_| Limit::Bytes)
     };
+    let permit = gate.open(intent(shared, stopped_by)?).await?;
     if job.dry_run || stopped_by.is_some() {
         let report = shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await?;
         return Ok(CopyReport { traffic: Some(traffic), ..report });
@@ -131,7 +135,7 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
         shared.journal.start(&job.id, &job.target.redacted(), previous)?;
         shared.journal.set_stage(&job.id, &Stage::Updating)?;
     }
-    let has_written = shared.with_nodes(traffic.written, Box::pin(write(shared))).await?;
+    let has_written = shared.with_nodes(traffic.written, Box::pin(write(shared, &permit))).await?;
     let wrong_pairs = shared.steps.wrong_pairs()?;
     (planned.removed, planned.added) = (planned.removed + wrong_pairs, planned.added + wrong_pairs);
     shared.blocking(foreign::report_replaced).await?;
@@ -146,7 +150,7 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
             let held = shared.steps.hold_back(false)?;
             shared.tally().held_back += held;
         }
-        removal::remove(shared, false).await?;
+        removal::remove(shared, &permit, false).await?;
     }
     let mut changes = Changes { previous_files: planned.previous_files, ..*shared.tally() };
     if stopped_by.is_some() || !job.mode.is_in_place() {
@@ -184,6 +188,21 @@ async fn plan_and_apply(shared: &Arc<Shared>) -> Result<CopyReport, TransferErro
     Ok(report)
 }
 
+/// What a pass that has been planned does to its target.
+fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, TransferError> {
+    let Shared { job, steps, .. } = shared;
+    let is_idle = steps.writes.page(None)?.is_empty()
+        && steps.removals(true, None)?.is_empty()
+        && steps.removals(false, None)?.is_empty();
+    Ok(match job.mode {
+        Mode::Mirror { .. } | Mode::Check if is_idle => Intent::Nothing,
+        Mode::Check if job.is_read_only() => Intent::Nothing,
+        _ if job.dry_run || stopped_by.is_some() => Intent::Plan,
+        Mode::Create => Intent::Create,
+        Mode::Continue | Mode::Mirror { .. } | Mode::Check => Intent::Change,
+    })
+}
+
 /// What is left of the kept versions, given the manifest of the target.
 async fn inventory(shared: &Shared, base: Option<Root>) -> Result<Option<Inventory>, TransferError> {
     let Some((keeper, base)) = shared.keeper.as_ref().zip(base) else { return Ok(None) };
@@ -191,7 +210,7 @@ async fn inventory(shared: &Shared, base: Option<Root>) -> Result<Option<Invento
 }
 
 /// Carries out the planned writes. Returns whether there were any.
-async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
+async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferError> {
     let Shared { job, journal, .. } = &**shared;
     for upload in journal.uploads(&job.id)? {
         if shared.steps.writes.get(&upload.path)?.is_none_or(|row| row.tag != upload.source_tag) {
@@ -208,7 +227,7 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
         }
     }
     if removes_first {
-        removal::remove(shared, true).await?;
+        removal::remove(shared, permit, true).await?;
     }
     let is_new = match job.mode {
         Mode::Create | Mode::Continue => true,
@@ -231,7 +250,7 @@ async fn write(shared: &Arc<Shared>) -> Result<bool, TransferError> {
         if obstacles::has_failures(shared).await? {
             obstacles::hold_back(shared).await?;
         } else {
-            removal::remove(shared, true).await?;
+            removal::remove(shared, permit, true).await?;
             Box::pin(write_rows(shared, Some(true))).await?;
         }
     }

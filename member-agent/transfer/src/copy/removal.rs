@@ -8,11 +8,12 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::shared::Shared;
 use crate::TransferError;
+use crate::gate::Permit;
 use crate::kept::Method;
 use crate::listing::Listed;
 
 /// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
-pub(super) async fn remove(shared: &Arc<Shared>, early: bool) -> Result<(), TransferError> {
+pub(super) async fn remove(shared: &Arc<Shared>, _: &Permit, early: bool) -> Result<(), TransferError> {
     let mut before = None;
     loop {
         let page = shared.steps.removals(early, before.as_ref())?;

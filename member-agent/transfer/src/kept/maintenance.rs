@@ -8,21 +8,24 @@ use super::area::{Method, name_of};
 use super::keeper::{CONCURRENT_FILES, Inventory, Keep, Keeper};
 use super::reader::KeptVersion;
 use crate::backend::local::blocking;
+use crate::gate::Permit;
 use crate::listing::Listed;
 use crate::{BlockStore, TransferError};
 
-/// Leaves in the area only files of `keep.roots`, and adds those in which `imports` differ from `base`, the manifest of the
+/// Leaves in the permitted area only files of `roots`, and adds those in which `imports` differ from `base`, the manifest of the
 /// area's copy. The inventory describes the imports.
 ///
 /// # Errors
 /// Backend errors, or a missing block. The same call resumes.
 pub fn maintain<'a>(
-    keep: &'a Keep,
+    permit: &'a Permit,
+    roots: &'a [Root],
     base: Root,
     imports: &'a [KeptVersion],
     blocks: &'a BlockStore,
 ) -> BoxFuture<'a, Result<Inventory, TransferError>> {
     async move {
+        let keep = &Keep { area: permit.target().clone(), roots: roots.to_vec() };
         let keeper = &Keeper::open(keep, blocks)?;
         // Waits for calls that an abandoned run of this process left behind.
         keeper.area.backend.target_state().await?;

@@ -341,7 +341,7 @@ pub async fn assert_round_trip(bench: &Bench, first: Location, second: Location)
     let path = RelativePath::parse("large/odd").unwrap();
     let range = first.open().unwrap().read(&path, None, 5 << 20, 1000).await.unwrap();
     assert_eq!(range, bytes(2, (13 << 20) + 17)[5 << 20..][..1000]);
-    remove_tree(&second).await.unwrap();
+    remove_tree(&permit(&second).await).await.unwrap();
     let gone = scan(&at_root(second), &bench.blocks(), CancellationToken::new()).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     scan(&at_root(first.clone()), &bench.blocks(), CancellationToken::new()).await.unwrap();
@@ -357,11 +357,16 @@ pub async fn assert_interrupted_round_trip(bench: &Bench, target: Location, long
     let back = copy(job("2", target.clone(), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_eq!(report.root, back.root);
     assert_same(&bench.path("source"), &bench.path("back"));
-    discard("1", &target, &bench.journal()).await.unwrap();
+    discard("1", &permit(&target).await, &bench.journal()).await.unwrap();
 }
 
 /// A pass over a mirror, with no limit on deletions.
 pub fn mirror(source: &Location, target: &Location, previous: Option<&CopyReport>) -> CopyJob {
     let mode = Mode::Mirror { previous: previous.map(|report| report.root), rules: MirrorRules::unlimited() };
     CopyJob { mode, reports_failures: true, ..job(&format!("mirror {}", target.uri), source.clone(), target.clone()) }
+}
+
+/// The permit to remove a location that has no neighbours and no claim.
+pub async fn permit(location: &Location) -> fluvial_transfer::Permit {
+    fluvial_transfer::Gate::new(location.clone()).open(fluvial_transfer::Intent::Remove).await.unwrap()
 }

@@ -142,11 +142,22 @@ pub struct BackupRepositoryStatus {
     pub prune_handled: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub check_handled: String,
+    /// The generation that a restored hub found. Its retention may be outdated, so backups do not apply it until the repository
+    /// is edited or pruned on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_generation: Option<i64>,
     /// `Ready`: whether it can be used, and why not.
     pub conditions: Vec<Condition>,
 }
 
 impl BackupRepository {
+    /// Whether it has a retention that a restored hub must not apply unasked.
+    #[must_use]
+    pub fn is_retention_paused(&self) -> bool {
+        let restored = self.status.as_ref().and_then(|status| status.restored_generation);
+        self.spec.retention.is_some() && restored == Some(self.metadata.generation)
+    }
+
     /// The value of an annotation; empty if it is absent.
     #[must_use]
     pub fn annotation(&self, annotation: &str) -> &str {

@@ -146,6 +146,10 @@ pub struct DataMigrateSpec {
     /// A cutover then reads the mirror too, and compares the objects' metadata and tags.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub read_source: bool,
+    /// With modes `sync` and `verify`: make the copy this dataset's, though it is claimed by another fleet, was a deleted
+    /// dataset's source, or has changed since the hub's snapshot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
     /// Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -468,6 +472,11 @@ impl DataMigrate {
         if spec.follow.is_some_and(|follow| follow.interval_seconds == Some(0)) {
             errors.push(&at.key("follow").key("intervalSeconds"), "must be at least 1");
         }
+        if spec.take_over
+            && (!matches!(spec.mode, MigrateMode::Sync | MigrateMode::Verify) || self.repetition().is_some())
+        {
+            errors.push(&at.key("takeOver"), "needs mode sync or verify, and no schedule: it is consent for one time");
+        }
         if spec.dry_run && (spec.undo || spec.mode == MigrateMode::Verify) {
             errors.push(&at.key("dryRun"), "must not be set for a verification or an undo");
         }
@@ -592,6 +601,7 @@ impl Resource for DataMigrate {
                 ("oldSource", old.spec.old_source != self.spec.old_source),
                 ("readSource", old.spec.read_source != self.spec.read_source),
                 ("version", old.spec.version != self.spec.version),
+                ("takeOver", old.spec.take_over != self.spec.take_over),
                 ("dryRun", old.spec.dry_run != self.spec.dry_run),
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),

@@ -10,6 +10,7 @@ pub mod scanned;
 use std::collections::BTreeMap;
 
 use fluvial_base::file_report::{Reason, Summary};
+use fluvial_base::place::{Place, SourceFolder};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,12 +18,15 @@ use serde_with::skip_serializing_none;
 
 pub use self::cutover::{Cutover, OldSources, Patterns};
 use self::history::{Rollback, UnknownVersion, Version, VersionId};
-pub use self::home::{Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, WriteHold};
+pub use self::home::{
+    ClaimStatus, ClaimWrite, Home, HomeState, IN_USE, KeepStatus, Maintenance, MaintenanceFailure, Removal, UNTRACKED,
+    WriteHold,
+};
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::site::{self, Site};
 use super::source::{
-    EncryptOption, Mount, validate_encrypt_options, validate_options, validate_uri, without_engine_options,
+    EncryptOption, Mount, server, validate_encrypt_options, validate_options, validate_uri, without_engine_options,
 };
 use super::{DATA_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
@@ -205,6 +209,9 @@ pub struct DatasetStatus {
     /// The number of the current version.
     #[serde(skip_serializing_if = "is_zero")]
     pub version: u64,
+    /// The lowest number of a new version. A restored hub skips those that it may have given out since its snapshot.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub next_version: u64,
     /// The history, in the order of the numbers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<Version>,
@@ -227,6 +234,9 @@ pub struct DatasetStatus {
     /// The cluster that reads `spec.mounts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_cluster: Option<String>,
+    /// Where the folders among them are.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub source_folders: Vec<SourceFolder>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub scanned_time: Option<Timestamp>,
@@ -411,6 +421,25 @@ impl Dataset {
     #[must_use]
     pub fn sources(&self) -> &[Mount] {
         self.cutover().map_or(&self.spec.mounts, |cutover| std::slice::from_ref(&cutover.source))
+    }
+
+    /// Whether one of these sources is known to lie in a copy. Such a copy is never written or removed.
+    #[must_use]
+    pub fn has_source_in(&self, home: &Home) -> bool {
+        if let Some(cutover) = self.cutover() {
+            return cutover.storage == home.storage && crate::uri::contains(&home.uri, &cutover.source.mount_point);
+        }
+        let cluster = self.status.as_ref().and_then(|status| status.source_cluster.as_ref()).unwrap_or(&home.cluster);
+        let place = |(mount, uri): &(Mount, Uri)| {
+            let (text, options, secret) = (uri.to_string(), &mount.options, &mount.encrypt_options);
+            Place::new(&text, &if uri.is_folder() { cluster.clone() } else { server(&text, options, secret) })
+        };
+        let sources = self.spec.readable_mounts();
+        let Some(copy) = home.place() else { return false };
+        // The server of a copy from an earlier release is unknown until its dataset has been reconciled.
+        let is_inside =
+            |source: Place| copy.contains(&source) || (copy.server.is_empty() && copy.contains_path(&source));
+        sources.iter().filter_map(place).any(is_inside)
     }
 
     /// [`DatasetSpec::readable_mounts`] of these sources. A mirror gets the spec's patterns, but none of its options, with

@@ -92,6 +92,13 @@ pub struct Mount {
     pub region: String,
 }
 
+/// The server that a location's options choose, in whichever dialect they are given.
+pub(crate) fn server(uri: &str, options: &BTreeMap<String, String>, secret: &[EncryptOption]) -> String {
+    let scheme = backends::of_uri(uri).map_or("", |backend| backend.scheme);
+    let secret = dialect::translate(scheme, secret.iter().map(|option| (option.name.clone(), ())));
+    fluvial_base::place::server(uri, &dialect::options(scheme, options), |key| secret.contains_key(key))
+}
+
 impl Mount {
     /// Which of the source's files belong to the dataset.
     #[must_use]

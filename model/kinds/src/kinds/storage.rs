@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::site::{self, Site};
-use super::source::{EncryptOption, validate_options, validate_uri};
+use super::source::{EncryptOption, server, validate_options, validate_uri};
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::meta::Condition;
@@ -69,6 +69,14 @@ pub struct StorageStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<Site>,
     pub conditions: Vec<Condition>,
+}
+
+impl Storage {
+    /// The server of its bucket, as far as the hub can tell.
+    #[must_use]
+    pub fn server(&self) -> String {
+        server(&self.spec.uri, &self.spec.options, &self.spec.encrypt_options)
+    }
 }
 
 impl Resource for Storage {

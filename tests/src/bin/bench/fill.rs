@@ -191,6 +191,7 @@ impl Filler {
                 now: self.now,
                 syncs: &[],
                 active: &[],
+                registry: &Default::default(),
             });
             let missing: Vec<_> =
                 next.assignments.iter().filter(|(c, w)| !reports.contains_key(&(c.clone(), w.0.id()))).collect();

@@ -31,8 +31,11 @@ pub struct SetSource {
     name: String,
     /// The new sources, as for `dataset create`. Each keeps the patterns of the old source at its path, and its options if
     /// the scheme is the same.
-    #[arg(long = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options", "include", "exclude", "follow_links", "clear_filters", "cloud", "region"])]
+    #[arg(long = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options", "include", "exclude", "follow_links", "clear_filters", "cloud", "region", "clusters"])]
     mounts: Vec<String>,
+    /// A cluster that has the folders, in place of the one that first listed them. May be repeated for a shared file system.
+    #[arg(long = "cluster", value_name = "CLUSTER")]
+    clusters: Vec<String>,
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
@@ -94,10 +97,15 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     }
     let (path, mut patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
     let (mut request, has_secrets) = (String::new(), !options.secret.is_empty());
-    if has_secrets {
-        // New values in the same Secret leave the spec as it is, so only a request makes a scan try them.
+    if has_secrets || !arguments.clusters.is_empty() {
+        // Other clusters, and new values in the same Secret, leave the spec as it is, so only a request makes a scan try them.
         request = jiff::Timestamp::now().to_string();
         patch["metadata"] = json!({ "annotations": { annotations::REQUESTED: request } });
+    }
+    if !arguments.clusters.is_empty() {
+        patch["metadata"]["annotations"][annotations::SOURCE_CLUSTERS] = arguments.clusters.join(",").into();
+    }
+    if has_secrets {
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
         let mut values = new_secret.stored(client).await?;
@@ -107,7 +115,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         secret.set_owner(client, &dataset).await?;
     }
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
-    let outcome = if mounts == *old && !has_secrets { "unchanged" } else { "configured" };
+    let outcome = if mounts == *old && request.is_empty() { "unchanged" } else { "configured" };
     output::print(&format!("dataset.data.fluid.io/{name} {outcome}"))?;
     let asked =
         Asked { mounts: !arguments.mounts.is_empty(), secrets: has_secrets, no_filters: arguments.clear_filters };

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_api::kinds::dataset::{self, IN_USE, UNTRACKED};
 use fluvial_api::kinds::{DataMigrate, Dataset, MigrateMode};
 use fluvial_api::resource::Resource as _;
 use fluvial_api::uri::Uri;
@@ -100,8 +101,9 @@ impl CopyOptions {
             return Ok(());
         }
         let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
-        let removing = request_removal(client, target, &copies).await.with_context(not_deleted)?;
-        wait(client, target, &sql, &removing, timeout).await.with_context(not_deleted)?;
+        let mut removal = Removal { client, target, sql: &sql, timeout, removing: BTreeSet::new() };
+        removal.run(&copies).await.with_context(not_deleted)?;
+        let removing = removal.removing;
         for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
             eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
         }
@@ -136,59 +138,109 @@ async fn confirm_removal(copies: &[Row]) -> Result<bool> {
     }
 }
 
-/// Returns the URIs that are to be removed. A mirror that is its dataset's source is not among them.
-async fn request_removal(client: &Client, target: Target<'_>, copies: &[Row]) -> Result<BTreeSet<String>> {
-    let mut removing = BTreeSet::new();
-    let datasets: BTreeSet<_> = copies.iter().map(|copy| (&copy.namespace, &copy.dataset)).collect();
-    let filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
-    // A dry run over all datasets first: one refusal leaves every copy in place.
-    for dry_run in [Some(("dryRun", "All")), None] {
-        for (namespace, name) in &datasets {
-            let path = format!("{}/copies", objects::path(&Dataset::INFO, namespace, Some(name.as_str())));
-            let path = client::with_query(&path, filter.into_iter().chain(dry_run));
-            let call = client::Call { method: Method::DELETE, path: &path, content: None, accept: client::JSON };
-            let answer: Accepted =
-                serde_json::from_slice(&client::bytes(client, call).await?).context("reading the hub's answer")?;
-            removing.extend(answer.removing);
-        }
-    }
-    Ok(removing)
+/// How far a request goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The hub says whether it would take it.
+    DryRun,
+    /// Sources are scanned, and agents look at the places.
+    Check,
+    Remove,
 }
 
-async fn wait(
-    client: &Client,
-    target: Target<'_>,
-    sql: &str,
-    removing: &BTreeSet<String>,
+/// The removal of a target's copies.
+struct Removal<'a> {
+    client: &'a Client,
+    target: Target<'a>,
+    sql: &'a str,
     timeout: Duration,
-) -> Result<()> {
-    let (mut deadline, mut verified) = (Instant::now() + timeout, BTreeSet::new());
-    loop {
-        let left = list(client, sql).await.context("the removal of its copies continues")?;
-        let Some(row @ Row { namespace, dataset, uri, .. }) = left.iter().find(|copy| removing.contains(&copy.uri))
-        else {
-            return Ok(());
+    /// The URIs that are to go. A copy that is its dataset's source is not among them.
+    removing: BTreeSet<String>,
+}
+
+impl Removal<'_> {
+    /// Each stage ends for all datasets before the next begins, so one refusal leaves every copy in place.
+    async fn run(&mut self, copies: &[Row]) -> Result<()> {
+        let datasets: BTreeSet<_> = copies.iter().map(|copy| (&*copy.namespace, &*copy.dataset)).collect();
+        for stage in [Stage::DryRun, Stage::Check, Stage::Remove] {
+            for dataset in &datasets {
+                self.request(*dataset, stage).await?;
+            }
+            for dataset in datasets.iter().filter(|_| stage != Stage::DryRun) {
+                self.wait(*dataset, stage).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn request(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
+        let Target { kind, name: of, .. } = self.target;
+        let filter = matches!(kind, "storage" | "cluster").then_some((kind, of));
+        let option = match stage {
+            Stage::DryRun => Some(("dryRun", "All")),
+            Stage::Check => Some(("check", "true")),
+            Stage::Remove => None,
         };
-        // The right to remove copies does not include that to read the dataset.
-        let found = objects::require::<Dataset>(client, namespace, dataset).await.ok();
-        let status = found.and_then(|found| found.status).unwrap_or_default();
-        if let Some(why) = status.removal.as_ref().and_then(|removal| removal.refusal.as_ref()) {
-            let kept = format!("{} of dataset {dataset} is kept: {}", output::plain(uri), output::plain(why));
-            let mut others =
-                status.homes.iter().filter(|home| status.is_current(home) && !removing.contains(&home.uri));
-            let other = others.find(|home| verified.insert(home.uri.clone())).context(kept.clone())?;
-            verify(client, row, &other.storage).await.context(kept)?;
-            request_removal(client, target, std::slice::from_ref(row)).await?;
-            deadline = Instant::now() + timeout;
+        let path = format!("{}/copies", objects::path(&Dataset::INFO, namespace, Some(name)));
+        let path = client::with_query(&path, filter.into_iter().chain(option));
+        let call = client::Call { method: Method::DELETE, path: &path, content: None, accept: client::JSON };
+        let answer: Accepted =
+            serde_json::from_slice(&client::bytes(self.client, call).await?).context("reading the hub's answer")?;
+        self.removing.extend(answer.removing);
+        Ok(())
+    }
+
+    /// Waits until a dataset's copies have passed the checks, or are gone. Copies that must stand in for them are verified.
+    async fn wait(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
+        let (mut deadline, mut verified) = (Instant::now() + self.timeout, BTreeSet::new());
+        let mut pause = POLL_INTERVAL / 8;
+        loop {
+            let left = list(self.client, self.sql).await.context("the removal of its copies may continue")?;
+            let is_left = |copy: &&Row| {
+                (&*copy.namespace, &*copy.dataset) == (namespace, name) && self.removing.contains(&copy.uri)
+            };
+            let row = left.iter().find(is_left);
+            // The right to remove copies does not include that to read the dataset.
+            let found = objects::require::<Dataset>(self.client, namespace, name).await.ok();
+            let status = found.and_then(|found| found.status).unwrap_or_default();
+            let spared = status.conditions.iter().find(|it| it.kind == UNTRACKED && it.reason == IN_USE);
+            let spared = spared.and_then(|condition| condition.message.split("; ").next()).filter(|_| row.is_none());
+            if let Some(why) = spared.filter(|why| self.removing.iter().any(|uri| why.starts_with(&format!("{uri} "))))
+            {
+                bail!("a copy of dataset {name} is kept: {}", output::plain(why));
+            }
+            let Some(row) = row else { return Ok(()) };
+            let uri = output::plain(&row.uri);
+            match status.removal.as_deref() {
+                Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
+                    let kept = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
+                    // A hub from before `verify` relies on a current copy.
+                    let current =
+                        status.homes.iter().filter(|it| status.is_current(it) && !self.removing.contains(&it.uri));
+                    let current = current.map(|home| &home.storage).filter(|_| why.contains("`fluvial verify"));
+                    let storage = removal.verify.iter().chain(current).find(|it| verified.insert((*it).clone()));
+                    if let Err(error) = verify(self.client, row, storage.context(kept.clone())?).await {
+                        eprintln!("{error:#}");
+                    }
+                    self.request((namespace, name), stage).await.context(kept)?;
+                    deadline = Instant::now() + self.timeout;
+                }
+                removal if stage == Stage::Check && removal.is_none_or(|it| it.approved_time.is_some()) => {
+                    return Ok(());
+                }
+                _ => {}
+            }
+            if Instant::now() >= deadline {
+                let state = if stage == Stage::Check { "is still being checked" } else { "continues" };
+                bail!(
+                    "{uri} is still there after {:?}, and its removal {state} (see `fluvial describe dataset {name} -n \
+                     {namespace}`): run this command again to finish",
+                    self.timeout
+                );
+            }
+            tokio::time::sleep(pause).await;
+            pause = POLL_INTERVAL.min(pause * 2);
         }
-        if Instant::now() >= deadline {
-            bail!(
-                "{} is still there after {timeout:?}, and its removal continues (see `fluvial describe dataset \
-                 {dataset} -n {namespace}`): run this command again to finish",
-                output::plain(uri)
-            );
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -8,14 +8,29 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum_combine, crc64_nvme};
 use md5::{Digest as _, Md5};
+
+use crate::TransferError;
+use crate::backend::local::blocking;
 
 /// The checksum header in requests and responses.
 pub(super) const HEADER: &str = "x-amz-checksum-crc64nvme";
 /// The XML tags around the checksum in a completion response.
 pub(super) const START: &str = "<ChecksumCRC64NVME>";
 pub(super) const END: &str = "</ChecksumCRC64NVME>";
+/// Shorter data is checksummed inline: at most a millisecond at about 10 GB/s.
+const SUM_INLINE: usize = 8 << 20;
+
+/// Checksums data, on a blocking thread if it is large.
+pub(super) async fn sum_of_data(data: &Bytes) -> Result<Sum, TransferError> {
+    if data.len() < SUM_INLINE {
+        return Ok(Sum::of(data));
+    }
+    let data = data.clone();
+    blocking(move || Ok(Sum::of(&data))).await
+}
 
 /// A checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -145,7 +145,16 @@ impl Session {
     }
 
     pub(super) async fn read_link(&self, path: &str) -> Result<Vec<u8>> {
-        let mut names = self.channel.call(Request::new(Call::ReadLink).string(path), Answer::Names).await?.names()?;
+        self.name(Call::ReadLink, path).await
+    }
+
+    /// The absolute path without links.
+    pub(super) async fn real_path(&self, path: &str) -> Result<Vec<u8>> {
+        self.name(Call::RealPath, path).await
+    }
+
+    async fn name(&self, call: Call, path: &str) -> Result<Vec<u8>> {
+        let mut names = self.channel.call(Request::new(call).string(path), Answer::Names).await?.names()?;
         Ok(names.pop().map(|(target, _)| target).unwrap_or_default())
     }
 

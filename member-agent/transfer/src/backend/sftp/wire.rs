@@ -21,6 +21,7 @@ pub(super) enum Call {
     Remove = 13,
     MakeDirectory = 14,
     RemoveDirectory = 15,
+    RealPath = 16,
     Stat = 17,
     Rename = 18,
     ReadLink = 19,

@@ -107,6 +107,9 @@ pub struct PassStatus {
     pub source_problem: Option<String>,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub next_time: Option<Timestamp>,
+    /// `takeOver` has been used, so it does not hold for later passes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub took_over: bool,
     /// When a cutover gives up.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub deadline: Option<Timestamp>,

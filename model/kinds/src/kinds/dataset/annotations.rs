@@ -14,6 +14,9 @@ pub const REQUESTED: &str = "fluvial.io/rescan-requested";
 pub const FREE_REQUESTED: &str = "fluvial.io/free-requested";
 /// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
 pub const EVERY: &str = "fluvial.io/rescan-every";
+/// The annotation with the clusters that see the dataset's folders, joined by commas. Without it a folder stays with the cluster
+/// that first listed it.
+pub const SOURCE_CLUSTERS: &str = "fluvial.io/source-clusters";
 /// The minimum interval between scans.
 pub const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 /// The maximum interval for periodic scans.
@@ -33,6 +36,12 @@ pub(crate) fn validate_rescan(metadata: &ObjectMeta, errors: &mut FieldErrors) {
 pub fn every(metadata: &ObjectMeta) -> Option<SignedDuration> {
     let every: SignedDuration = metadata.annotations.get(EVERY)?.trim().parse().ok()?;
     (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
+}
+
+/// The clusters that [`SOURCE_CLUSTERS`] names.
+pub fn source_clusters(metadata: &ObjectMeta) -> impl Iterator<Item = &str> {
+    let names = metadata.annotations.get(SOURCE_CLUSTERS).into_iter().flat_map(|names| names.split(','));
+    names.map(str::trim).filter(|name| !name.is_empty())
 }
 
 /// The annotation with the number of untagged versions that the history keeps.

@@ -2,12 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::place::Place;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::kinds::storage::Storage;
+use crate::uri::Uri;
+
+/// The condition of a Dataset that lists the copies whose files stayed when they left the catalog.
+pub const UNTRACKED: &str = "UntrackedCopies";
+/// Its reason if the last of them was not removed because the place is somebody else's.
+pub const IN_USE: &str = "InUse";
 
 /// Whether a home may be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -44,6 +51,9 @@ pub struct Home {
     pub storage_uid: String,
     pub cluster: String,
     pub uri: String,
+    /// The server of its bucket, as its Storage names it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub server: String,
     /// The manifest root that was verified there; empty until one is.
     pub root: String,
     pub bytes: u64,
@@ -65,9 +75,40 @@ pub struct Home {
     pub kept_bytes: u64,
     #[serde(default, skip_serializing_if = "KeepStatus::is_default")]
     pub keeping: KeepStatus,
+    #[serde(default, skip_serializing_if = "ClaimStatus::is_default")]
+    pub claim: ClaimStatus,
 }
 
 impl Home {
+    /// A copy at `uri` that the operation with this uid begins.
+    #[must_use]
+    pub fn new(storage: &Storage, uri: &Uri, operation: &str, mirror: bool, now: Timestamp) -> Self {
+        Self {
+            storage: storage.metadata.name.clone(),
+            storage_uid: storage.metadata.uid.clone(),
+            cluster: storage.spec.cluster.clone(),
+            uri: uri.to_string(),
+            server: storage.server(),
+            root: String::new(),
+            bytes: 0,
+            files: 0,
+            state: HomeState::Incomplete,
+            verified_time: now,
+            operation: operation.to_owned(),
+            mirror,
+            kept: Vec::new(),
+            kept_bytes: 0,
+            keeping: KeepStatus::default(),
+            claim: ClaimStatus::default(),
+        }
+    }
+
+    /// Where it is. The server of a folder is its cluster.
+    #[must_use]
+    pub fn place(&self) -> Option<Place> {
+        Place::new(&self.uri, if self.uri.starts_with("file://") { &self.cluster } else { &self.server })
+    }
+
     /// Whether the version with this root can be read from it.
     #[must_use]
     pub fn holds(&self, root: &str) -> bool {
@@ -127,6 +168,46 @@ pub struct KeepStatus {
     /// Set for a mirror that has been the source: the paths that were not the dataset's then. The files that Fluvial did not
     /// write at other paths are the dataset's again after the next cutover.
     pub excluded_as_source: Option<Vec<String>>,
+    /// When its files and those of its kept versions were last read.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub verified_time: Option<Timestamp>,
+}
+
+/// What the hub knows of the record in the Storage that says whose a copy is.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClaimStatus {
+    /// Rises with each pass, and each change of the copy's role or tags. The record's is never higher.
+    pub counter: u64,
+    /// A hash of the role and tags in the record; empty for a copy without tags.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub recorded: String,
+    /// The hash that an agent is recording, and the id of that request.
+    pub writing: Option<ClaimWrite>,
+    /// The hub was restored, and has not compared the record yet. Nothing is written to the copy until then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unconfirmed: bool,
+    /// Why the copy is no longer this dataset's. Nothing is written to it until it is taken over.
+    pub conflict: Option<String>,
+    /// A user has taken it over, which the record does not say yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub taken_over: bool,
+}
+
+impl ClaimStatus {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A record that is being written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ClaimWrite {
+    pub hash: String,
+    /// Never used again, so that an old report counts for nothing.
+    pub id: String,
 }
 
 impl KeepStatus {
@@ -176,8 +257,8 @@ pub struct WriteHold {
     pub confirmed_time: Option<Timestamp>,
 }
 
-/// A request to remove copies, which waits for a scan of the sources or was refused after it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A request to remove copies, which is being checked or was refused.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Removal {
     /// Each copy as `STORAGE=URI`.
@@ -189,4 +270,20 @@ pub struct Removal {
     /// Why the copies were kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
+    /// With a refusal: the Storages whose copies must be verified before the request is repeated.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub verify: Vec<String>,
+    /// The dataset gives up its files, so nothing has to stay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_all: bool,
+    /// The copies that stay and were verified for this request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub verified: Vec<String>,
+    /// Nothing is removed until the request is repeated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub check_only: bool,
+    /// With `checkOnly`: when all checks had passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub approved_time: Option<Timestamp>,
 }

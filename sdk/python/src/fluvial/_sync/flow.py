@@ -81,6 +81,7 @@ class Steps(ABC):
         allow_stale: bool = False,
         keep_foreign: bool = False,
         delete_before: bool = False,
+        take_over: bool = False,
         verify: Literal["checksum", "read-back"] = "checksum",
         parallelism: int | None = None,
         max_cost: float | None = None,
@@ -99,6 +100,7 @@ class Steps(ABC):
             allow_stale: If the source cannot be listed, read another copy instead of failing.
             keep_foreign: Stop rather than replace or take over a file that Fluvial did not write.
             delete_before: Remove the files that have left the source before copying, to make room.
+            take_over: Overwrite a copy that another fleet has claimed, or that a restored hub has lost track of.
             verify: Trust the store's checksums and the earlier passes, or read every byte back.
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
@@ -113,6 +115,7 @@ class Steps(ABC):
         spec |= _enabled(
             allowEmpty=allow_empty, allowStale=allow_stale, keepForeign=keep_foreign, deleteBefore=delete_before
         )
+        spec |= _enabled(takeOver=take_over)
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec, options)
@@ -122,6 +125,7 @@ class Steps(ABC):
         storage: str | Named | None = None,
         *,
         repair: bool = False,
+        take_over: bool = False,
         old_source: bool = False,
         read_source: bool = False,
         **options: Unpack[StepOptions],
@@ -131,12 +135,13 @@ class Steps(ABC):
         Args:
             storage: Only the copies in this one.
             repair: Write missing and damaged files again, from another copy or the source.
+            take_over: Make the copies a restored hub's again that have changed since its snapshot.
             old_source: After a cutover, check instead that nobody has written to the old source since.
             read_source: With `old_source`, read every file, even if its size, time and ETag are unchanged.
             options: See `StepOptions`.
 
         """
-        spec = {"mode": "verify", **_enabled(oldSource=old_source, readSource=read_source)}
+        spec = {"mode": "verify", **_enabled(takeOver=take_over, oldSource=old_source, readSource=read_source)}
         return self._migration("verify", {"to": _in_storage(storage), "repair": repair, **spec}, options)
 
     def cutover(

@@ -1,0 +1,130 @@
+//! An index of the sources and copies of all datasets by place, for finding the neighbours of a target.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use fluvial_model::desired::Endpoint;
+use fluvial_model::kinds::Dataset;
+use fluvial_model::neighbours::{self, MAX_NEIGHBOURS, Occupant, Role};
+use fluvial_model::place::{Place, StoreKind};
+use fluvial_model::uri::Uri;
+
+use super::names::DatasetName;
+
+/// Its scope and its path with a final slash, so that the places below one are adjacent.
+type Key = Arc<str>;
+
+/// What an agent needs to look at a directory, beyond its key. A bucket has none.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Directory {
+    uri: Uri,
+    found_at: Option<Place>,
+}
+
+/// One dataset's entries.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Entries(Box<[(Key, Role)]>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Places(BTreeMap<(Key, DatasetName, Role), Option<Box<Directory>>>);
+
+/// The places that may be one without their names showing it share a scope: a bucket's name, or a folder's cluster.
+fn scope(place: &Place) -> String {
+    match place.kind {
+        StoreKind::Folder => format!("folder {} ", place.server),
+        StoreKind::Bucket => format!("bucket {} ", place.bucket),
+        StoreKind::Sftp => "sftp ".to_owned(),
+    }
+}
+
+impl Places {
+    /// Replaces the entries of a dataset.
+    pub(super) fn put(&mut self, name: &DatasetName, old: &Entries, dataset: &Dataset) -> Entries {
+        self.remove(name, old);
+        let sources = neighbours::sources(dataset).into_iter().filter_map(|source| {
+            Some((source.endpoint.place(&source.cluster)?, Role::Source, source.endpoint.uri, source.found_at))
+        });
+        let homes = dataset.status.iter().flat_map(|status| &status.homes);
+        let copies = homes.filter_map(|home| Some((home.place()?, Role::Copy, Uri::parse(&home.uri).ok()?, None)));
+        let entries = sources.chain(copies).map(|(place, role, uri, found_at)| {
+            let key: Key = format!("{}{}/", scope(&place), place.path).into();
+            let directory = (place.kind != StoreKind::Bucket).then(|| Box::new(Directory { uri, found_at }));
+            self.0.insert((key.clone(), name.clone(), role), directory);
+            (key, role)
+        });
+        Entries(entries.collect())
+    }
+
+    pub(super) fn remove(&mut self, name: &DatasetName, entries: &Entries) {
+        for (key, role) in &entries.0 {
+            self.0.remove(&(key.clone(), name.clone(), *role));
+        }
+    }
+
+    fn from(&self, key: &str) -> impl Iterator<Item = (&(Key, DatasetName, Role), &Option<Box<Directory>>)> + use<'_> {
+        self.0.range((Key::from(key), DatasetName::from(""), Role::Source)..)
+    }
+
+    /// The datasets with a place that is spelt as lying above or at `place`, and the first few below it.
+    pub(crate) fn nested_with(&self, place: &Place) -> BTreeSet<&DatasetName> {
+        let (scope, path) = (scope(place), format!("{}/", place.path));
+        let inside = format!("{scope}{path}");
+        let above = path.match_indices('/').map(|(end, _)| &inside[..=scope.len() + end]);
+        let above =
+            above.flat_map(|key| self.from(key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEIGHBOURS));
+        let below = self.from(&inside).take_while(|((at, ..), _)| at.starts_with(&inside)).take(MAX_NEIGHBOURS);
+        above.chain(below).map(|((_, name, _), _)| name).collect()
+    }
+
+    /// The directories in the scope of `place`, without options or filters.
+    pub(crate) fn directories_beside(&self, place: &Place) -> impl Iterator<Item = Occupant> + use<'_> {
+        let scope = scope(place);
+        let cluster = if place.kind == StoreKind::Folder { place.server.clone() } else { String::new() };
+        let limit = if place.kind == StoreKind::Bucket { 0 } else { 2 * MAX_NEIGHBOURS };
+        let all = self.from(&scope).take_while(move |((at, ..), _)| at.starts_with(&scope)).take(limit);
+        all.filter_map(move |((_, name, role), directory)| {
+            let Directory { uri, found_at } = directory.as_deref()?.clone();
+            Some(Occupant {
+                role: *role,
+                namespace: name.namespace().to_owned(),
+                name: name.name().to_owned(),
+                copy: String::new(),
+                endpoint: Endpoint::new(uri),
+                cluster: cluster.clone(),
+                found_at,
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::kinds::{DatasetSpec, Mount};
+
+    use super::*;
+
+    #[test]
+    fn datasets_are_found_above_and_below_a_place_until_they_leave() {
+        let (mut places, mut entries) = (Places::default(), Vec::new());
+        for (name, uri) in [
+            ("top", "s3://bin"),
+            ("a", "s3://bin/a"),
+            ("ab", "s3://bin/a/b"),
+            ("a2", "s3://bin/a2"),
+            ("f", "file:///a"),
+        ] {
+            let mounts = vec![Mount { mount_point: uri.into(), path: "/".into(), ..Mount::default() }];
+            let dataset = Dataset::new("ns", name, DatasetSpec { mounts, ..DatasetSpec::default() });
+            let name = DatasetName::new("ns", name);
+            entries.push((places.put(&name, &Entries::default(), &dataset), name));
+        }
+        let nested = |places: &Places, uri: &str| {
+            Vec::from_iter(places.nested_with(&Place::new(uri, "").unwrap()).into_iter().map(|it| it.name().to_owned()))
+        };
+        assert_eq!(nested(&places, "s3://bin/a"), ["a", "ab", "top"]);
+        assert_eq!(nested(&places, "s3://can"), [""; 0]);
+        assert_eq!(places.directories_beside(&Place::new("file:///other", "").unwrap()).count(), 1);
+        entries.iter().for_each(|(entries, name)| places.remove(name, entries));
+        assert!(places.0.is_empty());
+    }
+}

@@ -1,0 +1,119 @@
+//! The checks before work touches a place: the gate of its target, and whether a dataset's folders are the ones that it had.
+
+use std::path::Path;
+
+use fluvial_model::desired::{ClaimWork, Endpoint, MigrateWork, Work};
+use fluvial_model::folders::{self, Found};
+use fluvial_model::guard::{self, Guard};
+use fluvial_model::lending::Access;
+use fluvial_model::place::SourceFolder;
+use fluvial_model::report::{ClaimReport, Problem, Report};
+use fluvial_transfer::gate::folders::identify;
+use fluvial_transfer::gate::{Comparison, Neighbour, Reach};
+use fluvial_transfer::{Gate, Intent, Location};
+
+use super::super::report::WorkError;
+use super::context::WorkContext;
+use crate::ledger::Secrets;
+use crate::locate;
+
+/// The ways in which a neighbour can be looked at.
+fn reaches(neighbour: &guard::Neighbour, secrets: &Secrets) -> Vec<Reach> {
+    let opened = neighbour.endpoint.as_ref().and_then(|it| locate::location_for(Access::Read, it, secrets).ok());
+    // A folder that several machines have may be at another path here.
+    let is_folder = neighbour.endpoint.as_ref().is_some_and(|endpoint| endpoint.uri.is_folder());
+    let named = neighbour.place.clone().filter(|_| opened.is_none() || is_folder);
+    opened.map(Reach::Open).into_iter().chain(named.map(Reach::Named)).collect()
+}
+
+/// What a hub from before guards would say: the pass must not write into the folders that it reads.
+fn guard_of_sources(work: &MigrateWork) -> Guard {
+    let folders = work.sources.iter().filter(|it| it.uri.is_folder() && !it.is_home && work.relay.is_none());
+    let neighbour = |source: &Endpoint| guard::Neighbour {
+        owner: format!("the dataset's source {}", source.uri),
+        endpoint: Some(source.clone()),
+        place: None,
+    };
+    let neighbours = folders.filter(|_| work.updates_mirror()).map(neighbour).collect();
+    Guard { neighbours, advice: "choose another --path".to_owned(), claim: None }
+}
+
+impl WorkContext {
+    pub(super) fn gate(&self, target: Location, guard: Option<&Guard>, secrets: &Secrets) -> Gate {
+        let Some(guard) = guard else { return Gate::new(target) };
+        let neighbours = guard.neighbours.iter().flat_map(|neighbour| {
+            reaches(neighbour, secrets).into_iter().map(|reach| Neighbour { owner: neighbour.owner.clone(), reach })
+        });
+        let gate = Gate::new(target).beside(neighbours.collect(), &guard.advice);
+        match &guard.claim {
+            Some((storage, token)) => gate.claimed(&storage.to_string(), token.clone(), self.journal.clone()),
+            None => gate,
+        }
+    }
+
+    pub(super) fn gate_of_pass(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Gate, WorkError> {
+        let guard = work.guard.as_deref().cloned().unwrap_or_else(|| guard_of_sources(work));
+        Ok(self.gate(locate::location(&work.target, secrets)?, Some(&guard), secrets))
+    }
+
+    pub(super) async fn claim(&self, work: &ClaimWork, secrets: &Secrets) -> Result<Report, WorkError> {
+        let gate = self.gate(locate::location(&work.target, secrets)?, Some(&work.guard), secrets);
+        let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        if work.checks_removal {
+            gate.open(Intent::Remove).await?;
+            return Ok(Report::Claim(ClaimReport::default()));
+        }
+        Ok(Report::Claim(match gate.compare().await? {
+            Comparison::Agrees => ClaimReport::default(),
+            Comparison::Missing => ClaimReport { is_missing: true, ..ClaimReport::default() },
+            Comparison::Conflicts { message, has_known_files } => {
+                let problem = Problem { reason: Problem::NOT_OWNER.to_owned(), message, retrying: false };
+                ClaimReport { is_missing: false, has_known_files, problem: Some(problem) }
+            }
+        }))
+    }
+
+    /// Refuses to take a folder for a dataset's source if it is on another machine or file system than it was.
+    pub(super) async fn check_folders(&self, work: &Work) -> Result<(), WorkError> {
+        let Some(check) = work.folders().filter(|check| !check.is_empty() && self.env.caches) else { return Ok(()) };
+        let (check, sources) = (check.clone(), work.sources().to_vec());
+        let mismatch = fluvial_seams::spawn_blocking(move || {
+            check.known.iter().find_map(|known| {
+                let source = sources.iter().find(|source| source.uri.to_string() == known.uri)?;
+                let (folder, real) = identify(&Path::new("/").join(source.uri.path()));
+                let has_entries = std::fs::read_dir(&real).is_ok_and(|mut entries| entries.next().is_some());
+                folders::mismatch(
+                    &check,
+                    known,
+                    Found { folder: &folder, real_path: &real.to_string_lossy(), has_entries },
+                )
+            })
+        });
+        match mismatch.await.map_err(|_| WorkError::Cancelled)? {
+            Some(message) => Err(WorkError::Problem(Problem {
+                reason: Problem::SOURCE_UNREADABLE.to_owned(),
+                message,
+                retrying: false,
+            })),
+            None => Ok(()),
+        }
+    }
+
+    /// Where the folders among a dataset's sources are on this machine.
+    pub(super) async fn find_folders(&self, sources: &[Endpoint]) -> Vec<SourceFolder> {
+        let folders = sources.iter().filter(|source| source.uri.is_folder() && !source.is_home && self.env.caches);
+        let uris: Vec<_> = folders.map(|source| source.uri.clone()).collect();
+        if uris.is_empty() {
+            return Vec::new();
+        }
+        let found = fluvial_seams::spawn_blocking(move || {
+            let folder = |uri: &fluvial_model::uri::Uri| SourceFolder {
+                uri: uri.to_string(),
+                machine: fluvial_mount::machine::id(),
+                ..identify(&Path::new("/").join(uri.path())).0
+            };
+            uris.iter().map(folder).collect()
+        });
+        found.await.unwrap_or_default()
+    }
+}

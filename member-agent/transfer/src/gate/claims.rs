@@ -1,0 +1,322 @@
+//! Reads and writes claims. That of the copy `STORAGE/PATH` is `STORAGE/.fluvial-versions/claims/PATH/claim.json`.
+//!
+//! The agent's journal has each claim too. It is the only witness for a copy that takes up its whole Storage, and where the
+//! Storage's keys may not touch Fluvial's directory.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::claim::{Claim, Conflict, DIRECTORY, Token};
+use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::place::is_within;
+use tokio::sync::mpsc;
+
+use super::types::Intent;
+use crate::TransferError;
+use crate::backend::s3::{Precondition, S3Backend, etag_of};
+use crate::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use crate::journal::Journal;
+use crate::location::Location;
+use crate::protected::real_path;
+
+const CLAIMS: &str = "claims";
+const FILE: &str = "claim.json";
+/// Enough for some thousand tags.
+const MAX_BYTES: u64 = 1 << 20;
+/// How many claims above and below its path a new copy reads.
+const MAX_NESTED: usize = 32;
+/// How often a claim is read again because somebody has written it meanwhile.
+const ATTEMPTS: usize = 3;
+
+/// How a claim compares with what the hub knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Comparison {
+    Agrees,
+    /// Neither a claim nor a file is there.
+    Missing,
+    Conflicts {
+        message: String,
+        /// The copy is still what the hub thinks it is.
+        has_known_files: bool,
+    },
+}
+
+/// The claim of one copy.
+#[derive(Clone)]
+pub(super) struct Records {
+    pub(super) storage: Location,
+    pub(super) token: Token,
+    pub(super) journal: Journal,
+}
+
+/// What the Storage has at the copy's path.
+enum Stored {
+    Absent,
+    /// `None` if it is no claim.
+    Present(Option<Box<Claim>>, Tag),
+    /// The Storage cannot have one, or its keys may not read it.
+    Unavailable,
+}
+
+/// The claims that concern a copy.
+struct Seen {
+    stored: Stored,
+    /// The stored claim first, then the journal's and those of other paths.
+    claims: Vec<Claim>,
+}
+
+/// Failures that come from the Storage's rules or state, and that leave the journal as the only witness.
+fn is_unavailable(error: &TransferError) -> bool {
+    use TransferError::{Denied, NoSpace, ReadOnly, Refused, Server};
+    let is_refusal = matches!(error, Denied { .. } | Refused { .. } | ReadOnly { .. } | NoSpace { .. } | Server { .. });
+    (is_refusal && !error.is_transient()) || error.refuses_file()
+}
+
+fn is_absent(error: &TransferError) -> bool {
+    matches!(error, TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })
+}
+
+/// Whether one of two paths in a Storage lies inside the other. The empty one is the Storage.
+fn are_nested(one: &str, other: &str) -> bool {
+    one.is_empty() || other.is_empty() || is_within(one, other) || is_within(other, one)
+}
+
+/// Names a place in the journal.
+fn journal_key(location: &Location) -> String {
+    match location.place() {
+        Some(place) if location.uri.starts_with("file://") => {
+            format!("file {}", real_path(&std::path::Path::new("/").join(place.path)).display())
+        }
+        Some(place) => format!("{} {}{}", place.server, place.bucket, place.path),
+        None => location.redacted(),
+    }
+}
+
+/// Calls `each` with the files of a location until it returns false. One that does not exist has none.
+async fn for_each_file(location: &Location, mut each: impl FnMut(Found) -> bool + Send) -> Result<(), TransferError> {
+    let backend = location.open_in_place()?;
+    let (sender, mut found) = mpsc::channel::<Found>(LISTING_QUEUE);
+    let visit = async move {
+        while let Some(entry) = found.recv().await {
+            if !entry.entry.is_directory() && !each(entry) {
+                return;
+            }
+        }
+    };
+    match tokio::join!(backend.list(Detail::Tags, sender), visit) {
+        (Err(error), ()) if !is_absent(&error) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+async fn has_files(location: &Location) -> Result<bool, TransferError> {
+    let mut has_files = false;
+    for_each_file(location, |_| !std::mem::replace(&mut has_files, true)).await?;
+    Ok(has_files)
+}
+
+impl Records {
+    /// The URI of Fluvial's directory in the Storage, unless the copy takes up all of that.
+    pub(super) fn directory(&self) -> Option<String> {
+        (!self.token.claim.path.is_empty()).then(|| format!("{}/{DIRECTORY}", self.storage.uri.trim_end_matches('/')))
+    }
+
+    fn file_of(path: &str) -> Option<RelativePath> {
+        RelativePath::parse(&format!("{DIRECTORY}/{CLAIMS}/{path}/{FILE}")).ok().filter(|_| !path.is_empty())
+    }
+
+    fn backend(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+        self.storage.open_in_place()
+    }
+
+    fn refusal(&self, target: &Location, conflict: Conflict, found: &Claim) -> TransferError {
+        TransferError::NotOwner { message: self.token.describe(conflict, found, &target.redacted()) }
+    }
+
+    fn first_conflict<'a>(&self, claims: &'a [Claim]) -> Option<(Conflict, &'a Claim)> {
+        claims.iter().find_map(|found| Some((self.token.conflict(found)?, found)))
+    }
+
+    /// Refuses if this agent remembers more of the copy than the hub does.
+    pub(super) fn check_journal(&self, target: &Location) -> Result<(), TransferError> {
+        let known = self.journal.claims_around(&journal_key(target))?;
+        let own: Vec<Claim> = known.into_iter().map(|(_, claim)| claim).filter(|it| self.token.is_own(it)).collect();
+        self.first_conflict(&own).map_or(Ok(()), |(conflict, found)| Err(self.refusal(target, conflict, found)))
+    }
+
+    async fn read(&self, path: &str) -> Result<Stored, TransferError> {
+        let Some(file) = Self::file_of(path) else { return Ok(Stored::Unavailable) };
+        match self.backend()?.fetch(&file, MAX_BYTES).await {
+            Ok((found, data)) => Ok(Stored::Present(serde_json::from_slice(&data).ok(), found.tag)),
+            Err(error) if is_absent(&error) => Ok(Stored::Absent),
+            Err(error) if is_unavailable(&error) => Ok(Stored::Unavailable),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The paths of the claims above and below the copy's.
+    async fn nested_paths(&self) -> Result<Vec<String>, TransferError> {
+        let own = &self.token.claim.path;
+        let top = own.split('/').next().unwrap_or_default();
+        let uri = format!("{}/{DIRECTORY}/{CLAIMS}/{top}", self.storage.uri.trim_end_matches('/'));
+        let location = Location { uri: uri.trim_end_matches('/').to_owned(), ..self.storage.clone() };
+        let mut paths = Vec::new();
+        let listed = for_each_file(&location, |found| {
+            if matches!(found.entry, Entry::File(_)) && found.path.name() == Some(FILE) {
+                let below = found.path.parent().map(|parent| parent.to_string()).unwrap_or_default();
+                let path = format!("{top}/{below}").trim_matches('/').to_owned();
+                paths.extend((path != *own && are_nested(&path, own)).then_some(path));
+            }
+            paths.len() < MAX_NESTED
+        });
+        match listed.await {
+            Err(error) if !is_unavailable(&error) => Err(error),
+            _ => Ok(paths),
+        }
+    }
+
+    async fn gather(&self, target: &Location) -> Result<Seen, TransferError> {
+        let stored = self.read(&self.token.claim.path).await?;
+        let mut claims: Vec<Claim> =
+            if let Stored::Present(Some(claim), _) = &stored { vec![Claim::clone(claim)] } else { vec![] };
+        // Of other people's claims, the journal counts only where the Storage cannot say that they were given up.
+        let directory = self.directory().filter(|_| !matches!(stored, Stored::Unavailable));
+        let (mut remembered, mut others) = (Vec::new(), Vec::new());
+        for (kept_in, claim) in self.journal.claims_around(&journal_key(target))? {
+            if self.token.is_own(&claim) {
+                remembered.push(claim);
+            } else if Some(&kept_in) != directory.as_ref() {
+                others.push(claim);
+            }
+        }
+        let is_established = match &stored {
+            Stored::Unavailable => !remembered.is_empty(),
+            _ => claims.iter().any(|claim| self.token.is_own(claim)),
+        };
+        claims.extend(remembered);
+        if !is_established {
+            for path in self.nested_paths().await? {
+                if let Stored::Present(Some(claim), _) = self.read(&path).await? {
+                    claims.push(Claim { path, ..*claim });
+                }
+            }
+            // A place that was emptied by hand is free.
+            if self.first_conflict(&others).is_some() && has_files(target).await? {
+                claims.extend(others);
+            }
+        }
+        Ok(Seen { stored, claims })
+    }
+
+    /// Refuses a copy that is not this work's, and records the token's claim if the work writes.
+    pub(super) async fn acquire(&self, target: &Location, intent: Intent) -> Result<(), TransferError> {
+        if intent == Intent::Create {
+            return self.write(target, &Seen { stored: Stored::Unavailable, claims: Vec::new() }, true).await;
+        }
+        let _lock = self.journal.lock(&format!("claim {}", journal_key(target))).lock_owned().await;
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let seen = self.gather(target).await?;
+            if let Some((conflict, found)) = self.first_conflict(&seen.claims) {
+                return Err(self.refusal(target, conflict, found));
+            }
+            if intent == Intent::Plan || !self.token.writes() {
+                return Ok(());
+            }
+            match self.write(target, &seen, intent == Intent::Change).await {
+                Err(TransferError::Changed { .. }) if attempts.next().is_some() => {}
+                written => return written,
+            }
+        }
+    }
+
+    pub(super) async fn compare(&self, target: &Location) -> Result<Comparison, TransferError> {
+        let _lock = self.journal.lock(&format!("claim {}", journal_key(target))).lock_owned().await;
+        let seen = self.gather(target).await?;
+        if let Some((conflict, found)) = self.first_conflict(&seen.claims) {
+            let message = self.token.describe(conflict, found, &target.redacted());
+            return Ok(Comparison::Conflicts { message, has_known_files: self.token.has_known_files(found) });
+        }
+        if !matches!(seen.stored, Stored::Present(..)) && !has_files(target).await? {
+            return Ok(Comparison::Missing);
+        }
+        if self.token.writes() {
+            self.write(target, &seen, false).await?;
+        }
+        Ok(Comparison::Agrees)
+    }
+
+    /// Fails with [`TransferError::Changed`] if the store can tell that the stored claim is no longer the one that was seen.
+    async fn write(&self, target: &Location, seen: &Seen, changes_files: bool) -> Result<(), TransferError> {
+        let own = seen.claims.iter().filter(|found| self.token.is_own(found));
+        let earlier = own.map(|found| found.changed_at).max().unwrap_or_default();
+        let claim = &self.token.claim;
+        let claim = Claim { changed_at: if changes_files { claim.counter } else { earlier }, ..claim.clone() };
+        let json =
+            serde_json::to_vec_pretty(&claim).map_err(|error| TransferError::Build { why: error.to_string() })?;
+        let data = Bytes::from(json);
+        let is_stored = self.put(&claim.path, &seen.stored, data.clone()).await?;
+        if self.token.take_over {
+            // Their owners read only their own paths.
+            let nested = seen.claims.iter().filter(|found| found.path != claim.path && !self.token.is_own(found));
+            for found in nested.filter(|found| are_nested(&found.path, &claim.path)) {
+                self.put(&found.path, &Stored::Unavailable, data.clone()).await?;
+            }
+        }
+        let kept_in = self.directory().filter(|_| is_stored).unwrap_or_default();
+        self.journal.record_claim(&journal_key(target), &kept_in, &claim)
+    }
+
+    /// Returns whether the Storage has taken it.
+    async fn put(&self, path: &str, seen: &Stored, data: Bytes) -> Result<bool, TransferError> {
+        let Some(name) = Self::file_of(path) else { return Ok(false) };
+        let backend = self.backend()?;
+        let mtime_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or_default();
+        let file = File { size: data.len() as u64, mtime_ns, mode: 0o644, digest: None };
+        let precondition = match seen {
+            Stored::Absent => Precondition::Absent,
+            Stored::Present(_, tag) => Precondition::ETag(etag_of(tag)),
+            Stored::Unavailable => Precondition::None,
+        };
+        let put = || async {
+            if let Some(s3) = backend.as_any().and_then(|it| it.downcast_ref::<S3Backend>()) {
+                return s3.put_if(&name, precondition.clone(), data.clone()).await;
+            }
+            backend.put(&name, &file, data.clone()).await?;
+            backend.sync(std::slice::from_ref(&name)).await
+        };
+        let written = match put().await {
+            // The release of another claim has just removed a directory on the way.
+            Err(TransferError::NotFound { .. }) => put().await,
+            written => written,
+        };
+        match written {
+            Err(error) if is_unavailable(&error) => {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(
+                    error,
+                    "the Storage does not take the claim of a copy, so only this agent knows whose it is"
+                );
+                Ok(false)
+            }
+            written => written.map(|()| true),
+        }
+    }
+
+    pub(super) async fn release(&self, target: &Location) -> Result<(), TransferError> {
+        let backend = self.backend()?;
+        let file = Self::file_of(&self.token.claim.path);
+        let paths = std::iter::successors(file, RelativePath::parent).take_while(|path| !path.is_root());
+        // Only empty directories are removed.
+        for (level, path) in
+            paths.take(if backend.capabilities().has_directories() { usize::MAX } else { 1 }).enumerate()
+        {
+            match backend.remove(&path).await {
+                Err(error) if level == 0 && error.is_transient() => return Err(error),
+                Err(_) => break,
+                Ok(()) => {}
+            }
+        }
+        self.journal.forget_claim(&journal_key(target))
+    }
+}

@@ -1,0 +1,183 @@
+//! Claims: the record, kept in a Storage outside the copy, of whose a copy is. It is a fencing token.
+//!
+//! The hub counts up for each pass and for each change of a copy's role or tags. An agent writes the count into the record
+//! before it changes the copy, and changes nothing where the record is ahead of the hub or is somebody else's.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The directory of a Storage that has Fluvial's own files: the claims, and the files of kept versions.
+pub const DIRECTORY: &str = ".fluvial-versions";
+
+/// A fleet, and one history of it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Fleet {
+    pub id: String,
+    /// Rises with each restore of its hubs.
+    pub epoch: u64,
+}
+
+/// A tagged version that a copy keeps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaggedVersion {
+    pub tag: String,
+    pub root: String,
+}
+
+/// The record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Claim {
+    pub fleet: Fleet,
+    pub namespace: String,
+    pub dataset: String,
+    /// Tells this copy from an earlier or later one at its path. It stays when the dataset is renamed.
+    pub copy: String,
+    /// The copy's path in the Storage; empty for all of it.
+    pub path: String,
+    /// The dataset reads the copy as its source.
+    pub is_source: bool,
+    pub tags: Vec<TaggedVersion>,
+    pub counter: u64,
+    /// Identifies the assignment that was given `counter`.
+    pub writer: String,
+    /// The counter of the last pass that changed files.
+    pub changed_at: u64,
+}
+
+/// What an assignment knows of a copy's claim.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Token {
+    /// The record to write. Its counter is `known` if the work writes none.
+    pub claim: Claim,
+    /// The highest counter that the hub has given to earlier work.
+    pub known: u64,
+    /// A user has said to take the place, whoever has claimed it.
+    pub take_over: bool,
+    /// Write the record even if no file changes.
+    pub always: bool,
+}
+
+/// Why a token does not fit a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Conflict {
+    /// The copy has a history that the hub does not know.
+    Ahead,
+    /// The place is somebody else's.
+    Foreign,
+}
+
+impl Token {
+    /// Whether the work brings a new record.
+    #[must_use]
+    pub const fn writes(&self) -> bool {
+        self.claim.counter > self.known
+    }
+
+    #[must_use]
+    pub fn is_own(&self, found: &Claim) -> bool {
+        (&found.fleet.id, &found.copy) == (&self.claim.fleet.id, &self.claim.copy)
+    }
+
+    /// Why the work must not change the copy, given a record at, above or below its path.
+    #[must_use]
+    pub fn conflict(&self, found: &Claim) -> Option<Conflict> {
+        let own = &self.claim;
+        if self.take_over {
+            None
+        } else if self.is_own(found) {
+            let is_repeated = (found.counter, &found.writer) == (own.counter, &own.writer);
+            let is_ahead = found.fleet.epoch > own.fleet.epoch || (found.counter > self.known && !is_repeated);
+            is_ahead.then_some(Conflict::Ahead)
+        } else {
+            // A hub remembers all of its own history, so a copy that it does not name as a neighbour was given up. A source
+            // may still be in use without its dataset.
+            (found.fleet != own.fleet || found.is_source).then_some(Conflict::Foreign)
+        }
+    }
+
+    /// Whether, despite a conflict, the copy still has the files and versions that the hub knows.
+    #[must_use]
+    pub fn has_known_files(&self, found: &Claim) -> bool {
+        let keeps = |known: &TaggedVersion| found.tags.iter().any(|it| it.root == known.root);
+        self.is_own(found) && found.changed_at <= self.known && !found.is_source && self.claim.tags.iter().all(keeps)
+    }
+
+    /// Says whose the place is, and what to do.
+    #[must_use]
+    pub fn describe(&self, conflict: Conflict, found: &Claim, place: &str) -> String {
+        let own = &self.claim;
+        let is_same_fleet = found.fleet.id == own.fleet.id;
+        let dataset = if found.namespace == own.namespace {
+            format!("dataset {}", found.dataset.escape_debug())
+        } else {
+            "a dataset in another namespace".to_owned()
+        };
+        let role = if found.is_source { "the source" } else { "a copy" };
+        let whose = match conflict {
+            Conflict::Ahead if found.is_source && !own.is_source => {
+                format!("has become the source of {dataset}, by a cutover that this hub does not know of")
+            }
+            Conflict::Ahead => format!(
+                "is {role} of {dataset} that has been written or tagged since this hub last knew of it, as after a restore \
+                 of the hub"
+            ),
+            Conflict::Foreign if !is_same_fleet => format!("is claimed by another fleet, as {role} of {dataset}"),
+            Conflict::Foreign if found.fleet == own.fleet => {
+                format!("was the source of {dataset} until that was deleted, and may still be in use")
+            }
+            Conflict::Foreign => format!("is claimed as {role} of {dataset}, which this restored hub does not know"),
+        };
+        let unknown = found.tags.iter().filter(|it| found.namespace == own.namespace && !own.tags.contains(it));
+        let tags: Vec<String> = unknown.take(5).map(|it| it.tag.escape_debug().to_string()).collect();
+        let loss = if tags.is_empty() { String::new() } else { format!(" and give up the tags {}", tags.join(", ")) };
+        format!("{place} {whose}; to overwrite it{loss}, sync to it with --take-over; otherwise use another --path")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(fleet: &str, epoch: u64, copy: &str, counter: u64, writer: &str) -> Claim {
+        let fleet = Fleet { id: fleet.into(), epoch };
+        Claim { fleet, copy: copy.into(), counter, writer: writer.into(), dataset: "d".into(), ..Claim::default() }
+    }
+
+    #[test]
+    fn only_a_current_owner_may_write() {
+        use Conflict::{Ahead, Foreign};
+        let token = Token { claim: claim("f", 2, "c", 6, "now"), known: 5, ..Token::default() };
+        for (what, found, expected) in [
+            ("the last pass", claim("f", 2, "c", 5, "before"), None),
+            ("passes since have changed nothing", claim("f", 2, "c", 1, "before"), None),
+            ("unchanged since the hub's snapshot", claim("f", 1, "c", 5, "before"), None),
+            ("this pass before a kill", claim("f", 2, "c", 6, "now"), None),
+            ("one pass that the hub has forgotten", claim("f", 2, "c", 6, "lost"), Some(Ahead)),
+            ("written since the hub's snapshot", claim("f", 1, "c", 9, "lost"), Some(Ahead)),
+            ("a hub that was restored later", claim("f", 3, "c", 2, "other"), Some(Ahead)),
+            ("a deleted dataset's copy", claim("f", 2, "old", 9, "before"), None),
+            ("a deleted dataset's source", Claim { is_source: true, ..claim("f", 2, "old", 1, "w") }, Some(Foreign)),
+            ("a dataset made since the hub's snapshot", claim("f", 1, "new", 1, "lost"), Some(Foreign)),
+            ("another fleet", claim("g", 2, "c", 1, "other"), Some(Foreign)),
+        ] {
+            assert_eq!(token.conflict(&found), expected, "{what}");
+            assert_eq!(Token { take_over: true, ..token.clone() }.conflict(&found), None, "{what}");
+        }
+    }
+
+    #[test]
+    fn refusal_names_lost_tags_but_nothing_of_another_namespace() {
+        let token = Token { claim: claim("f", 2, "c", 6, "now"), known: 5, ..Token::default() };
+        let tags = vec![TaggedVersion { tag: "paper".into(), root: "r".into() }];
+        let found = Claim { tags, ..claim("g", 1, "c", 1, "w") };
+        let expected = "s3://b/d is claimed by another fleet, as a copy of dataset d; to overwrite it and give up the tags \
+                        paper, sync to it with --take-over; otherwise use another --path";
+        assert_eq!(token.describe(Conflict::Foreign, &found, "s3://b/d"), expected);
+        let hidden = token.describe(Conflict::Foreign, &Claim { namespace: "team".into(), ..found }, "s3://b/d");
+        assert!(hidden.contains("a dataset in another namespace") && !hidden.contains("paper"), "{hidden}");
+    }
+}

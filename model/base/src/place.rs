@@ -1,0 +1,216 @@
+//! Places: a path in a store, judged by what it is and not by how it is spelt. Sources, copies, repositories and exports are
+//! all compared by [`Place::overlap`].
+//!
+//! Names alone cannot always tell: a folder may be a link, and two addresses may lead to one server. The answer is then
+//! [`Overlap::Possible`], and an agent looks.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::backends::{self, Authority};
+
+/// The servers of clouds whose bucket names are global, whatever the region's address.
+const AWS: &str = "amazonaws.com";
+const GOOGLE: &str = "storage.googleapis.com";
+const AZURE: &str = ".blob.core.windows.net";
+
+/// The kinds of stores that Fluvial writes to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+pub enum StoreKind {
+    #[default]
+    Folder,
+    Bucket,
+    Sftp,
+}
+
+/// A path in a store.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+pub struct Place {
+    #[serde(default)]
+    pub kind: StoreKind,
+    /// The server, or for a folder its machine or file system. Empty if it is not known.
+    pub server: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub bucket: String,
+    /// Empty for the top, otherwise with a leading and without a trailing slash.
+    pub path: String,
+}
+
+/// Whether two places have files in common.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Overlap {
+    No,
+    /// Only the store can tell.
+    Possible,
+    Yes,
+}
+
+impl Place {
+    /// The place that a URI names, given the [`server`] of its options or the machine of a folder. `None` if Fluvial never
+    /// writes to stores of its scheme.
+    #[must_use]
+    pub fn new(uri: &str, server: &str) -> Option<Self> {
+        let backend = backends::of_uri(uri).filter(|backend| backend.is_writable())?;
+        let rest = uri.split_once("://")?.1;
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (kind, server, bucket) = match (backend.authority, authority.rsplit_once('@')) {
+            (Authority::None, _) => (StoreKind::Folder, server.to_owned(), ""),
+            (Authority::UserAtHost, login) => {
+                let host = login.map_or(authority, |(_, host)| host).to_ascii_lowercase();
+                (StoreKind::Sftp, host.strip_suffix(":22").unwrap_or(&host).to_owned(), "")
+            }
+            (_, Some((bucket, host))) => (StoreKind::Bucket, canonical_server(host), bucket),
+            (_, None) => (StoreKind::Bucket, server.to_owned(), authority),
+        };
+        Some(Self { kind, server, bucket: bucket.to_owned(), path: path.trim_end_matches('/').to_owned() })
+    }
+
+    /// Whether `other` is spelt as this path or one below it, on whichever server.
+    #[must_use]
+    pub fn contains_path(&self, other: &Self) -> bool {
+        (self.kind, &self.bucket) == (other.kind, &other.bucket) && is_within(&other.path, &self.path)
+    }
+
+    /// Whether `other` is known to be this place or to lie inside it.
+    #[must_use]
+    pub fn contains(&self, other: &Self) -> bool {
+        self.contains_path(other) && self.overlap(other) == Overlap::Yes
+    }
+
+    /// Whether one of the two paths is spelt as lying inside the other.
+    #[must_use]
+    pub fn is_nested_with(&self, other: &Self) -> bool {
+        self.contains_path(other) || other.contains_path(self)
+    }
+
+    #[must_use]
+    pub fn overlap(&self, other: &Self) -> Overlap {
+        let is_known = !self.server.is_empty() && !other.server.is_empty();
+        let is_same_server = is_known && self.server == other.server;
+        match self.kind {
+            _ if self.kind != other.kind => Overlap::No,
+            _ if is_same_server && self.is_nested_with(other) => Overlap::Yes,
+            StoreKind::Folder if is_known && !is_same_server => Overlap::No,
+            // Any path may be a link.
+            StoreKind::Folder | StoreKind::Sftp => Overlap::Possible,
+            StoreKind::Bucket if !self.is_nested_with(other) => Overlap::No,
+            StoreKind::Bucket if is_cloud(&self.server) && is_cloud(&other.server) => Overlap::No,
+            StoreKind::Bucket => Overlap::Possible,
+        }
+    }
+}
+
+/// Whether `path` is `above` or lies below it. Neither ends with a slash.
+#[must_use]
+pub fn is_within(path: &str, above: &str) -> bool {
+    path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn is_cloud(server: &str) -> bool {
+    [AWS, GOOGLE].contains(&server) || server.ends_with(AZURE)
+}
+
+/// The server that the options of a bucket's location choose. Empty if a Secret does, whose value only agents know, and for
+/// other stores.
+#[must_use]
+pub fn server(uri: &str, options: &BTreeMap<String, String>, is_secret: impl Fn(&str) -> bool) -> String {
+    let is_bucket = backends::of_uri(uri).is_some_and(|backend| matches!(backend.authority, Authority::Bucket(_)));
+    let option = |key: &str| options.get(key).filter(|value| !value.is_empty());
+    let scheme = backends::of_uri(uri).map_or("", |backend| backend.scheme);
+    match (option("endpoint"), scheme) {
+        _ if !is_bucket || is_secret("endpoint") || is_secret("connection_string") => String::new(),
+        (Some(endpoint), _) => canonical_server(endpoint),
+        (None, "s3") => AWS.to_owned(),
+        (None, "gs") => GOOGLE.to_owned(),
+        (None, "azblob") => option("account_name").map(|account| format!("{account}{AZURE}")).unwrap_or_default(),
+        (None, scheme) => scheme.to_owned(),
+    }
+}
+
+/// An address without what does not tell servers apart: scheme, login, letter case, default port and region.
+fn canonical_server(address: &str) -> String {
+    let address = address.trim().to_ascii_lowercase();
+    let rest = address.split_once("://").map_or(&*address, |(_, rest)| rest);
+    let rest = rest.split(['?', '#']).next().unwrap_or_default();
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
+    let host = host.strip_suffix(":443").or(host.strip_suffix(":80")).unwrap_or(host).trim_end_matches('.');
+    if host.ends_with(".amazonaws.com") && (host.starts_with("s3.") || host.starts_with("s3-")) {
+        return AWS.to_owned();
+    }
+    host.replace(".dfs.core.windows.net", AZURE) + path.trim_end_matches('/')
+}
+
+/// Where a dataset's folder was found. It stays with that machine and file system.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SourceFolder {
+    pub uri: String,
+    pub cluster: String,
+    /// The rest is empty until an agent has said it. This is the machine's boot and view of mounts.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub machine: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub mount_point: String,
+    /// The type of the file system, such as `ext4`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub file_system: String,
+    /// Its path in that file system.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub place: Option<Place>,
+    /// The file system is on a server, so other machines may have the same folder.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_network: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(text: &str) -> Place {
+        let mut words = text.split(' ');
+        let uri = words.next().unwrap();
+        let options: BTreeMap<String, String> =
+            words.map(|word| word.split_once('=').unwrap()).map(|(key, value)| (key.into(), value.into())).collect();
+        let is_secret = |key: &str| options.get("secret").is_some_and(|secret| secret == key);
+        let server = options.get("machine").cloned().unwrap_or_else(|| server(uri, &options, is_secret));
+        Place::new(uri, &server).unwrap()
+    }
+
+    #[test]
+    fn places_are_compared_by_what_they_are() {
+        use Overlap::{No, Possible, Yes};
+        for (one, other, expected) in [
+            ("s3://b/data", "s3://b/data/raw endpoint=https://s3.eu-west-1.amazonaws.com/", Yes),
+            ("s3://b endpoint=HTTPS://Store.Example:443/", "minio://b/x endpoint=store.example", Yes),
+            ("s3://b/data", "s3://b/data2", No),
+            ("s3://b/data", "s3://c/data", No),
+            ("s3://b/data", "gs://b/data", No),
+            ("s3://b/data endpoint=https://storage.googleapis.com", "gs://b/data", Yes),
+            ("s3://b/d endpoint=http://localhost:9000", "s3://b/d endpoint=http://127.0.0.1:9000", Possible),
+            ("s3://b/d endpoint=http://localhost:9000", "s3://b/e endpoint=http://127.0.0.1:9000", No),
+            ("s3://b/d secret=endpoint", "s3://b/d secret=endpoint", Possible),
+            ("azblob://c/d account_name=one", "abfss://c@one.dfs.core.windows.net/d/e", Yes),
+            ("azblob://c/d account_name=one", "azblob://c/d account_name=two", No),
+            ("sftp://me@Host:22/srv/d", "sftp://host/srv", Yes),
+            ("sftp://me@host/~/d", "sftp://me@host/home/me/d", Possible),
+            ("file:///data machine=a", "file:///data/set machine=a", Yes),
+            ("file:/// machine=a", "file:///data machine=a", Yes),
+            ("file:///data machine=a", "file:///link machine=a", Possible),
+            ("file:///data machine=a", "file:///data machine=b", No),
+            ("file:///data machine=a", "file:///data", Possible),
+            ("file:///b machine=a", "s3://b", No),
+        ] {
+            assert_eq!(place(one).overlap(&place(other)), expected, "{one} and {other}");
+            assert_eq!(place(other).overlap(&place(one)), expected, "{other} and {one}");
+        }
+        assert_eq!(Place::new("https://host/data", ""), None);
+    }
+
+    #[test]
+    fn server_has_no_login_or_query() {
+        assert_eq!(place("s3://b endpoint=https://me:secret@host:9000/x/?sig=secret").server, "host:9000/x");
+    }
+}

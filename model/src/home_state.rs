@@ -1,0 +1,106 @@
+//! ③ The states of a copy. Every change of `Home.state` is one of the transitions here.
+//!
+//! | From | Transition | To |
+//! |---|---|---|
+//! | | `Home::new` | Incomplete |
+//! | any but Removing | [`completed`] | Ready |
+//! | Ready, Incomplete | [`left_unfinished`], [`may_have_changed`] | Incomplete |
+//! | Ready, Damaged | [`found_intact`] | Ready |
+//! | any but Removing | [`distrusted`] | Damaged |
+//! | any | [`retired`] | Removing |
+//!
+//! Invariants: only a verified pass or a check that read every file leads to Ready; only those lead out of Damaged; nothing leads
+//! out of Removing.
+
+use jiff::Timestamp;
+
+use crate::kinds::{Home, HomeState};
+use crate::report::Version;
+
+fn set_version(home: &mut Home, version: &Version) {
+    home.root.clone_from(&version.root);
+    (home.bytes, home.files) = (version.totals.bytes, version.totals.files);
+}
+
+/// A pass has copied and verified all of a version.
+pub(crate) fn completed(home: &mut Home, version: &Version, now: Timestamp) {
+    if home.state != HomeState::Removing {
+        set_version(home, version);
+        (home.state, home.verified_time) = (HomeState::Ready, now);
+    }
+}
+
+/// A pass has ended without some files, and `version` is what the copy has now.
+pub(crate) fn left_unfinished(home: &mut Home, version: &Version, now: Timestamp) {
+    // A pass that changed nothing leaves whole the version that the copy had, and damage must still be looked for.
+    if version.root != home.root && matches!(home.state, HomeState::Ready | HomeState::Incomplete) {
+        (home.state, home.verified_time) = (HomeState::Incomplete, now);
+    }
+    set_version(home, version);
+}
+
+/// It has been written to, by a pass that was stopped or while it was a source.
+pub(crate) fn may_have_changed(home: &mut Home) {
+    if home.state == HomeState::Ready {
+        home.state = HomeState::Incomplete;
+    }
+}
+
+/// A check has read all its files.
+pub(crate) fn found_intact(home: &mut Home, now: Timestamp) {
+    if matches!(home.state, HomeState::Ready | HomeState::Damaged) {
+        (home.state, home.verified_time) = (HomeState::Ready, now);
+    }
+}
+
+/// Files are missing or different, or somebody else has written to it.
+pub(crate) fn distrusted(home: &mut Home) {
+    if home.state != HomeState::Removing {
+        home.state = HomeState::Damaged;
+    }
+}
+
+/// It is no longer read, and an agent is to remove it.
+pub(crate) fn retired(home: &mut Home) {
+    home.state = HomeState::Removing;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kinds::{Storage, StorageSpec};
+    use crate::uri::Uri;
+
+    #[test]
+    fn transitions_follow_the_table() {
+        use HomeState::{Damaged, Incomplete, Ready, Removing};
+        const NOW: Timestamp = Timestamp::UNIX_EPOCH;
+        fn version(root: &str) -> Version {
+            Version { root: root.into(), totals: Default::default(), digested: true }
+        }
+        type Row = (&'static str, fn(&mut Home), [HomeState; 4]);
+        let table: [Row; 7] = [
+            ("completed", |home| completed(home, &version("new"), NOW), [Ready, Ready, Ready, Removing]),
+            (
+                "changed",
+                |home| left_unfinished(home, &version("new"), NOW),
+                [Incomplete, Incomplete, Damaged, Removing],
+            ),
+            ("unchanged", |home| left_unfinished(home, &version("old"), NOW), [Ready, Incomplete, Damaged, Removing]),
+            ("may have changed", may_have_changed, [Incomplete, Incomplete, Damaged, Removing]),
+            ("intact", |home| found_intact(home, NOW), [Ready, Incomplete, Ready, Removing]),
+            ("distrusted", distrusted, [Damaged, Damaged, Damaged, Removing]),
+            ("retired", retired, [Removing; 4]),
+        ];
+        let storage = Storage::new("", "st", StorageSpec::default());
+        let home = Home::new(&storage, &Uri::parse("file:///st/d").unwrap(), "op", true, NOW);
+        for (name, transition, expected) in table {
+            let found = [Ready, Incomplete, Damaged, Removing].map(|state| {
+                let mut home = Home { state, root: "old".into(), ..home.clone() };
+                transition(&mut home);
+                home.state
+            });
+            assert_eq!(found, expected, "{name}");
+        }
+    }
+}
