@@ -177,6 +177,7 @@ pub struct JobVolume {
     pub claim: String,
     /// Its version when the process started.
     pub start: VersionId,
+    #[serde(default)]
     pub mode: VolumeMode,
     /// What its mounts reported before the process started. A write changes that.
     pub write_token: Option<String>,
@@ -185,11 +186,12 @@ pub struct JobVolume {
 }
 
 /// What a process sees of changes to a dataset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum VolumeMode {
     /// Nothing.
     Pinned,
     /// All, because an external engine or an older agent serves it. A new version fails the process.
+    #[default]
     Following,
     /// All, because it works on the sources themselves.
     Writable,
