@@ -213,7 +213,7 @@ async fn reconcile(
 /// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
 /// millions of objects.
 async fn housekeeping(context: &PlannerContext) -> Infallible {
-    let mut pause = GC_INTERVAL;
+    let (mut pause, mut previous) = (GC_INTERVAL, Duration::ZERO);
     loop {
         tokio::time::sleep(pause).await;
         let started = Instant::now();
@@ -223,7 +223,8 @@ async fn housekeeping(context: &PlannerContext) -> Infallible {
         if let Err(error) = quota::refresh(&context.objects).await {
             warn!(error = %chain(&error), "failed to refresh quota usage");
         }
-        // Spend at most 1% of the time scanning.
-        pause = GC_INTERVAL.max(started.elapsed() * 100);
+        // Spend about 1% of the time scanning. A single slow pass may only have waited for the store.
+        let elapsed = started.elapsed();
+        (pause, previous) = (GC_INTERVAL.max(elapsed.min(previous) * 100), elapsed);
     }
 }
