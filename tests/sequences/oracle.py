@@ -71,6 +71,9 @@ def check_places(world: World, before: Owners, old: Files) -> None:
     for path, how in _changes(old, world.files):
         is_followed = any(inside(path, place) for _, place in followed)
         for name, source in before.sources.items():
+            # A repository keeps its place when a dataset is made around it later. The rule below judges its files.
+            if before.repository and inside(before.repository, source) and inside(path, before.repository):
+                continue
             # A follower may have been waiting for the place, and takes it as soon as it is nobody's.
             if inside(path, source) and (after.sources.get(name) == source or not is_followed):
                 raise ViolationError("a source was changed", f"{path} of dataset {name} was {how}")
@@ -154,9 +157,9 @@ def check_complete(what: str, wanted: Files, files: Files, places: list[str]) ->
         raise ViolationError(f"{what} is Complete but its copy differs", detail or "the catalog has no such copy")
 
 
-def check_listed(world: World, name: str, what: str) -> None:
+def check_listed(world: World, name: str, what: str, listing: Files) -> None:
     """The current version must have the files that are at the dataset's source."""
-    wanted = {path: body for path, body in world.listing(world.model.datasets[name]).items() if is_test_file(path)}
+    wanted = {path: body for path, body in listing.items() if is_test_file(path)}
     if found := difference(wanted, read_version(world.fleet, name)):
         raise ViolationError(
             f"after {what} the dataset is not its source", f"in the current version of {name}, {found}"

@@ -73,8 +73,8 @@ class World:
     def source(self, dataset: Dataset) -> str:
         return dataset.cutover.place if dataset.cutover else self.place(dataset.origin)
 
-    def listing(self, dataset: Dataset) -> Files:
-        files = below(self.files, self.source(dataset))
+    def listing(self, dataset: Dataset, files: Files | None = None) -> Files:
+        files = below(self.files if files is None else files, self.source(dataset))
         return {path: body for path, body in files.items() if not any(inside(path, it) for it in dataset.foreign)}
 
     def holder(self, copy: Copy) -> Holder:

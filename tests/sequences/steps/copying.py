@@ -148,6 +148,7 @@ class Cutover(ToMirror):
         place, wanted, earlier = world.place(target), world.listing(dataset), _cutover_in(world, self.dataset)
         result = world.operation("cutover", self.dataset, *arguments, harmless=harmless, kill=self.kill)
         dataset.was_cut_over = True
+        # It has failed, or the mirror was the source already.
         if _cutover_in(world, self.dataset) == earlier:
             return result
         files = world.stores.read()
@@ -158,10 +159,9 @@ class Cutover(ToMirror):
         others = below(files, place).keys() - wanted.keys()
         dataset.foreign = {it for it in others if dataset.written.get(f"{place}/{it}") != files[f"{place}/{it}"]}
         world.orphans = [it for it in world.orphans if it.holder.place != place]
+        if result.ok:
+            oracle.check_listed(world, self.dataset, "a cutover", world.listing(dataset, files))
         return result
-
-    def check(self, world: World) -> None:
-        oracle.check_listed(world, self.dataset, "a cutover")
 
 
 def _cutover_in(world: World, dataset: str) -> object:

@@ -22,7 +22,7 @@ class Rescan(OnDataset):
         return result
 
     def check(self, world: World) -> None:
-        oracle.check_listed(world, self.dataset, "a rescan")
+        oracle.check_listed(world, self.dataset, "a rescan", world.listing(self.subject(world)))
 
 
 @dataclass
