@@ -3,9 +3,9 @@
 
     just upgrade [--from COMMIT] [--old PROGRAM] [--new PROGRAM]
 
-The old program creates three hubs, two clusters, a copy, a cache, a backup and a mount. While one thread writes to the
-hubs and another reads through the mount, the hubs and then the agents restart with the new program. No write and no
-read may fail. Needs root, for the mount.
+The old program creates three hubs, two clusters, a copy, a cache, a backup, a mount and, if it can, mirrors. While one
+thread writes to the hubs and another reads through the mount, the hubs and then the agents restart with the new
+program. No write and no read may fail, and no mirror may be copied again. Needs root, for the mount.
 """
 
 import argparse
@@ -130,6 +130,52 @@ def create(fleet: Fleet, old: Path) -> list[str]:
     return addresses
 
 
+def inodes(folder: Path) -> dict[Path, tuple[int, int]]:
+    """Changes for a file that is written again, even with the same contents and time."""
+    return {path: (path.stat().st_ino, path.stat().st_ctime_ns) for path in folder.rglob("*") if path.is_file()}
+
+
+def create_mirrors(fleet: Fleet, old: Path) -> Callable[[Path], None]:
+    """Makes a mirror that keeps a tag, a followed mirror and a cutover. Returns their check for the new program."""
+    folder, names = fleet.folder, ("tagged", "followed", "moved")
+    fleet.run(old, f"storage create mirrors --cluster b --uri {folder}/mirrors")
+    for name in names:
+        (folder / name).mkdir()
+        for number in range(5):
+            (folder / name / f"file {number}").write_text(f"{name} {number}")
+        fleet.run(old, f"dataset create {name} --mount ./{name} --wait")
+        fleet.run(old, f"sync {name} --to mirrors --path {name} --wait")
+    fleet.run(old, "dataset tag tagged first")
+    first = digests(folder / "tagged")
+    (folder / "tagged/file 0").write_text("changed after the tag")
+    fleet.run(old, "sync tagged --to mirrors --path tagged --wait")
+    fleet.run(old, "sync followed --to mirrors --path followed --follow --interval 2s --wait")
+    fleet.run(old, "cutover moved --to mirrors --path moved")
+    before = {path: inode for name in names for path, inode in inodes(folder / "mirrors" / name).items()}
+
+    def check(new: Path) -> None:
+        for name in ("tagged", "followed", "mirrors/moved"):
+            (folder / name / "added").write_text("after the upgrade")
+        fleet.run(new, "sync tagged --to mirrors --path tagged --wait")
+        until("the follower", (folder / "mirrors/followed/added").exists)
+        fleet.run(new, "dataset rescan moved --wait")
+        fleet.run(new, "verify tagged")
+        for reference, expected in (
+            ("tagged@first", first),
+            ("tagged", digests(folder / "mirrors/tagged")),
+            ("moved", digests(folder / "mirrors/moved")),
+        ):
+            fleet.run(new, f"dataset cp {reference}:/ ./copy-of-{reference}")
+            if digests(folder / f"copy-of-{reference}") != expected:
+                raise RuntimeError(f"{reference} differs")
+        now = inodes(folder / "mirrors")
+        if again := [str(path) for path, inode in before.items() if now.get(path) != inode]:
+            raise RuntimeError(f"these were copied again: {again}")
+        print(f"a tag, a follower and a cutover go on; none of their {len(before)} files was copied again")
+
+    return check
+
+
 @contextmanager
 def under_load(*steps: Callable[[], None]) -> Iterator[None]:
     """Repeats each step in a thread of its own. The first error of each is raised at the end."""
@@ -151,6 +197,7 @@ def under_load(*steps: Callable[[], None]) -> Iterator[None]:
 
 def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
     addresses, folder = create(fleet, old), fleet.folder
+    check_mirrors = create_mirrors(fleet, old) if " cutover " in fleet.run(old, "--help") else None
     expected, written, reads = digests(folder / "source"), list[str](), list[Path]()
     # Old hubs do not name each other to clients, so the kubeconfig does.
     hubs = json.dumps([{"name": "fluvial.io/hubs", "extension": {"servers": [f"https://{a}" for a in addresses]}}])
@@ -183,6 +230,8 @@ def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
     stored = {item["metadata"]["name"] for item in json.loads(fleet.run(new, "get namespaces -o json"))["items"]}
     if lost := set(written) - stored:
         raise RuntimeError(f"acknowledged writes were lost: {sorted(lost)}")
+    if check_mirrors:
+        check_mirrors(new)
     fleet.run(new, "verify set")
     fleet.run(new, "dataset tag set before")
     fleet.run(new, f"restore set --repository safe --cluster b --directory {folder}/restored --wait")
@@ -202,7 +251,7 @@ def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
 
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    arguments.add_argument("--from", dest="commit", default="6b5c7dcb", help="the commit to build as the old program")
+    arguments.add_argument("--from", dest="commit", default="8ffc5f30", help="the commit to build as the old program")
     arguments.add_argument("--old", type=Path, help="use this old program instead")
     arguments.add_argument("--new", type=Path, help="use this new program instead of building the checkout")
     given = arguments.parse_args()
