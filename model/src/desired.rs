@@ -71,7 +71,7 @@ pub struct ScanWork {
     /// The root of the last scan, and the prefixes of the paths that have changed since. An agent may list everything instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<(String, Vec<String>)>,
-    #[serde(default, skip_serializing_if = "FolderCheck::is_empty")]
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
 }
 
@@ -226,7 +226,7 @@ pub struct BackupWork {
     /// Fail if the sources have no files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expects_files: bool,
-    #[serde(default, skip_serializing_if = "FolderCheck::is_empty")]
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
 }
 

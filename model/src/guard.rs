@@ -60,4 +60,32 @@ impl FolderCheck {
     pub const fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
+
+    /// Whether it may be left out of an assignment. One that is read back different would be assigned again and again.
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::desired::{DatasetKey, ScanWork, Work};
+
+    #[test]
+    fn a_scan_without_known_folders_is_read_back_as_it_was_assigned() {
+        for (is_elsewhere, accepts_move) in [(false, false), (false, true), (true, false)] {
+            let work = Work::Scan(ScanWork {
+                dataset: DatasetKey::default(),
+                generation: 1,
+                request: "rescan".into(),
+                sources: Vec::new(),
+                allow_empty: false,
+                current_root: None,
+                changes: None,
+                folders: FolderCheck { known: Vec::new(), is_elsewhere, accepts_move },
+            });
+            assert_eq!(serde_json::from_value::<Work>(serde_json::to_value(&work).unwrap()).unwrap(), work);
+        }
+    }
 }

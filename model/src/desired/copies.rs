@@ -42,7 +42,7 @@ pub struct MigrateWork {
     pub pass: Option<Box<Pass>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<Box<Guard>>,
-    #[serde(default, skip_serializing_if = "FolderCheck::is_empty")]
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
 }
 
@@ -173,7 +173,7 @@ pub struct ServeWork {
     /// The reader removes what a listing lacks, so it must learn what was skipped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub for_mirror: bool,
-    #[serde(default, skip_serializing_if = "FolderCheck::is_empty")]
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
 }
 
