@@ -81,8 +81,10 @@ def _take(world: World, step: Step) -> Record:
         result = step.run(world)
     except NotApplicableError:
         return Record(step, "skipped")
-    for dataset in world.model.datasets.values():
-        dataset.current = world.listing(dataset) or dataset.current
+    for name, dataset in world.model.datasets.items():
+        # The files are still those from before the step, when the mirror of a new cutover may have been behind.
+        if not dataset.cutover or world.source(dataset) == before.sources.get(name):
+            dataset.current = world.listing(dataset) or dataset.current
     if step.wakes_followers:
         world.wait_for_followers()
     old = world.files
