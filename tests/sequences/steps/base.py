@@ -4,6 +4,7 @@ Steps are drawn before the run and any of them may be left out when a sequence i
 applies. The oracle runs after every step; `check` adds what the success of this step claims.
 """
 
+from abc import ABC, abstractmethod
 from dataclasses import dataclass, fields
 from typing import ClassVar
 
@@ -27,7 +28,7 @@ def require(condition: object) -> None:
 
 
 @dataclass
-class Step:
+class Step(ABC):
     # How often it is drawn outside the stories.
     weight: ClassVar[float] = 1
     # Whether followers may have work afterwards.
@@ -45,10 +46,11 @@ class Step:
     def draw(cls, plan: Plan) -> "Step":
         return cls()
 
+    @abstractmethod
     def run(self, world: World) -> Result:
-        raise NotImplementedError
+        """Takes the step, or raises `NotApplicableError`."""
 
-    def check(self, world: World) -> None:
+    def check(self, world: World) -> None:  # noqa: B027 - most steps claim nothing
         """Called if `run` succeeded, when the world has been observed again."""
 
 
