@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-# Set when the program is told to end, so that every run cleans up.
+# Set on a termination signal, so that every run cleans up.
 interrupted = threading.Event()
 
 _ports = iter(random.sample(range(10_000, 32_000), 22_000) * 10)

@@ -1,4 +1,4 @@
-"""The folders and buckets of one run, and the names under which Fluvial is told of them.
+"""The folders and buckets of one run, and the URIs that Fluvial gets for them.
 
 A *name* is what a user types, such as `link/lake`. A *place* is where that really is, such as `disk/lake`. Places are
 paths in one tree of all stores, so two of them overlap only if one begins with the other.

@@ -1,4 +1,4 @@
-//! What the gate is told: the neighbours of a place, and what is about to happen to it.
+//! The inputs of the gate: the neighbours of a place, and what is about to happen to it.
 
 use fluvial_base::place::Place;
 
