@@ -9,6 +9,16 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     fluvial_seams::blocking(work).await.map_err(io::Error::other)
 }
 
+/// Whether this thread runs a simulation.
+#[cfg(debug_assertions)]
+pub(crate) fn is_simulated() -> bool {
+    crate::simulation::current().is_some()
+}
+#[cfg(not(debug_assertions))]
+pub(crate) fn is_simulated() -> bool {
+    false
+}
+
 /// Reports an event to the simulation's observer.
 #[cfg(debug_assertions)]
 macro_rules! seen {

@@ -19,7 +19,7 @@ use prost::Message as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::blocking::blocking;
+use crate::blocking::{blocking, is_simulated};
 use crate::config::Config;
 use crate::context::{Inner, OpenFiles};
 use crate::health::{self, Failure, FailureKind, Health};
@@ -111,6 +111,9 @@ fn raft_config(config: &Config) -> Result<openraft::Config, OpenError> {
         enable_pre_vote: Some(true),
         // The catalog is not synced with every commit: a leader that restarts must hear from the others first.
         enable_leader_restore: Some(false),
+        // A follower on a reverted disk has lost entries that it had confirmed. Without this it never gets them again, and
+        // goes on voting with its old log. No simulated disk is reverted, so there such a loss is a bug.
+        allow_log_reversion: Some(!is_simulated()),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_after),
         max_in_snapshot_log_to_keep: config.keep_log,
         // A follower further behind than this gets a snapshot, if the log has been purged.

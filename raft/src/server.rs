@@ -7,14 +7,16 @@
 
 use std::io::Write as _;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use fluvial_proto::services::GrpcServices;
 use fluvial_proto::v1;
 use fluvial_proto::v1::peer_service_server::PeerService;
 use futures::{Stream, StreamExt as _};
-use openraft::raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::blocking::blocking;
@@ -36,6 +38,8 @@ const SNAPSHOT_PART: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 struct PeerServer {
     inner: Arc<Inner>,
+    /// Limits the warning about a reverted log to one.
+    reverted: Arc<Once>,
 }
 
 /// Adds the service for `store`'s peers, whose limits then apply to later services too. Set an HTTP/2 stream window of at
@@ -43,7 +47,7 @@ struct PeerServer {
 pub fn add_peer_service(services: GrpcServices, store: &RaftStore) -> GrpcServices {
     services
         .with_limits(MAX_MESSAGE, MAX_MESSAGE)
-        .peer_service(Box::new(PeerServer { inner: Arc::clone(&store.inner) }))
+        .peer_service(Box::new(PeerServer { inner: Arc::clone(&store.inner), reverted: Arc::new(Once::new()) }))
 }
 
 fn malformed(error: ShapeError) -> Status {
@@ -190,6 +194,15 @@ impl PeerService for PeerServer {
         let prev = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(prev);
         let answer = raft.append_entries(append).await.map_err(stopped)?;
+        // Only heartbeats come this way, and they name the last entry that this node has confirmed to the leader.
+        if matches!(answer, AppendEntriesResponse::Conflict) {
+            self.reverted.call_once(|| {
+                tracing::warn!(
+                    "this hub has lost writes that it had confirmed, as after a revert of its disk: it fetches them \
+                     from the leader. Revert no other hub until this one is ready"
+                );
+            });
+        }
         Ok(Response::new(append_result_out(answer.into_stream_result(prev, last))))
     }
 

@@ -76,7 +76,7 @@ pub fn begin(observer: Rc<dyn Observer>) {
     CURRENT.with(|current| *current.borrow_mut() = Some(observer));
 }
 
-fn current() -> Option<Rc<dyn Observer>> {
+pub(crate) fn current() -> Option<Rc<dyn Observer>> {
     CURRENT.with(|current| current.borrow().clone())
 }
 

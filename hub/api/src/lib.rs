@@ -67,7 +67,8 @@ use http::{Method, StatusCode};
 use self::checks::wrong_method;
 pub use self::checks::{allowed, caller};
 use self::options::Options;
-pub use self::state::{ApiState, RuntimeCheck};
+pub use self::state::{ApiState, RuntimeCheck, Starting};
+pub use self::trust::withdraw as withdraw_trust;
 use crate::catalog::RowFilter;
 
 /// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
@@ -104,13 +105,17 @@ pub async fn not_found(request: Request) -> Response {
     ApiError::NoSuchPath { path: printable(request.uri().path()) }.into_response()
 }
 
-async fn ready(State(state): State<ApiState>) -> Response {
+async fn ready(State(state): State<ApiState>, request: Request) -> Response {
+    let is_starting = request.into_parts().0.extensions.get::<Starting>().is_some();
     let message = match state.objects.store.failure() {
         Some(failure) => format!("this hub has stopped: {failure}"),
-        None if state.objects.store.confirmed_leadership().await.leader.is_some() => return "ok".into_response(),
-        None => {
+        None if state.objects.store.confirmed_leadership().await.leader.is_none() => {
             "no leader is known: this hub cannot reach a majority of the store, or an election is under way".to_owned()
         }
+        None if is_starting => {
+            "this hub is starting, and has not caught up with the leader yet: if it never does, replace it".to_owned()
+        }
+        None => return "ok".into_response(),
     };
     let mut response = ApiError::Unavailable { message, retry_after_seconds: 1 }.into_response();
     // With this header, kubectl retries ten times before it shows the reason.

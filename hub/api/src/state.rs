@@ -27,6 +27,15 @@ pub type RuntimeCheck = for<'a> fn(
     Option<&'a Value>,
 ) -> BoxFuture<'a, Result<Vec<String>, AdmissionError>>;
 
+/// The extension of a request that arrives before the hub has loaded its access rules and revocations.
+#[derive(Debug, Clone, Copy)]
+pub struct Starting;
+
+impl Starting {
+    /// The answer to all such requests but probes.
+    pub const MESSAGE: &'static str = "this hub is starting: try again";
+}
+
 /// State shared by all handlers.
 #[derive(Clone)]
 pub struct ApiState {

@@ -17,6 +17,7 @@ use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_t
 use super::services::Services;
 use super::{expired, tokens};
 use crate::access::{Bearer, Caller};
+use crate::api::Starting;
 use crate::api::impersonation::acts_as;
 use crate::audit::call::Call;
 use crate::audit::{AuditBuffer, Origin};
@@ -115,8 +116,11 @@ impl RequestHandler {
         }
         // Most requests are unavailable until the caches have synced once.
         let known = *self.guard.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
-        if !known && !precedes_deny_list(request.uri().path()) {
-            return Err(starting(family));
+        if !known {
+            if !precedes_deny_list(request.uri().path()) {
+                return Err(starting(family));
+            }
+            request.extensions_mut().insert(Starting);
         }
         request.extensions_mut().insert(peer.clone());
         let router = match family {
@@ -183,7 +187,7 @@ fn denied(denial: &Denial) -> Box<Response<Body>> {
 
 /// The response while the access rules are not loaded yet.
 fn starting(family: Family) -> Box<Response<Body>> {
-    refusal(family, StatusCode::SERVICE_UNAVAILABLE, "this hub is starting: try again").into()
+    refusal(family, StatusCode::SERVICE_UNAVAILABLE, Starting::MESSAGE).into()
 }
 
 /// An error response for the protocol: a gRPC status or a Kubernetes Status.

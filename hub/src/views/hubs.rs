@@ -16,6 +16,7 @@ use serde_json::json;
 use tonic::Code;
 
 use super::state::ViewsState;
+use crate::api::Starting;
 use crate::api::options::Options;
 use crate::audit::{AuditAction, Origin};
 use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
@@ -51,6 +52,7 @@ pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQu
                 }
                 // A hub refuses a call that it has no access rule for.
                 Err(status) if status.code() == Code::PermissionDenied => ("Unknown", Some("older".to_owned()), None),
+                Err(status) if status.message() == Starting::MESSAGE => ("NotReady", None, None),
                 Err(_) => ("Unreachable", None, None),
             };
             (item["state"], item["version"], item["lag"]) = (json!(state), json!(version), json!(lag));

@@ -66,7 +66,10 @@ impl Examination {
             match hub["state"].as_str() {
                 Some("Ready") => {}
                 Some("NotReady") => {
-                    self.unchecked(Error, &name, "it is not ready".to_owned(), "its /readyz and its log say why")
+                    let advice = format!(
+                        "its /readyz and its log say why; if only this hub stays so, replace it: `fluvial hub remove {name}`"
+                    );
+                    self.unchecked(Error, &name, "it is not ready".to_owned(), &advice);
                 }
                 Some("Unreachable") => {
                     let advice = format!("start it, or replace it: `fluvial hub remove {name}`");
