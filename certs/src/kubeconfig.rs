@@ -2,10 +2,50 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jiff::{SignedDuration, Timestamp};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::keys::KeyPair;
+
+/// How long before its end a user is told that a certificate expires.
+const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+/// What a kubeconfig's certificate says of itself. Nothing is verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UserCertificate {
+    pub user: String,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+}
+
+impl UserCertificate {
+    /// Reads the first certificate in `pem`.
+    #[must_use]
+    pub fn from_pem(pem: &[u8]) -> Option<Self> {
+        let der = CertificateDer::from_pem_slice(pem).ok()?;
+        let (_, leaf) = X509Certificate::from_der(&der).ok()?;
+        let user = leaf.subject().iter_common_name().next()?.as_str().ok()?.to_owned();
+        let not_before = Timestamp::from_second(leaf.validity().not_before.timestamp()).ok()?;
+        let not_after = Timestamp::from_second(leaf.validity().not_after.timestamp()).ok()?;
+        Some(Self { user, not_before, not_after })
+    }
+
+    /// Reads the value of `client-certificate-data`.
+    #[must_use]
+    pub fn from_data(data: &str) -> Option<Self> {
+        Self::from_pem(&STANDARD.decode(data.trim()).ok()?)
+    }
+
+    /// Whether it has expired, or will within a month. One that lasts under three months gets a third of its lifetime.
+    #[must_use]
+    pub fn ends_soon(&self, now: Timestamp) -> bool {
+        self.not_after.duration_since(now) < NOTICE.min(self.not_after.duration_since(self.not_before) / 3)
+    }
+}
 
 /// The kubeconfig `user` entry for a certificate and key.
 #[must_use]
@@ -36,4 +76,51 @@ pub fn render(url: &str, ca: &[u8], name: &str, user: &Value, namespace: &str) -
         }],
     });
     serde_yaml_ng::to_string(&config)
+}
+
+/// The certificate in a YAML kubeconfig that has one user.
+#[must_use]
+pub fn certificate(kubeconfig: &str) -> Option<UserCertificate> {
+    let config: Value = serde_yaml_ng::from_str(kubeconfig).ok()?;
+    let [only] = config["users"].as_array()?.as_slice() else { return None };
+    UserCertificate::from_data(only["user"]["client-certificate-data"].as_str()?)
+}
+
+/// `old` with the credentials and authorities of `new`. Its server, namespace and other settings stay. `None` unless each
+/// has one cluster and one user.
+#[must_use]
+pub fn renewed(old: &str, new: &str) -> Option<String> {
+    let (mut old, new): (Value, Value) = (serde_yaml_ng::from_str(old).ok()?, serde_yaml_ng::from_str(new).ok()?);
+    if [&old, &new].iter().any(|config| config["clusters"].get(1).or(config["users"].get(1)).is_some()) {
+        return None;
+    }
+    for part in ["/users/0/user", "/clusters/0/cluster/certificate-authority-data"] {
+        old.pointer_mut(part)?.clone_from(new.pointer(part)?);
+    }
+    serde_yaml_ng::to_string(&old).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_notice_is_a_month_or_a_third_of_a_short_lifetime() {
+        let day = |number: i64| Timestamp::from_second(number * 86_400).unwrap();
+        let lasting = |days| UserCertificate { user: "ann".to_owned(), not_before: day(0), not_after: day(days) };
+        for (days, now, expected) in
+            [(365, 334, false), (365, 336, true), (365, 400, true), (9, 5, false), (9, 7, true)]
+        {
+            assert_eq!(lasting(days).ends_soon(day(now)), expected, "day {now} of {days}");
+        }
+    }
+
+    #[test]
+    fn a_renewal_replaces_only_credentials_and_authorities() {
+        let config = |url, ca: &[u8], token, namespace| render(url, ca, "admin", &json!({ "token": token }), namespace);
+        let (old, new) =
+            (config("https://a", b"1", "old", "team").unwrap(), config("", b"2", "new", "default").unwrap());
+        assert_eq!(renewed(&old, &new), config("https://a", b"2", "new", "team").ok());
+        assert_eq!(renewed("users: []", &new), None);
+    }
 }

@@ -33,6 +33,7 @@ use tokio::net::TcpListener;
 
 use fluvial_client::{client, objects};
 
+use crate::admin_kubeconfig;
 use crate::catalog_options::CatalogOptions;
 
 /// The timeout for hubs to become ready: log replay, an election and a margin.
@@ -170,6 +171,7 @@ impl Federation {
         if !kubeconfig.exists() {
             client::write_private(&kubeconfig, &run::admin_kubeconfig(&hub_dir(data_dir, 1), &url)?)?;
         }
+        admin_kubeconfig::renew_local(&hub_dir(data_dir, 1), &kubeconfig);
         let client = client::connect(Some(kubeconfig)).await?;
         for number in hubs.len() + 1..=desired {
             let listener = TcpListener::bind((hubs_ip(hubs), 0)).await.context("finding a port for a hub")?;
@@ -196,6 +198,11 @@ impl Federation {
     pub(crate) async fn failed(&self) -> Failure {
         let hubs = self.hubs.iter().map(|hub| Box::pin(hub.failed()));
         futures::future::select_all(hubs).await.0
+    }
+
+    /// Renews the administrator's kubeconfig for as long as it is polled.
+    pub(crate) async fn keep_kubeconfig(&self) -> std::convert::Infallible {
+        admin_kubeconfig::keep_renewed(&hub_dir(&self.data_dir, 1), Some(self.kubeconfig())).await
     }
 
     /// Starts the member `name`, which joins first if the folder does not hold it yet.

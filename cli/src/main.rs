@@ -5,6 +5,7 @@
 //!
 //! Deliberately absent: decisions and I/O of their own; every command calls the hub's crate or its API.
 
+mod admin_kubeconfig;
 mod catalog_options;
 mod commands;
 mod local;

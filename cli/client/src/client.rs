@@ -3,6 +3,7 @@
 //! Invariants: a write is retried only if the hub reports that nothing was changed; every request has a timeout; errors
 //! never include the request body.
 
+mod expiry;
 mod failover;
 mod known_hubs;
 
@@ -25,6 +26,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tower::BoxError;
 
+pub(crate) use self::expiry::Expiry;
 use self::failover::Failover;
 pub(crate) use self::known_hubs::KnownHubs;
 use crate::output;
@@ -141,13 +143,22 @@ pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&st
     let path = kubeconfig(named)?;
     let shown = || format!("reading {}", path.display());
     let file = fluvial_kube::read_kubeconfig(&path).with_context(shown)?;
+    let expiry = Expiry::of(&file, &path, jiff::Timestamp::now());
     let hubs = server.map_or_else(|| KnownHubs::of(&file), KnownHubs::only);
     let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(shown)?;
     let server = hubs.server.clone();
     server.parse::<http::Uri>().with_context(|| format!("\"{server}\" is not a URL"))?;
     let hubs = Failover::new(config, hubs).map_err(|error| anyhow!(error)).context("setting up the connection")?;
     let client = hubs.client();
-    let version = get(&client, "/version", JSON).await?;
+    // The hub's clock decides whether a certificate has expired, so it is tried in any case.
+    let version = match (get(&client, "/version", JSON).await, expiry) {
+        (Err(_), Some(Expiry { is_past: true, problem, advice })) => bail!("{problem}: {advice}"),
+        (Ok(version), Some(Expiry { problem, advice, .. })) => {
+            warn_once(&format!("{problem}: {advice}"));
+            version
+        }
+        (version, _) => version?,
+    };
     if !version["gitVersion"].as_str().is_some_and(|version| version.contains("+fluvial")) {
         bail!(
             "{} points at {server}, which is not a Fluvial hub (version {}): use the kubeconfig that `fluvial up`, \
@@ -290,17 +301,20 @@ pub async fn write(
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
-/// Prints each warning once, even if a command sends an object several times, as in a dry run before the write.
 fn print_warnings(headers: &HeaderMap) {
-    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     for header in headers.get_all(WARNING) {
         let header = String::from_utf8_lossy(header.as_bytes());
         // The text is quoted and escaped like a JSON string.
         let text = header.strip_prefix("299 - ").and_then(|quoted| serde_json::from_str::<String>(quoted).ok());
-        let text = text.as_deref().unwrap_or(&header);
-        if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned()) {
-            eprintln!("warning: {}", output::plain(text));
-        }
+        warn_once(text.as_deref().unwrap_or(&header));
+    }
+}
+
+/// Prints each warning once, even if a command connects or sends an object several times, as in a dry run before the write.
+fn warn_once(text: &str) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned()) {
+        eprintln!("warning: {}", output::plain(text));
     }
 }
 

@@ -7,16 +7,17 @@ pub(crate) mod snapshot;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use fluvial_certs::TrustDomain;
 use fluvial_client::args::join_token;
-use fluvial_client::client::write_private;
 use fluvial_client::commands::hubs;
+use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::{self, InitOptions, JoinOptions};
 use secrecy::SecretString;
 
 use super::hub_store::StoreArgs;
+use crate::admin_kubeconfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -54,6 +55,19 @@ pub(crate) enum Command {
         #[command(flatten)]
         store: StoreArgs,
     },
+    /// Issue an administrator's kubeconfig from a hub's data directory, for example after the last one has expired.
+    ///
+    /// It needs no kubeconfig, and the hub may be running. It lasts a year, and that hub renews the file.
+    Kubeconfig {
+        #[arg(long)]
+        data_dir: PathBuf,
+        /// Where to write it.
+        #[arg(short, long)]
+        file: PathBuf,
+        /// The hub's address in it. Default: the one that this hub advertises.
+        #[arg(long, value_name = "https://HOST:PORT")]
+        server: Option<String>,
+    },
     /// Run a hub that `init` or `join` created, until SIGINT or SIGTERM.
     Run(serve::Options),
     /// Run a hub as a pod of the hubs' Helm chart. It creates or joins the fleet by itself.
@@ -72,7 +86,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let trust_domain = TrustDomain::new(&trust_domain).context("reading --trust-domain")?;
             let report = run::init(InitOptions { data_dir: data_dir.clone(), listen, advertise, trust_domain, etcd })?;
             let url = format!("https://{}", report.record.advertise);
-            write_private(&kubeconfig, &run::admin_kubeconfig(&data_dir, &url)?)?;
+            admin_kubeconfig::write(&data_dir, &url, &kubeconfig)?;
             eprintln!(
                 "hub {} was created for {url}; start it: fluvial hub run --data-dir {}",
                 report.record.node_id,
@@ -95,6 +109,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 record.node_id,
                 data_dir.display()
             );
+            Ok(())
+        }
+        Command::Kubeconfig { data_dir, file, server } => {
+            let record = DataDirectory::new(&data_dir).record()?;
+            let url = server.unwrap_or_else(|| format!("https://{}", record.advertise));
+            ensure!(url.starts_with("https://"), "--server {url}: expected https://HOST:PORT");
+            admin_kubeconfig::write(&data_dir, &url, &file)?;
+            eprintln!("wrote {}: user \"admin\" at {url}, for a year", file.display());
             Ok(())
         }
         Command::Run(options) => serve::run(options).await,

@@ -121,6 +121,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let failure = tokio::select! {
         () = stop => None,
         failure = federation.failed() => Some(failure),
+        never = Box::pin(federation.keep_kubeconfig()) => match never {},
     };
     federation.shutdown().await;
     failure.map_or(Ok(()), |failure| Err(failure).context("a hub had to stop"))

@@ -11,6 +11,7 @@
 //! | `store/` | its replica of the store |
 //! | `store.made` | marks that `store/` existed, so that it is never recreated |
 //! | `replica/` | with etcd, replaces `store/`: the catalog replicated from etcd |
+//! | `kubeconfigs` | the paths of the administrator's kubeconfigs that `fluvial hub run` renews |
 //! | `blocks/` | manifest blocks |
 //! | `files.db` | the index of the files in them; rebuilt if it is missing |
 //!

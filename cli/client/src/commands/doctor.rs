@@ -3,6 +3,8 @@
 //! Invariant: it works without a majority, and whatever it could not check is a finding too.
 
 mod bundle;
+mod data;
+mod identities;
 mod judge;
 
 use std::path::PathBuf;
@@ -36,9 +38,13 @@ pub struct Arguments {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let certificate = identities::own_certificate(kubeconfig.clone());
+    let is_expired = certificate.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
     let (client, mut examination) = (client::connect(kubeconfig).await, Examination::default());
+    examination.findings.extend(certificate);
     match &client {
         Ok(client) => examine(client, &arguments.cluster, &mut examination).await,
+        Err(_) if is_expired => {}
         Err(error) => examination.unchecked(Severity::Error, "hubs", format!("{error:#}"), "see the hubs' logs"),
     }
     examination.findings.sort_by_key(|finding| finding.severity);
@@ -91,7 +97,16 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
     };
     let mut answers = futures::stream::iter(clusters).map(|cluster| Box::pin(ask(cluster))).buffered(CONCURRENCY);
     while let Some((name, state, health)) = answers.next().await {
+        examination.findings.extend(identities::second_agent(&name, &health));
         examination.cluster(&name, &state, health);
+    }
+    if only.is_empty() {
+        match data::findings(client, examination.answers.contains_key("hubs")).await {
+            Ok(findings) => examination.findings.extend(findings),
+            Err(error) => {
+                examination.unchecked(Severity::Warning, "datasets", format!("{error:#}"), "see the hubs' logs")
+            }
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use fluvial_client::signals::shutdown_signal;
 use fluvial_hub::address::{HubNames, advertised};
 use fluvial_hub::run::{self, HubConfig, LogLimits, RunningHub};
 
+use crate::admin_kubeconfig;
 use crate::catalog_options::CatalogOptions;
 use crate::commands::hub_store::{StoreArgs, password};
 
@@ -87,5 +88,8 @@ pub(super) async fn run(options: Options) -> Result<()> {
         ..HubConfig::new(&data_dir)
     };
     let started = |hub: &RunningHub| eprintln!("hub {} listens on {}", hub.record().node_id, hub.address());
-    Ok(run::restart::run(config, shutdown_signal()?, started).await?)
+    tokio::select! {
+        ended = Box::pin(run::restart::run(config, shutdown_signal()?, started)) => Ok(ended?),
+        never = Box::pin(admin_kubeconfig::keep_renewed(&data_dir, None)) => match never {},
+    }
 }

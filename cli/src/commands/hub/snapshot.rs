@@ -11,17 +11,18 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use clap::error::ErrorKind;
-use fluvial_hub::run;
 use fluvial_hub::snapshot::{self, Contents, RestoreOptions, RestoreReport, SnapshotError};
 use http::Method;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use fluvial_client::args::duration;
-use fluvial_client::client::{self, write_private};
+use fluvial_client::client;
 use fluvial_client::commands::hubs::HUBS;
 use fluvial_client::commands::options::{SecretValue, secret_value};
 use fluvial_client::output;
+
+use crate::admin_kubeconfig;
 
 /// The default of `--settle`.
 pub(super) const SETTLE: Duration = Duration::from_secs(15 * 60);
@@ -37,7 +38,7 @@ pub(crate) enum Command {
         file: PathBuf,
         #[arg(long)]
         data_dir: PathBuf,
-        /// The address to listen on; agents only try addresses that hubs had before.
+        /// The address to listen on. Agents try those that hubs had before, unless they run with --hub.
         #[arg(long)]
         listen: SocketAddr,
         /// Where to write a new kubeconfig for the administrator.
@@ -73,7 +74,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Restore { file, data_dir, listen, kubeconfig, advertise, password, settle } => {
             let report = restore(file, &password, data_dir.clone(), (listen, advertise), settle).await?;
             let url = format!("https://{}", report.record.advertise);
-            write_private(&kubeconfig, &run::admin_kubeconfig(&data_dir, &url)?)?;
+            admin_kubeconfig::write(&data_dir, &url, &kubeconfig)?;
             eprintln!(
                 "restored {} as hub {} at revision {} for {url}; start it: fluvial hub run --data-dir {}",
                 summary(&report.contents),

@@ -1,0 +1,103 @@
+//! Writes the administrator's kubeconfig from a hub's data directory, and renews it while that hub runs.
+//!
+//! Invariants: a hub renews only files that were written from its directory and belong to the directory's owner; it never
+//! renews one that the fleet refuses, which would undo a revocation.
+
+use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use fluvial_certs::{files, kubeconfig};
+use fluvial_client::client::{self, write_private};
+use fluvial_client::commands::hubs;
+use fluvial_hub::run::admin_kubeconfig;
+use jiff::{SignedDuration, Timestamp};
+
+/// The file in a hub's data directory that lists the kubeconfigs to renew, one path a line.
+const LIST: &str = "kubeconfigs";
+/// How much of the year must be left: more than the month in which commands warn.
+const MIN_LEFT: SignedDuration = SignedDuration::from_hours(180 * 24);
+/// The interval between two checks.
+const INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// The delay of the first check, in which the hub starts to listen.
+const FIRST_DELAY: Duration = Duration::from_secs(2);
+
+/// Writes a kubeconfig for the hub at `url` to `file`, and lists it for renewal.
+pub(crate) fn write(data_dir: &Path, url: &str, file: &Path) -> Result<()> {
+    write_private(file, &admin_kubeconfig(data_dir, url)?)?;
+    if let Err(error) = add_to_list(data_dir, file) {
+        eprintln!("warning: the hub will not renew {}: {error:#}", file.display());
+    }
+    Ok(())
+}
+
+fn listed(data_dir: &Path) -> Vec<PathBuf> {
+    let list = std::fs::read_to_string(data_dir.join(LIST)).unwrap_or_default();
+    // A file that cannot be looked at stays listed.
+    list.lines().map(PathBuf::from).filter(|file| file.try_exists().unwrap_or(true)).collect()
+}
+
+fn add_to_list(data_dir: &Path, file: &Path) -> Result<()> {
+    let (mut all, file) = (listed(data_dir), file.canonicalize()?);
+    check_owner(data_dir, &file)?;
+    all.retain(|known| *known != file);
+    all.push(file);
+    let lines: Vec<String> = all.iter().map(|file| format!("{}\n", file.display())).collect();
+    Ok(files::write_public(&data_dir.join(LIST), &lines.concat())?)
+}
+
+fn check_owner(data_dir: &Path, file: &Path) -> Result<()> {
+    let (file, directory) = (file.symlink_metadata()?, data_dir.metadata()?);
+    ensure!(
+        file.is_file() && file.uid() == directory.uid(),
+        "it is not a file of the user who owns {}",
+        data_dir.display()
+    );
+    Ok(())
+}
+
+/// The text of `file`, if it is the administrator's kubeconfig and half of its time is over.
+fn due(file: &Path) -> Result<Option<String>> {
+    let text = std::fs::read_to_string(file)?;
+    let certificate = kubeconfig::certificate(&text).filter(|certificate| certificate.user == "admin");
+    Ok(certificate.filter(|it| it.not_after.duration_since(Timestamp::now()) < MIN_LEFT).map(|_| text))
+}
+
+fn replace(data_dir: &Path, file: &Path, old: &str) -> Result<()> {
+    let text = kubeconfig::renewed(old, &admin_kubeconfig(data_dir, "")?).context("it has other clusters or users")?;
+    write_private(file, &text)
+}
+
+/// Renews the kubeconfig that `fluvial up` keeps beside its hubs. It may have expired while they were stopped.
+pub(crate) fn renew_local(data_dir: &Path, file: &Path) {
+    if let Err(error) = due(file).and_then(|old| old.map_or(Ok(()), |old| replace(data_dir, file, &old))) {
+        tracing::warn!("{} is not renewed: {error:#}", file.display());
+    }
+}
+
+async fn renew(data_dir: &Path, file: &Path) -> Result<()> {
+    let Some(old) = due(file)? else { return Ok(()) };
+    check_owner(data_dir, file)?;
+    let client = client::connect(Some(file.to_owned())).await?;
+    let fleet = client::get(&client, hubs::HUBS, client::JSON).await?;
+    let pin = fluvial_hub::data_dir::DataDirectory::new(data_dir).authority()?.spki_pin().to_string();
+    ensure!(fleet["pin"] == pin.as_str(), "it is for another fleet");
+    replace(data_dir, file, &old)?;
+    tracing::info!("renewed the administrator's kubeconfig {}", file.display());
+    Ok(())
+}
+
+/// Renews the listed kubeconfigs, and `also`, for as long as the hub runs.
+pub(crate) async fn keep_renewed(data_dir: &Path, also: Option<PathBuf>) -> Infallible {
+    tokio::time::sleep(FIRST_DELAY).await;
+    loop {
+        for file in listed(data_dir).iter().chain(&also) {
+            if let Err(error) = Box::pin(renew(data_dir, file)).await {
+                tracing::warn!("the administrator's kubeconfig {} is not renewed: {error:#}", file.display());
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
