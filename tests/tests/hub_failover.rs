@@ -57,9 +57,10 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     fs::write(path("password"), "a long password").unwrap();
     let password = format!("--password=file:{}", path("password"));
     let save = |more: &[&str]| api.command().args(["hub", "snapshot", "save", &password]).args(more).output().unwrap();
+    assert!(save(&[&path("first")]).status.success());
     fs::create_dir(path("kept")).unwrap();
     for name in ["hubs-20200101T000000Z.snapshot", "hubs-20210101T000000Z.snapshot", "hubs-mine.snapshot"] {
-        fs::write(folder.join("kept").join(name), "").unwrap();
+        fs::copy(path("first"), folder.join("kept").join(name)).unwrap();
     }
     assert!(save(&[&path("kept"), "--keep=2"]).status.success());
     let mut kept: Vec<_> = fs::read_dir(path("kept")).unwrap().map(|file| file.unwrap().file_name()).collect();

@@ -16,7 +16,7 @@ pub mod restore;
 pub mod save;
 mod version;
 
-pub use format::{Contents, Footer, Header, inspect};
+pub use format::{Contents, Footer, Header, inspect, read_header};
 pub use restore::{RestoreOptions, RestoreReport, restore};
 
 pub use self::error::SnapshotError;

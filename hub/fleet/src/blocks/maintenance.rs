@@ -43,9 +43,17 @@ enum SweepError {
 
 /// The roots that a stored value names.
 pub(crate) fn roots_in(value: &[u8]) -> Vec<Root> {
+    named_roots(value).map(|(root, _)| root).collect()
+}
+
+/// [`roots_in`], each with whether the hubs should have its blocks. After a sync, a dataset's `scannedRoot` only names a
+/// listing, which no agent uploads.
+pub(crate) fn named_roots(value: &[u8]) -> impl Iterator<Item = (Root, bool)> + '_ {
     let starts = value.windows(BEFORE.len()).enumerate().filter(|(_, window)| window.eq_ignore_ascii_case(BEFORE));
-    let texts = starts.filter_map(|(at, _)| value.get(at + BEFORE.len()..at + BEFORE.len() + DIGITS));
-    texts.filter_map(|text| std::str::from_utf8(text).ok()?.parse().ok()).collect()
+    starts.filter_map(|(at, _)| {
+        let text = std::str::from_utf8(value.get(at + BEFORE.len()..at + BEFORE.len() + DIGITS)?).ok()?;
+        Some((text.parse().ok()?, !value[..at].ends_with(b"\"scannedR")))
+    })
 }
 
 /// Runs replication and garbage collection forever.
@@ -122,6 +130,10 @@ mod tests {
         );
         let found: Vec<String> = roots_in(value.as_bytes()).iter().map(ToString::to_string).collect();
         assert_eq!(found, [root("a"), root("b"), root("d")]);
+        assert_eq!(
+            named_roots(value.as_bytes()).map(|(_, is_needed)| is_needed).collect::<Vec<_>>(),
+            [true, false, true]
+        );
         assert!(roots_in(b"\"root\":\"").is_empty());
     }
 

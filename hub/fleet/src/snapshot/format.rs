@@ -334,6 +334,15 @@ pub fn inspect(path: &Path) -> Result<Contents, SnapshotError> {
     read_all(&mut HashingReader::new(BufReader::new(file))).map_err(failed(path))
 }
 
+/// Reads only a snapshot's header, without verifying the file.
+///
+/// # Errors
+/// If the file does not begin like a snapshot, or has a newer format.
+pub fn read_header(path: &Path) -> Result<Header, SnapshotError> {
+    let file = File::open(path).map_err(|source| SnapshotError::Read { path: path.to_owned(), source })?;
+    HashingReader::new(BufReader::new(file)).head().map(|(_, header)| header).map_err(failed(path))
+}
+
 fn read_all(file: &mut HashingReader<impl Read>) -> io::Result<Contents> {
     let (format, header) = file.head()?;
     while file.piece()?.is_some() {}

@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 
 use super::format::{Footer, Source, Writer, header};
 use super::key::{Derivation, KEY_BYTES};
-use crate::blocks::maintenance::roots_in;
+use crate::blocks::maintenance::named_roots;
 use crate::blocks::{Blocks, below};
 use crate::data_dir::DataDirError;
 use crate::keys::Keys;
@@ -144,7 +144,14 @@ impl Saver {
             let after = page.items.last().map(|kv| kv.key.clone());
             for kv in page.items {
                 if kv.key.starts_with(&datasets) {
-                    roots.extend(roots_in(&kv.value).iter().map(|root| root.block()));
+                    // No hub has had the manifest of a version that was adopted without one.
+                    let status = self.objects.decode::<Dataset>(&kv).ok().and_then(|stored| stored.object.status);
+                    let versions = status.into_iter().flat_map(|status| status.versions).filter(|it| it.lacks_manifest);
+                    let lacking: Vec<_> = versions.filter_map(|it| it.root.parse().ok()).collect();
+                    roots.extend(
+                        named_roots(&kv.value)
+                            .map(|(root, is_needed)| (root.block(), is_needed && !lacking.contains(&root))),
+                    );
                 }
                 footer.objects += 1;
                 let value = if kv.key.starts_with(&secrets) { self.sealed(&kv, &vault)? } else { kv.value };
@@ -170,23 +177,28 @@ impl Saver {
         Ok(vault.seal(&kv.key, &plain)?)
     }
 
-    /// Every block below `roots`, from whichever hub has it.
+    /// Every block below `roots`, from whichever hub has it. Only those below a needed root can count as missing.
     fn write_blocks(
         &self,
-        roots: Vec<BlockHash>,
+        mut roots: Vec<(BlockHash, bool)>,
         writer: &mut Writer<ChunkWriter>,
         footer: &mut Footer,
     ) -> Result<(), SaveError> {
         let get = self.blocks.getter();
         // 32 bytes per block of up to 256 KiB, so the set is about 1/10,000 of the blocks' size.
-        let mut seen: HashSet<BlockHash> = roots.iter().copied().collect();
-        let mut waiting: Vec<BlockHash> = seen.iter().copied().collect();
-        while let Some(hash) = waiting.pop() {
+        let mut seen = HashSet::new();
+        // The needed trees are walked first, because the others share blocks with them.
+        roots.sort_by_key(|(_, is_needed)| *is_needed);
+        let mut waiting = roots;
+        while let Some((hash, is_needed)) = waiting.pop() {
+            if !seen.insert(hash) {
+                continue;
+            }
             let Some(data) = get(&hash) else {
-                footer.missing_blocks += 1;
+                footer.missing_blocks += u64::from(is_needed);
                 continue;
             };
-            waiting.extend(below(&data).into_iter().filter(|hash| seen.insert(*hash)));
+            waiting.extend(below(&data).into_iter().map(|hash| (hash, is_needed)));
             footer.blocks += 1;
             writer.put(Record::Block(v1::SnapshotBlock { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))?;
         }

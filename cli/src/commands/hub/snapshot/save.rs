@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use fluvial_client::client::{self, Call, Failure, JSON};
 use fluvial_client::commands::hubs::HUBS;
+use fluvial_client::output;
 use fluvial_hub::run::{Consistency, Hub, HubConfig};
 use fluvial_hub::snapshot::key::Derivation;
 use fluvial_hub::snapshot::{self, Contents};
@@ -31,7 +32,7 @@ pub(crate) struct Options {
     /// The password to encrypt the file with.
     #[arg(long, value_name = "env:NAME|file:PATH")]
     pub(super) password: String,
-    /// Name the file by the time, and then delete all but the newest N such files.
+    /// Name the file by the time, and then delete all but the newest N such files of this fleet.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
     /// Read the data directory of a stopped hub, which needs no kubeconfig.
@@ -78,7 +79,7 @@ pub(super) async fn run(
         saved.map(|()| true)?
     } else {
         let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
-        download(kubeconfig, request, &mut write).await?
+        download(kubeconfig.clone(), request, &mut write).await?
     };
     let contents = snapshot::inspect(part.path())?;
     if is_stale {
@@ -96,10 +97,31 @@ pub(super) async fn run(
     part.as_file().sync_all().with_context(shown)?;
     part.persist(&file).with_context(shown)?;
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(shown)?;
+    if !is_stale && let Err(error) = record(kubeconfig, &contents).await {
+        eprintln!("warning: the snapshot is saved, but `fluvial status` will not show it: {error:#}");
+    }
     if let Some(keep) = keep {
-        prune(folder, &file, keep.into()).with_context(|| format!("deleting old snapshots in {}", folder.display()))?;
+        let others = prune(folder, &file, &contents.header.cluster, keep.into())
+            .with_context(|| format!("deleting old snapshots in {}", folder.display()))?;
+        if others > 0 {
+            eprintln!(
+                "--keep leaves {} in {}: of another fleet, from before a restore, or unreadable",
+                output::count(others, "snapshot", "snapshots"),
+                folder.display()
+            );
+        }
     }
     Ok((file, contents))
+}
+
+/// Tells the hubs that the snapshot is on a disk. Older hubs keep no such record.
+async fn record(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> {
+    let (client, path) = (client::connect(kubeconfig).await?, format!("{HUBS}/snapshot/saved"));
+    let saved = json!({ "created": contents.header.created, "revision": contents.header.revision });
+    match client::write(&client, Method::POST, &path, Some((JSON, &saved))).await {
+        Err(failure) if !matches!(failure.code(), Some(403..=405)) => Err(failure.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Passes the hub's snapshot to `write`. Returns whether it is stale.
@@ -134,16 +156,23 @@ async fn download(
     }
 }
 
-/// Deletes all but `keep` files that are named by [`NAME`]. `newest` stays even if the clock has gone back.
-fn prune(folder: &Path, newest: &Path, keep: usize) -> std::io::Result<()> {
-    let mut older = Vec::new();
+/// Deletes all but `keep` of the snapshots of `fleet` that are named by [`NAME`]. `newest` stays even if the clock has gone
+/// back. Returns the number of other files with such a name: they may be all that is left of a lost fleet.
+fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Result<u64> {
+    let (mut older, mut others) = (Vec::new(), 0);
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
-        if jiff::civil::DateTime::strptime(NAME, entry.file_name().as_encoded_bytes()).is_ok() && entry.path() != newest
-        {
-            older.push(entry.path());
+        let path = entry.path();
+        if jiff::civil::DateTime::strptime(NAME, entry.file_name().as_encoded_bytes()).is_err() || path == newest {
+            continue;
+        }
+        if snapshot::read_header(&path).is_ok_and(|header| header.cluster == fleet) {
+            older.push(path);
+        } else {
+            others += 1;
         }
     }
     older.sort();
-    older.iter().rev().skip(keep - 1).try_for_each(std::fs::remove_file)
+    older.iter().rev().skip(keep - 1).try_for_each(std::fs::remove_file)?;
+    Ok(others)
 }
