@@ -10,6 +10,9 @@ use fluvial_certs::{Bundle, Identity, KeyPair, TrustDomain, Verified};
 use fluvial_model::desired::DatasetKey;
 use serde::{Deserialize, Serialize};
 
+/// The file that exists from a repeated join until the agent's next start.
+const JOINED: &str = "joined";
+
 /// Why an identity cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -125,6 +128,28 @@ impl DataDir {
         let text = serde_json::to_string_pretty(agent)
             .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
         files::write_public(&file, &(text + "\n")).map_err(Error::File)
+    }
+
+    /// Notes a join for the agent's next start. The join cannot open the ledger, which a running agent holds.
+    ///
+    /// # Errors
+    /// [`Error::File`].
+    pub fn note_join(&self) -> Result<(), Error> {
+        files::write_public(&self.file(JOINED), "").map_err(Error::File)
+    }
+
+    /// Calls `handle` if a join was noted, and then drops the note.
+    ///
+    /// # Errors
+    /// Those of `handle`.
+    pub fn take_join<E>(&self, handle: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        if self.file(JOINED).exists() {
+            handle()?;
+            if let Err(error) = std::fs::remove_file(self.file(JOINED)) {
+                tracing::warn!(%error, "cannot remove the file \"{JOINED}\" from the data directory");
+            }
+        }
+        Ok(())
     }
 
     /// The agent's key; generated and saved if there is none.

@@ -194,6 +194,14 @@ impl Ledger {
         })
     }
 
+    /// Forgets the hubs' epoch and the position in it, after a join: another fleet counts both from the start.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn forget_epoch(&self) -> Result<(), Error> {
+        self.write("forget epoch", |_| ((), [Change::NewestEpoch(0), Change::Position(Position::default())]))
+    }
+
     /// Stores an assignment if its generation is acceptable. `same_history` is false during a full sync with a
     /// different epoch, where a lower generation is not stale.
     ///

@@ -75,6 +75,8 @@ const REGION: &str = "topology.kubernetes.io/region";
 pub struct AgentConfig {
     /// The data directory, initialized by a join.
     pub data_dir: PathBuf,
+    /// Further hubs (`HOST:PORT`) to try, until a hub has named the current ones.
+    pub hubs: Vec<String>,
     /// Staging limit per writable mount; defaults to [`STAGING_BYTES`].
     pub staging_bytes: Option<u64>,
     /// The memory limit.
@@ -465,12 +467,15 @@ impl Agent {
 
 /// Opens everything that is on disk.
 fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Opened, StartError> {
-    let AgentConfig { data_dir, memory, tiers, without_cache, node_name, labels, .. } = config;
+    let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, .. } = config;
     let dir = DataDir::open(&data_dir).map_err(StartError::Identity)?;
     let agent = dir.agent().map_err(StartError::Identity)?;
-    let agent = agent.ok_or_else(|| StartError::NotJoined { dir: data_dir.display().to_string() })?;
+    let mut agent = agent.ok_or_else(|| StartError::NotJoined { dir: data_dir.display().to_string() })?;
+    agent.hubs.retain(|known| !hubs.contains(known));
+    agent.hubs = [hubs, agent.hubs].concat();
     crate::own_files::protect_data_dir(&data_dir);
     let ledger = open_ledger(&dir)?;
+    dir.take_join(|| ledger.forget_epoch()).map_err(StartError::Ledger)?;
     let bundle = dir.bundle().map_err(StartError::Identity)?;
     let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).map_err(StartError::Tls)?);
     let denied = Denials::open(&data_dir).map_err(StartError::Denied)?;

@@ -59,6 +59,9 @@ pub enum Command {
     Run {
         #[arg(long)]
         data_dir: PathBuf,
+        /// A hub to try besides those that the agent knows, such as one that was restored at a new address.
+        #[arg(long = "hub", value_name = "https://HOST:PORT", value_parser = hub_address)]
+        hubs: Vec<String>,
         /// A cache tier: MEM, SSD or HDD, its directory and its size; list the fastest first. Default: one SSD tier in
         /// the data directory. Above HIGH percent, files cached on demand are evicted down to LOW percent (default
         /// 95-90).
@@ -143,6 +146,10 @@ pub(super) fn socket(text: &str) -> Result<PathBuf, String> {
     }
 }
 
+pub(super) fn hub_address(text: &str) -> Result<String, String> {
+    fluvial_member_agent::connect::address(text).map_err(|error| error.to_string())
+}
+
 fn amount(text: &str) -> Result<u64, String> {
     bytes(text).ok_or_else(|| format!("\"{text}\" is not a valid number of bytes: write 1048576, 512Mi or 20Gi"))
 }
@@ -191,6 +198,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
         Command::Image(options) => options.write(build_sbom),
         Command::Run {
             data_dir,
+            hubs,
             tiers,
             no_cache: without_cache,
             staging,
@@ -216,6 +224,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             }
             let process_user = Some(process_user);
             let rest = AgentConfig {
+                hubs,
                 memory,
                 without_cache,
                 kubernetes,

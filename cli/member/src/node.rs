@@ -26,7 +26,7 @@ use secrecy::SecretString;
 use serde_json::json;
 
 use super::member::metrics::MetricsOptions;
-use super::member::{Volumes, label, memory, serve, tier};
+use super::member::{Volumes, hub_address, label, memory, serve, tier};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -59,6 +59,9 @@ pub enum Command {
     Run {
         #[arg(long)]
         data_dir: PathBuf,
+        /// A hub to try besides those that the node knows, such as one that was restored at a new address.
+        #[arg(long = "hub", value_name = "https://HOST:PORT", value_parser = hub_address)]
+        hubs: Vec<String>,
         /// First join as a pod, with the credentials in this directory.
         #[arg(long, value_name = "DIR", requires = "node_name")]
         pod_identity: Option<PathBuf>,
@@ -85,7 +88,7 @@ pub enum Command {
         #[arg(long, value_name = "IP", requires = "pod_identity")]
         engine_pods_host: Option<IpAddr>,
         #[command(flatten)]
-        volumes: Volumes,
+        volumes: Box<Volumes>,
         #[command(flatten)]
         metrics: Box<MetricsOptions>,
     },
@@ -232,6 +235,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
         Command::Remove { cluster, node } => remove(kubeconfig, &cluster, &node).await,
         Command::Run {
             data_dir,
+            hubs,
             pod_identity,
             node_name,
             tiers,
@@ -250,7 +254,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
                 }
             }
             let labels = node_labels.into_iter().collect();
-            let mut rest = AgentConfig { metrics: metrics.config(), ..volumes.config()? };
+            let mut rest = AgentConfig { hubs, metrics: metrics.config(), ..volumes.config()? };
             if let Some(host) = engine_pods_host {
                 (rest.engines.launcher, rest.engines.host) = (Launcher::Pods, Some(host.to_string()));
             }

@@ -126,6 +126,7 @@ pub(super) fn persist_response(
     if pin.is_some_and(|pin| pin.find_in(&roots).is_none()) {
         return Err(wrong("the pinned authority is not among its roots"));
     }
+    let is_repeated = known.is_some();
     let member = member.or_else(|| known.as_ref().and_then(|known| known.member.clone()));
     let instance = known.map_or_else(|| uuid::Uuid::new_v4().to_string(), |known| known.instance);
     let JoinResponse { cluster, trust_domain, hubs, dataset, namespace, certificate, ca, .. } = answer;
@@ -133,7 +134,12 @@ pub(super) fn persist_response(
     let reads = reads.map_err(|_| wrong("its dataset cannot be read"))?;
     let claims_of = Some(namespace).filter(|namespace| !namespace.is_empty());
     let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads, claims_of };
+    let former_roots = dir.bundle().ok().map(|bundle| bundle.roots().to_vec());
     dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
+    // Pods join at every start, without a pin; for them, only other authorities mean another fleet.
+    if is_repeated && (pin.is_some() || former_roots.is_none_or(|former| !former.iter().any(|it| roots.contains(it)))) {
+        dir.note_join().map_err(Error::Identity)?;
+    }
     dir.set_agent(&agent).map_err(Error::Identity)?;
     Ok(Joined { cluster: agent.cluster, trust_domain: agent.trust_domain, hubs: agent.hubs })
 }
