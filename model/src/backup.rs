@@ -18,10 +18,10 @@ use crate::kinds::{
     Placement, Progress, SecretKeySelector, Storage, StorageSpec,
 };
 use crate::neighbours::{Occupant, Role};
-use crate::report::{BackupReport, Problem};
+use crate::report::{BackupReport, Problem, WrittenSnapshot};
 use crate::route::{self, NoRoute, Route, Source};
 use crate::uri::Uri;
-use crate::{chosen_version, folders, kept};
+use crate::{chosen_version, folders, hold_up, kept, versions};
 
 pub mod repository;
 pub mod restore;
@@ -126,7 +126,7 @@ pub struct Plan {
     pub status: DataBackupStatus,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, BackupWork)>,
-    /// The dataset's status with a request for a scan.
+    /// The dataset's status with a request for a scan, or with the snapshot's root in its history.
     pub dataset: Option<DatasetStatus>,
 }
 
@@ -160,7 +160,7 @@ fn finish(
 }
 
 fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
-    let spec = &inputs.operation.spec;
+    let (spec, earlier_problem) = (&inputs.operation.spec, status.operation.problem.take());
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
     if !spec.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, assignment: None, dataset: None };
@@ -207,7 +207,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let route = match route(&sources, repository, inputs.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
-            status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
+            status.operation.problem = earlier_problem;
+            hold_up::wait_for_agent(&mut status.operation, &none.reasons, inputs.now);
             return Plan { status, assignment: None, dataset: None };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
@@ -268,12 +269,45 @@ fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
     .to_string()
 }
 
+/// The dataset's status once it knows which version a snapshot holds, if that changes it.
+fn with_snapshot(dataset: &Dataset, written: &WrittenSnapshot) -> Option<DatasetStatus> {
+    let mut status = dataset.status.clone()?;
+    versions::record_backup(&mut status, &written.snapshot.root, written.listed_as.as_deref()?);
+    Some(status).filter(|status| dataset.status.as_ref() != Some(status))
+}
+
+/// Whether the copy or the sources that a backup reads cannot be read at present.
+fn reads_absent_place(dataset: &Dataset, work: &BackupWork, storages: &BTreeMap<String, Storage>) -> bool {
+    let Some(known) = &dataset.status else { return false };
+    if work.root.is_none() {
+        return known.source_absence.is_some();
+    }
+    let absent = known.homes.iter().filter(|home| home.absence.is_some());
+    let mut endpoints = absent.filter_map(|home| route::home_source(home, storages)).flat_map(|it| it.endpoints);
+    endpoints.any(|lost| work.sources.iter().any(|read| read.uri == lost.uri && read.server() == lost.server()))
+}
+
 fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, work: &BackupWork) -> Plan {
-    if !inputs.clusters.contains_key(cluster) {
+    let dataset = inputs.dataset.filter(|dataset| dataset.metadata.uid == work.dataset.uid);
+    let has_snapshot = inputs.report.is_some_and(|report| report.written.is_some() || report.incomplete.is_some());
+    if let Some(dataset) = dataset.filter(|dataset| !has_snapshot && reads_absent_place(dataset, work, inputs.storages))
+    {
+        // The repository has what was written so far, so another source loses little.
+        let mut again = status.clone();
+        if let Some(scan) = &mut again.operation.scan {
+            // It keeps the version that it began with, however long ago.
+            scan.answered_time = Some(inputs.now);
+        }
+        let again = begin(inputs, again);
+        if again.assignment.as_ref().is_some_and(|(_, work)| !reads_absent_place(dataset, work, inputs.storages)) {
+            return again;
+        }
+    }
+    let Some(executor) = inputs.clusters.get(cluster) else {
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
-    }
-    let dataset = inputs.dataset.filter(|dataset| dataset.metadata.uid == work.dataset.uid);
+    };
+    hold_up::record(&mut status.operation, executor, inputs.report.and_then(|it| it.problem.as_ref()), inputs.now);
     let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
     let work = BackupWork {
         repository: refreshed_repository(&work.repository, inputs.repository),
@@ -310,7 +344,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         operation.report = written.files.clone().or(operation.report.take().filter(|_| work.root.is_some()));
         message.extend(operation.report.as_ref().map(|report| report.remark(&inputs.operation.metadata.name)));
         status.snapshot = Some(written.snapshot.clone());
-        return match &written.check_problems {
+        let plan = match &written.check_problems {
             Some(problems) if !problems.is_empty() => {
                 let message = format!("{message}; the check found: {}", problems.join("; "));
                 finish(inputs, status, OperationPhase::Failed, "Damaged", &message)
@@ -320,6 +354,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
             }
             _ => finish(inputs, status, OperationPhase::Complete, "BackedUp", &message),
         };
+        return Plan { dataset: dataset.and_then(|dataset| with_snapshot(dataset, written)), ..plan };
     }
     match problem.filter(|problem| !problem.retrying) {
         Some(problem) => finish(inputs, status, OperationPhase::Failed, &problem.reason, &problem.message),

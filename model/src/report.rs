@@ -420,6 +420,9 @@ pub struct WrittenSnapshot {
     /// Why retention or the check could not run. The snapshot exists regardless.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub remark: String,
+    /// The root of its manifest without digests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed_as: Option<String>,
     /// The files that the snapshot lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<Summary>,

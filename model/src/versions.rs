@@ -11,4 +11,5 @@ mod tests;
 
 pub(crate) use self::keeping::keeping_in;
 pub use self::keeping::{Keeping, keeping};
-pub use self::record::{Found, add_alias, make_current, record, record_rewrite, start_history};
+pub(crate) use self::record::switch_to;
+pub use self::record::{Found, add_alias, make_current, record, record_backup, record_rewrite, start_history};

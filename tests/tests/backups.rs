@@ -344,6 +344,33 @@ fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
 }
 
 #[test]
+fn a_backup_records_its_version_without_a_sync() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    tree::make(&source, 1, 5, 100);
+    api.path_dataset("tree", &source);
+    path_repository(api, "disk", "a", &up.folder().join("repository"), &[]);
+    let snapshots_are = |expected: Value| {
+        wait_for(DEADLINE, "the snapshots' versions", || {
+            let rows = api.query("select version, current from copies where kind = 'snapshot' order by version")?;
+            if rows == expected { Ok(()) } else { Err(rows.to_string()) }
+        });
+    };
+    backup(api, "tree", "disk", "first");
+    snapshots_are(serde_json::json!([{ "version": 1, "current": 1 }]));
+
+    // A backup sees these files before a scan does.
+    fs::write(source.join("new"), "2").unwrap();
+    backup(api, "tree", "disk", "second");
+    api.kubectl(&["annotate", "dataset", "tree", "fluvial.io/rescan-requested=1"]).unwrap();
+    let both = serde_json::json!([{ "version": 1, "current": 0 }, { "version": 2, "current": 1 }]);
+    snapshots_are(both.clone());
+    api.path_storage("mirrors", "a", &up.folder().join("mirrors"));
+    api.fluvial(&["sync", "tree", "--to=mirrors", "--wait", "--timeout=60s"]).unwrap();
+    snapshots_are(both);
+}
+
+#[test]
 fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;

@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 
 use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Cause, Version, listing_hash};
+use crate::kinds::dataset::history::{Cause, UnscannedBackup, Version, listing_hash};
 use crate::report;
 
 /// A manifest that an agent has made.
@@ -64,17 +64,25 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     let number = find(status, found).map(|version| version.number);
     if let Some(version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
         version.aliases.extend((!is_named).then(|| root.clone()));
+        if std::mem::take(&mut version.lacks_manifest) {
+            version.aliases.iter_mut().filter(|alias| *alias == root).for_each(|alias| alias.clone_from(&version.root));
+            (version.root, version.digested) = (root.clone(), *digested);
+        }
         return version.number;
     }
     if status.version_listed_as(found.listed_as.unwrap_or(root)).is_some() {
         record_rewrite(status);
     }
     let number = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
+    let listing = listing_hash(found.listed_as.unwrap_or(root));
+    let backup = status.unscanned_backup.take_if(|backup| backup.listing == listing);
+    let alias = backup.map(|backup| backup.alias).filter(|alias| !digested && status.version_of(alias).is_none());
     status.versions.push(Version {
         number,
         time: found.time,
         root: root.clone(),
-        listing: listing_hash(found.listed_as.unwrap_or(root)),
+        aliases: alias.into_iter().collect(),
+        listing,
         digested: *digested,
         files: totals.files,
         directories: totals.directories,
@@ -84,6 +92,23 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         ..Version::default()
     });
     number
+}
+
+/// Makes a snapshot's root an alias of the version that it holds. The hubs do not have its manifest, so it adds no version:
+/// files that no scan has seen get the alias when one does.
+pub fn record_backup(status: &mut DatasetStatus, root: &str, listed_as: &str) {
+    if status.version_of(root).is_some() {
+        return;
+    }
+    let Some(number) = status.version_listed_as(listed_as).map(|version| version.number) else {
+        status.unscanned_backup = Some(UnscannedBackup { listing: listing_hash(listed_as), alias: root.to_owned() });
+        return;
+    };
+    // A version that has other digests has other bytes.
+    let lacks_digests = |it: &&mut Version| it.number == number && !it.digested && it.aliases.is_empty();
+    if let Some(version) = status.versions.iter_mut().find(lacks_digests) {
+        version.aliases.push(root.to_owned());
+    }
 }
 
 /// Gives the versions from the next one on other ETags, because a file has changed while its size and time have not.
@@ -116,7 +141,7 @@ pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
 }
 
 /// Makes a version of the history the current one.
-pub(super) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp) {
+pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp) {
     for version in &mut status.versions {
         if version.number == number {
             version.replaced_time = None;

@@ -1,15 +1,17 @@
 //! Backups, restores and repository maintenance.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
 use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Save, Snapshot, Target, restore, save};
 use fluvial_model::desired::{BackupWork, Endpoint, REPOSITORY_PASSWORD, RepositoryTask, RepositoryWork, RestoreWork};
 use fluvial_model::kinds::{self, Retention, SnapshotInfo};
+use fluvial_model::manifest::{Root, TreeBuilder, walk};
 use fluvial_model::report::{
     BackupReport, FoundSnapshots, MigrateReport, Report, RepositoryReport, RestoreReport, WrittenSnapshot,
 };
-use fluvial_transfer::{CopyContext, Intent, Progress};
+use fluvial_transfer::{BlockStore, CopyContext, Intent, Progress};
 use secrecy::SecretString;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -66,7 +68,10 @@ impl WorkContext {
             }
         };
         blocks::push_report(&self.link, &self.blocks, &saved.files).await?;
+        let (store, root) = (self.blocks.clone(), saved.root);
+        let listed_as = fluvial_seams::spawn_blocking(move || without_digests(root, &store)).await.ok().flatten();
         let mut written = WrittenSnapshot {
+            listed_as: listed_as.map(|root| root.to_string()),
             snapshot: snapshot_info(saved.snapshot),
             bytes_read: saved.bytes_read,
             files: saved.files.non_empty(),
@@ -196,6 +201,16 @@ impl WorkContext {
         let found = Some(FoundSnapshots { newest, count: found.1 as u64 });
         Ok(Report::Repository(RepositoryReport { request: work.request.clone(), found, problems, problem: None }))
     }
+}
+
+/// The root that a scan of the same files has; `None` if the manifest is not in `blocks`.
+fn without_digests(root: Root, blocks: &BlockStore) -> Option<Root> {
+    let mut builder = TreeBuilder::new(|_, _: Vec<u8>| Ok::<(), Infallible>(()));
+    for step in walk(root, blocks.getter()) {
+        let (path, entry) = step.ok()?;
+        builder.push(&path, entry.without_digest()).ok()?;
+    }
+    builder.finish().ok().map(|built| built.root)
 }
 
 /// Resolves a repository's location and password.

@@ -3,8 +3,10 @@
 pub mod annotations;
 pub mod changes;
 mod cutover;
+mod description;
 pub mod history;
 mod home;
+mod protection;
 pub mod scanned;
 
 use std::collections::BTreeMap;
@@ -17,11 +19,14 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 pub use self::cutover::{Cutover, OldSources, Patterns};
+pub use self::description::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
 use self::history::{Rollback, UnknownVersion, Version, VersionId};
 pub use self::home::{
     ClaimStatus, ClaimWrite, Home, HomeState, IN_USE, KeepStatus, Maintenance, MaintenanceFailure, Removal, UNTRACKED,
     WriteHold,
 };
+pub use self::protection::{CopyTask, Peak, Protection, RuleState};
+use super::absence::Absence;
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
 use super::site::{self, Site};
@@ -243,6 +248,8 @@ pub struct DatasetStatus {
     /// The manifest root from the last scan of the sources. `root` is kept as long as this does not change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scanned_root: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unscanned_backup: Option<history::UnscannedBackup>,
     /// The last handled value of the annotation `fluvial.io/rescan-requested`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rescan_handled: String,
@@ -286,6 +293,11 @@ pub struct DatasetStatus {
     pub top_mode: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Home>,
+    /// Why the sources cannot be reached at present, if that is known without a scan.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_absence: Option<Box<Absence>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protection: Option<Box<Protection>>,
     /// Where the sources that are on servers are known to be, by their path in the dataset.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub source_sites: BTreeMap<String, Site>,
@@ -636,60 +648,4 @@ impl DatasetSpec {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn scheme_aliases_are_validated_and_foreign_schemes_are_accepted() {
-        for (point, good) in [
-            ("local:///data", true),
-            ("local://data", false),
-            ("minio://bucket/a", true),
-            ("minio://Bucket/a", false),
-            ("s3://bucket/../a", false),
-            ("juicefs:///", true),
-            ("ceph://10.0.0.1:6789", true),
-            ("sftp://ann:pw@host:data/../a?b", true),
-            ("cos://Bucket.cos.ap-beijing.myqcloud.com//a", true),
-            ("abfs:///a", true),
-            ("hf://a/b:v1", true),
-            ("obs:/export", true),
-            ("sftp:2222", true),
-            ("10.0.0.1/export/a", true),
-            ("nfs-server/export", true),
-            ("data/set", false),
-            ("./data", false),
-            ("ann:pw@10.0.0.1/export", false),
-            ("://data", false),
-        ] {
-            let (mut errors, mount) = (FieldErrors::default(), Mount { mount_point: point.into(), ..Mount::default() });
-            validate_mount(&mount, &Path::root("spec"), &mut errors);
-            assert_eq!(errors.is_empty(), good, "{point}: {errors:?}");
-        }
-    }
-
-    #[test]
-    fn plain_private_key_is_refused_unless_an_engine_may_depend_on_it() {
-        let is_valid = |point: &str, value: &str, is_stored: bool| {
-            let (mut dataset, mut errors) =
-                (Dataset::new("default", "set", DatasetSpec::default()), FieldErrors::default());
-            let options = [("private_key".to_owned(), value.to_owned())].into();
-            dataset.spec.mounts = vec![Mount { mount_point: point.into(), options, ..Mount::default() }];
-            dataset.validate(is_stored.then_some(&dataset), &mut errors);
-            errors.is_empty()
-        };
-        assert!(!is_valid("sftp://ann@host/a", "-----BEGIN", false));
-        assert!(is_valid("sftp://ann@host/a", "-----BEGIN", true));
-        assert!(is_valid("sftp://ann@host/a", "/etc/keys/id", false));
-        assert!(is_valid("sshfs://ann@host/a", "-----BEGIN", false));
-    }
-
-    #[test]
-    fn refused_presigned_url_is_quoted_without_its_signature() {
-        let mount = Mount { mount_point: "https://host/f.bin?sig=hunter2".into(), ..Mount::default() };
-        let mut errors = FieldErrors::default();
-        validate_mount(&mount, &Path::root("spec"), &mut errors);
-        let shown = format!("{errors:?}");
-        assert!(shown.contains("https://host/f.bin?…") && !shown.contains("hunter2"), "{shown}");
-    }
-}
+mod tests;

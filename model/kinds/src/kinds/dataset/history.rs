@@ -35,6 +35,9 @@ pub struct Version {
     /// Whether `root` has every file's digest.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub digested: bool,
+    /// It was adopted from a Storage that does not keep it, so its files are not known.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_manifest: bool,
     pub files: u64,
     pub directories: u64,
     pub bytes: u64,
@@ -68,6 +71,16 @@ impl Version {
     pub fn has_root(&self, root: &str) -> bool {
         self.roots().any(|own| own == root)
     }
+}
+
+/// The files that a backup read before any scan had seen them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UnscannedBackup {
+    /// The `listing` of the version that they will be.
+    pub listing: String,
+    /// The snapshot's root, which becomes an alias of that version.
+    pub alias: String,
 }
 
 /// What first saw a version.
