@@ -161,6 +161,11 @@ fn duplicate_agent_is_rejected_and_the_first_keeps_working() {
         let log = federation.log("member-twin");
         if log.contains("another agent") || log.contains("already") { Ok(()) } else { Err(log) }
     });
+    assert!(federation.log("hub-1").contains("refused an agent on node"), "{}", federation.log("hub-1"));
+    let events = federation.api.query("select name, type from events where reason = 'AgentRefused'").unwrap();
+    assert_eq!(events, serde_json::json!([{ "name": "a", "type": "Warning" }]));
+    let doctor = String::from_utf8(federation.api.command().arg("doctor").output().unwrap().stdout).unwrap();
+    assert!(doctor.contains("cluster a: a second agent of this cluster was refused"), "{doctor}");
     let folder = federation.folder().join("data");
     tree::make(&folder, 1, 5, 10);
     assert_eq!(federation.api.path_dataset("still", &folder)["status"]["files"], 5);

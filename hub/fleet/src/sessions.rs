@@ -20,6 +20,7 @@ pub mod hubs;
 mod rates;
 mod registry;
 mod reports;
+mod second_agent;
 mod secrets;
 mod store_epoch;
 
@@ -54,6 +55,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::context::Outgoing;
 pub use self::context::SessionContext;
 use self::grpc_status::object_status;
+pub use self::second_agent::second_agent_refused_at;
 pub use self::store_epoch::{EPOCH_KEY, epoch, epoch_at};
 use crate::blocks::{BlockError, block_hash};
 

@@ -14,9 +14,11 @@ use serde_json::{Value, json};
 
 use super::agents::{AgentRequestError, ask};
 use super::state::ViewsState;
+use crate::sessions::second_agent_refused_at;
 use crate::status::{ApiError, Subject};
 
 /// `GET health`. Without a `machine`, `problem` says why. `missingFeatures` are those of this hub that the agent lacks.
+/// `agentRefusedAt` is set while a second agent of the cluster is being refused.
 pub(super) async fn show(State(state): State<ViewsState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let found = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
     let status = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
@@ -31,5 +33,11 @@ pub(super) async fn show(State(state): State<ViewsState>, Path(name): Path<Strin
         Err(error) => Err(error.to_string()),
     };
     let machine = machine.map(|machine| machine.received_at(Timestamp::now()));
-    Ok(Json(json!({ "machine": machine.as_ref().ok(), "problem": machine.as_ref().err(), "missingFeatures": missing })))
+    let refused_at = second_agent_refused_at(&state.objects, &name, state.issuer.clock.now()).await;
+    Ok(Json(json!({
+        "machine": machine.as_ref().ok(),
+        "problem": machine.as_ref().err(),
+        "missingFeatures": missing,
+        "agentRefusedAt": refused_at.map(crate::clock::seconds),
+    })))
 }

@@ -13,11 +13,11 @@ use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_proto::v1;
 use fluvial_raft::{Consistency, StoreError};
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::AskError;
 use super::context::SessionContext;
 use super::grpc_status::object_status;
+use super::{AskError, second_agent};
 
 /// After this much silence another installation may take over: three heartbeats.
 pub(super) const TAKEOVER: Duration = Duration::from_secs(15);
@@ -28,8 +28,22 @@ const TRIES: usize = 10;
 /// Maximum length of an instance id; agents use a UUID.
 const MAX_INSTANCE: usize = 128;
 
+/// Admits the agent that sent `report`, unless `cluster` has another. That refusal is reported to operators.
+pub(super) async fn admit(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
+    let admitted = match Box::pin(claim(context, cluster, report)).await {
+        Ok(()) => Box::pin(check_single_process(context, cluster, report)).await,
+        refused => refused,
+    };
+    if let Err(status) = &admitted
+        && status.code() == Code::AlreadyExists
+    {
+        Box::pin(second_agent::report(context, cluster, report, status.message())).await;
+    }
+    admitted
+}
+
 /// Makes the instance in `report` the active agent of `cluster` and stores its self-report.
-pub(super) async fn claim(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
+async fn claim(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
     if report.instance.is_empty() || report.instance.len() > MAX_INSTANCE {
         return Err(Status::invalid_argument(format!("the agent's instance must be 1 to {MAX_INSTANCE} bytes long")));
     }
@@ -75,11 +89,7 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
 /// answers.
 ///
 /// A killed process does not answer, so its successor need not wait for the liveness timeout.
-pub(super) async fn check_single_process(
-    context: &SessionContext,
-    cluster: &str,
-    report: &AgentReport,
-) -> Result<(), Status> {
+async fn check_single_process(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
     let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::WhichProcess(v1::WhichProcess {})) };
     let asked = tokio::time::timeout(RESPONSE_TIMEOUT, context.registry.ask(cluster, ask.clone())).await;
     let reply = match asked {

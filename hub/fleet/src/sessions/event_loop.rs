@@ -127,8 +127,7 @@ impl Session {
         }
         let recovering = recovery::in_progress(&self.context.objects).await.map_err(|error| store_status(&error))?;
         let recovering = recovering.is_some();
-        Box::pin(agent_identity::claim(&self.context, &self.cluster, &report)).await?;
-        Box::pin(agent_identity::check_single_process(&self.context, &self.cluster, &report)).await?;
+        Box::pin(agent_identity::admit(&self.context, &self.cluster, &report)).await?;
         // Subscribe before reading, so that a concurrent change is seen twice rather than missed.
         let secrets = self.context.secrets.subscribe();
         let entry = self.context.registry.enter(&self.cluster, &report.instance);

@@ -1,0 +1,79 @@
+//! Tells operators of an agent that was refused because its cluster has one already: in the log, and in an Event.
+
+use fluvial_hub_core::clock::begin;
+use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
+use fluvial_hub_core::objects::{ObjectError, Objects};
+use fluvial_model::kinds::core::{EventSource, ObjectReference};
+use fluvial_model::kinds::{Cluster, Event};
+use fluvial_model::names::printable;
+use fluvial_model::report::AgentReport;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Op, Txn};
+use fluvial_raft::Consistency;
+use jiff::{SignedDuration, Timestamp};
+
+use super::context::SessionContext;
+
+/// The least time between two reports: a refused agent keeps trying.
+const INTERVAL: SignedDuration = SignedDuration::from_mins(1);
+/// An agent that has not been refused for this long has stopped, or has taken over.
+const RECENT: SignedDuration = SignedDuration::from_mins(3);
+
+fn event_name(cluster: &str) -> String {
+    format!("{cluster}.agentrefused")
+}
+
+async fn last_event(objects: &Objects, cluster: &str) -> Result<Option<Event>, ObjectError> {
+    let found = objects.get::<Event>(DEFAULT_NAMESPACE, &event_name(cluster), Consistency::Stale).await?;
+    Ok(found.map(|stored| stored.object))
+}
+
+/// When a second agent of `cluster` was last refused, if it may still be trying.
+pub async fn second_agent_refused_at(objects: &Objects, cluster: &str, now: Timestamp) -> Option<Timestamp> {
+    last_event(objects, cluster).await.ok()??.last_timestamp.filter(|at| now.duration_since(*at) < RECENT)
+}
+
+/// Reports that the agent which sent `agent` was refused with `reason`.
+pub(super) async fn report(context: &SessionContext, cluster: &str, agent: &AgentReport, reason: &str) {
+    if let Err(error) = record(context, cluster, agent, reason).await {
+        tracing::debug!(error = &error as &dyn std::error::Error, "the event of a refused agent was not stored");
+    }
+}
+
+async fn record(context: &SessionContext, name: &str, agent: &AgentReport, reason: &str) -> Result<(), ObjectError> {
+    let (objects, now) = (&context.objects, context.issuer.clock.now());
+    let last = last_event(objects, name).await?.unwrap_or_default();
+    if last.last_timestamp.is_some_and(|at| now.duration_since(at).abs() < INTERVAL) {
+        return Ok(());
+    }
+    let node = printable(agent.nodes.first().map_or("", |node| node.node.as_str()));
+    let message = format!("refused an agent on node \"{node}\": {reason}");
+    tracing::warn!(cluster = name, "{message}");
+    let Some(cluster) = objects.get::<Cluster>("", name, Consistency::Stale).await? else { return Ok(()) };
+    let owner = cluster.object.as_owner();
+    let mut event = Event {
+        api_version: Event::INFO.api_version(),
+        kind: Event::INFO.kind.to_owned(),
+        involved_object: ObjectReference {
+            api_version: owner.api_version.clone(),
+            kind: owner.kind.clone(),
+            name: owner.name.clone(),
+            uid: owner.uid.clone(),
+            ..ObjectReference::default()
+        },
+        reason: "AgentRefused".to_owned(),
+        message,
+        event_type: "Warning".to_owned(),
+        count: last.count.saturating_add(1),
+        first_timestamp: last.first_timestamp.or(Some(now)),
+        last_timestamp: Some(now),
+        source: EventSource { component: "fluvial-hub".to_owned(), host: String::new() },
+        ..Event::default()
+    };
+    event.metadata.name = event_name(name);
+    DEFAULT_NAMESPACE.clone_into(&mut event.metadata.namespace);
+    begin(&mut event.metadata, now);
+    event.metadata.owner_references = vec![owner];
+    let ops = vec![Op::Put { key: event.key(), value: objects.encode(&event)? }];
+    objects.txn(Txn { ops, ..Txn::default() }).await.map(drop)
+}
