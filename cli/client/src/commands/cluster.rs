@@ -1,5 +1,7 @@
 //! `fluvial cluster`: list, approve, drain and remove member clusters.
 
+mod drain;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -42,7 +44,7 @@ pub enum Command {
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Stop assigning work to a cluster and move its caches elsewhere.
+    /// Stop assigning work to a cluster. Placements move their caches to other clusters, if any fit.
     Drain {
         name: String,
         /// Put the cluster back into service.
@@ -86,16 +88,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             }
             Ok(())
         }
-        Command::Drain { name, undo } => {
-            let patch = json!({ "spec": { "drain": !undo } });
+        Command::Drain { name, undo: false } => drain::run(&client, &name, &path(&name)?).await,
+        Command::Drain { name, undo: true } => {
+            let patch = json!({ "spec": { "drain": false } });
             client::write(&client, Method::PATCH, &path(&name)?, Some((MERGE_PATCH, &patch))).await?;
-            if undo {
-                return output::print(&format!("cluster \"{name}\" accepts work again"));
-            }
-            output::print(&format!(
-                "cluster \"{name}\" takes no new work and its caches move elsewhere; homes in its storages stay. \
-                 To use it again: fluvial cluster drain {name} --undo"
-            ))
+            output::print(&format!("cluster \"{name}\" accepts work again"))
         }
         Command::Remove(arguments) => {
             let target =

@@ -1,0 +1,96 @@
+//! `fluvial cluster drain`: takes a cluster out of service, and says which caches no other cluster takes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::query;
+use crate::output;
+
+/// How long to wait for the Placements to choose again.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The most Placements that one line names.
+const NAMED: usize = 10;
+
+/// The clusters of each Placement, by `NAMESPACE/NAME`.
+type Choices = BTreeMap<String, Vec<String>>;
+
+pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
+    let before = choices(client).await;
+    client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &json!({ "spec": { "drain": true } })))).await?;
+    output::print(&format!(
+        "cluster \"{name}\" takes no new work, and Placements drop their caches there; homes in its storages stay. \
+         To use it again: fluvial cluster drain {name} --undo"
+    ))?;
+    match Box::pin(outcome(client, name, before)).await {
+        Ok(lines) => lines.iter().for_each(|line| eprintln!("warning: {}", output::plain(line))),
+        Err(error) => eprintln!("warning: it is not known whether other clusters take its caches: {error:#}"),
+    }
+    Ok(())
+}
+
+async fn choices(client: &Client) -> Result<Choices> {
+    let sql = "select namespace || '/' || name as placement, clusters from placements where datasets > 0";
+    let rows: Vec<Value> = serde_json::from_slice(&query::ask(client, sql, query::Form::Json, "linearizable").await?)?;
+    let clusters = |row: &Value| serde_json::from_str(row["clusters"].as_str().unwrap_or_default()).unwrap_or_default();
+    Ok(rows.iter().map(|row| (output::cell(&row["placement"]), clusters(row))).collect())
+}
+
+async fn outcome(client: &Client, name: &str, before: Result<Choices>) -> Result<Vec<String>> {
+    let (before, deadline) = (before?, Instant::now() + TIMEOUT);
+    loop {
+        let after = choices(client).await?;
+        if Instant::now() >= deadline || !after.values().flatten().any(|cluster| cluster == name) {
+            return Ok(warnings(name, &before, &after));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// What became of the Placements that had chosen `name`, unless another cluster took its place.
+fn warnings(name: &str, before: &Choices, after: &Choices) -> Vec<String> {
+    let has_it = |clusters: &[String]| clusters.iter().any(|cluster| cluster == name);
+    let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (placement, old) in before.iter().filter(|(_, old)| has_it(old)) {
+        let what = match after.get(placement) {
+            Some(new) if has_it(new) => "these Placements have not chosen again yet",
+            Some(new) if new.is_empty() => "no other cluster fits these Placements, so they now cache nothing",
+            Some(new) if new.len() < old.len() => {
+                "no further cluster fits these Placements, so they have one cache less"
+            }
+            _ => continue,
+        };
+        groups.entry(what).or_default().push(placement);
+    }
+    let line = |(what, placements): (&str, Vec<&str>)| {
+        let more = placements.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+        format!("{what}: {}{}", placements[..placements.len().min(NAMED)].join(", "), more.unwrap_or_default())
+    };
+    groups.into_iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_placements_without_a_replacement_are_named() {
+        let choices = |value: Value| serde_json::from_value::<Choices>(value).unwrap();
+        let before =
+            choices(json!({ "moved": ["a"], "only": ["a"], "all": ["a", "b"], "other": ["b"], "slow": ["a"] }));
+        let after = choices(json!({ "moved": ["b"], "only": [], "all": ["b"], "other": [], "slow": ["a"] }));
+        let expected = [
+            "no further cluster fits these Placements, so they have one cache less: all",
+            "no other cluster fits these Placements, so they now cache nothing: only",
+            "these Placements have not chosen again yet: slow",
+        ];
+        assert_eq!(warnings("a", &before, &after), expected);
+    }
+}
