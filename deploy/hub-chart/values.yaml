@@ -1,4 +1,4 @@
-# The image with the program `fluvial` as its entrypoint.
+# The image with the program `fluvial` as its entrypoint: a reference, or {repository, tag} in place of all of it.
 image: fluvial:0.1.0
 # Such as [{name: registry}].
 imagePullSecrets: []
@@ -21,7 +21,7 @@ service:
   nodePort: null
   annotations: {}
 
-# Each hub's volume. Use SSDs.
+# Each hub's volume. Use SSDs. An upgrade cannot change these: see "Growing the volumes" in docs/guides/deploying-hubs.md.
 storage:
   size: 10Gi
   # Default: the cluster's default class.

@@ -1,4 +1,4 @@
-# The image with the program `fluvial` as its entrypoint.
+# The image with the program `fluvial` as its entrypoint: a reference, or {repository, tag} in place of all of it.
 image: fluvial:0.1.0
 imagePullSecrets: []
 # The Secret whose key `kubeconfig` has the hub's address and a user with the roles in hub-roles.yaml.

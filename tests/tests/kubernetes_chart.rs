@@ -95,3 +95,28 @@ fn kueue_permissions_are_rendered_only_when_enabled() {
         assert_eq!(by_helm[name], ours[name]);
     }
 }
+
+#[test]
+fn charts_take_an_image_tag_refuse_what_cannot_work_and_name_unknown_values() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, prefix) in [("chart", "fluvial"), ("hub-chart", "hub"), ("multicluster", "multicluster")] {
+        // Only an installation prints the notes, so a copy of the chart renders their warnings as an object.
+        let chart = folder.path().join(name);
+        run(Command::new("cp").args(["-rL", &deployed(name)]).arg(&chart));
+        let notes = format!("{{kind: Notes, text: {{{{ include \"{prefix}.unknownValues\" . | quote }}}}}}");
+        std::fs::write(chart.join("templates/notes.yaml"), notes).unwrap();
+        let render = |values: &[&str]| {
+            let mut helm = Command::new(bed_bin("helm"));
+            helm.arg("template").arg(&chart).args(values);
+            helm.args((name == "multicluster").then_some("--set=dispatcher.enabled=true"));
+            stdout_of(helm.output().unwrap())
+        };
+        let text = render(&["--set=image.tag=1,replica=5,image.tga=2"]).unwrap();
+        assert!(text.contains("image: \"fluvial:1\"") && !text.contains("map["), "{text}");
+        let unknown: Vec<_> =
+            text.split("the value ").skip(1).filter_map(|rest| rest.split_once(" is ignored")).collect();
+        assert_eq!(unknown.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["replica", "image.tga"], "{name}");
+        let refused = render(&[r#"--set-json=image={"tag":1.10}"#]).unwrap_err();
+        assert!(refused.contains("tag"), "{refused}");
+    }
+}

@@ -16,6 +16,7 @@ fn the_commands_of_the_units_run_a_fleet_and_save_its_snapshot() {
     verify.arg("verify");
     for unit in fs::read_dir(deployed("systemd")).unwrap().map(Result::unwrap) {
         let text = fs::read_to_string(unit.path()).unwrap();
+        assert_eq!(text.contains("StateDirectory="), text.contains("StateDirectoryMode=0700"), "{unit:?}");
         let copy = folder.join(unit.file_name());
         fs::write(&copy, text.replace("/usr/local/bin/fluvial", fluvial_bin().to_str().unwrap())).unwrap();
         verify.arg(copy);

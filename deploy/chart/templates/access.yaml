@@ -242,7 +242,7 @@ spec:
         request.operation == "CREATE" || has(oldObject.metadata.labels) && "fluvial.io/claims-of" in oldObject.metadata.labels
     - message: the agent may run only its own image, without privileges
       expression: >-
-        request.operation == "DELETE" || !has(variables.pod.initContainers) && variables.pod.containers.all(c, c.image == {{ .Values.image | quote }}
+        request.operation == "DELETE" || !has(variables.pod.initContainers) && variables.pod.containers.all(c, c.image == {{ include "fluvial.image" . | quote }}
         && has(c.securityContext) && has(c.securityContext.allowPrivilegeEscalation) && !c.securityContext.allowPrivilegeEscalation
         && has(c.securityContext.capabilities) && has(c.securityContext.capabilities.drop) && "ALL" in c.securityContext.capabilities.drop
         && !has(c.securityContext.capabilities.add))

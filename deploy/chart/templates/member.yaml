@@ -65,7 +65,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: member
-          image: {{ .Values.image | quote }}
+          image: {{ include "fluvial.image" . | quote }}
           args:
             - member
             - run
@@ -80,7 +80,7 @@ spec:
             - --s3-url
             - {{ .Values.s3Url | quote }}
             - --sidecar-image
-            - {{ .Values.image | quote }}
+            - {{ include "fluvial.image" . | quote }}
             - --metrics-listen=[::]:7465
             - --metrics-token-file=/metrics/token
             - --local

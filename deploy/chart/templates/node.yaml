@@ -47,7 +47,7 @@ spec:
       hostPID: true
       containers:
         - name: node
-          image: {{ .Values.image | quote }}
+          image: {{ include "fluvial.image" . | quote }}
           args:
             - node
             - run

@@ -24,7 +24,7 @@ priorityClassName: {{ quote . }}
 {{- end }}
 
 {{- define "hub.container" -}}
-image: {{ .Values.image | quote }}
+image: {{ include "hub.image" . | quote }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -21,7 +21,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: multicluster
-          image: {{ .Values.image | quote }}
+          image: {{ include "multicluster.image" . | quote }}
           args:
             - multicluster
             - --kubeconfig=/hub/kubeconfig

@@ -186,7 +186,7 @@ impl Options {
             ".Values.token" => self.token.clone(),
             ".Values.hubPin" => self.hub_pin.clone().unwrap_or_default(),
             ".Values.clusterName" => self.cluster.clone().unwrap_or_default(),
-            ".Values.image" => self.image.clone(),
+            ".Values.image" | r#"include "fluvial.image" ."# => self.image.clone(),
             ".Values.kubelet" => self.kubelet.clone(),
             ".Values.folder" => self.folder.clone(),
             ".Values.engines" | "toJson .Values.engines" => self.engines().to_string(),

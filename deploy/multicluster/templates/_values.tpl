@@ -1,0 +1,28 @@
+{{/* The image: one reference, or {repository, tag} as in most charts. YAML and --set make a number of a tag such as 1. */}}
+{{- define "multicluster.image" -}}
+{{- if kindIs "map" .Values.image -}}
+{{- $tag := ternary .Chart.AppVersion .Values.image.tag (has (toString .Values.image.tag) (list "" "<nil>")) -}}
+{{- .Values.image.repository | default "fluvial" }}:{{ if kindIs "float64" $tag }}{{ int64 $tag }}{{ else }}{{ $tag }}{{ end }}
+{{- else -}}
+{{- .Values.image -}}
+{{- end -}}
+{{- end }}
+
+{{/* Warns of values that no template reads. The schema allows them, because releases that have some must still upgrade. */}}
+{{- define "multicluster.unknownValues" -}}
+{{- $known := dict
+  "" "image imagePullSecrets hubSecret interval dispatcher profiles resources"
+  "image" "repository tag"
+  "dispatcher" "enabled widenAfter place"
+  "profiles" "publish import importSelector manager" -}}
+{{- range $section, $names := $known }}
+{{- $values := ternary $.Values (get $.Values $section) (eq $section "") }}
+{{- if or (eq $section "") (kindIs "map" $values) }}
+{{- range $name, $_ := $values }}
+{{- if not (has $name (concat (splitList " " $names) (list "global" "enabled"))) }}
+WARNING: the value {{ print $section "." $name | trimPrefix "." }} is ignored. Known: {{ replace " " ", " $names }}.
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
