@@ -27,6 +27,7 @@ mod hub_disks;
 mod hub_failover;
 mod hub_faults;
 mod hub_members;
+mod hub_recovery;
 mod hub_restore;
 mod hub_upgrade;
 mod identity_providers;
