@@ -225,6 +225,7 @@ async fn read_query_returns_data_or_a_problem() {
         id,
         question: Some(Question::ReadFile(ReadFile {
             continued: false,
+            fallbacks: Default::default(),
             sources: serde_json::to_vec(&[bed.endpoint("source")]).unwrap().into(),
             secrets: Default::default(),
             path: path.to_owned(),

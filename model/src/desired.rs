@@ -9,6 +9,7 @@
 mod acceptance;
 mod comparison;
 mod copies;
+mod fallback;
 mod follows;
 mod pinned;
 mod process;
@@ -18,7 +19,10 @@ use serde::{Deserialize, Serialize};
 
 pub use self::acceptance::{Acceptance, accept};
 pub use self::comparison::Comparison;
-pub use self::copies::{ClaimWork, Keep, KeepWork, MigrateWork, Pass, Relay, RemoveWork, ServeWork, Task};
+pub use self::copies::{
+    ClaimWork, DescribeWork, Keep, KeepWork, MigrateWork, Pass, Relay, RemoveWork, ServeWork, Task,
+};
+pub use self::fallback::Fallback;
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
 pub use self::process::{ProcessMount, ProcessWork};
@@ -89,6 +93,9 @@ pub struct CacheWork {
     /// The version has digests, but `sources` are the user's and not a home, so their files may change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sources_may_change: bool,
+    /// Where its bytes are read if `sources` fail, the nearest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fallbacks: Vec<Fallback>,
     /// The versions that mounts, Placements and jobs have pinned, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<PinnedVersion>,
@@ -477,7 +484,14 @@ impl Work {
         }
     }
 
-    /// Every endpoint that the work opens, [`Self::sources`] first.
+    /// The endpoints that the work opens if it can, and does without otherwise.
+    pub fn fallback_endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        let cache = if let Self::Cache(w) = self.underlying() { Some(w) } else { None };
+        let pinned = cache.into_iter().flat_map(|w| &w.versions).flat_map(|version| &version.fallbacks);
+        cache.into_iter().flat_map(|w| &w.fallbacks).chain(pinned).flat_map(|fallback| &fallback.sources)
+    }
+
+    /// Every endpoint that the work must open, [`Self::sources`] first.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
             Self::Cache(w) => (&w.write_targets, None),

@@ -28,9 +28,19 @@ pub const VERSIONS: &str = "versions";
 pub const SHARED_COPIES: &str = "shared-copies";
 /// Work on the claims of copies. An agent without it passes over the guards of other work, as it always has.
 pub const CLAIMS: &str = "claims";
+/// Copies are described in their Storages, and adopted from there.
+pub const DESCRIPTIONS: &str = "descriptions";
+
+/// The question whether a Storage answers and has its copies.
+pub const LOOKS: &str = "looks";
+/// The option `maxReplace` of a sync.
+pub const REPLACE_LIMIT: &str = "replace-limit";
 
 /// Passes that read every file of the sources, or compare them with a version.
 pub const SOURCE_COMPARISON: &str = "source-comparison";
+
+/// Reads turn to other copies when one fails. No work needs it: an agent without it is given no fallbacks.
+pub const READ_FALLBACKS: &str = "read-fallbacks";
 
 /// `credentials=agent`, where the hub has lent it.
 pub const AGENT_IDENTITY: &str = "agent-identity";
@@ -39,10 +49,14 @@ pub const AGENT_IDENTITY: &str = "agent-identity";
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
     CLAIMS,
+    DESCRIPTIONS,
     DIRECT_WRITES,
     KEPT_VERSIONS,
+    LOOKS,
     MIRROR_RULES,
     NESTED_SOURCES,
+    READ_FALLBACKS,
+    REPLACE_LIMIT,
     SHARED_COPIES,
     SOURCE_COMPARISON,
     SOURCE_FILTERS,
@@ -76,6 +90,10 @@ pub fn needed(work: &Work) -> Vec<String> {
     {
         features.insert(MIRROR_RULES.to_owned());
     }
+    if matches!(work.underlying(), Work::Migrate(it) if it.pass.as_ref().is_some_and(|pass| pass.replace_limit.is_some()))
+    {
+        features.insert(REPLACE_LIMIT.to_owned());
+    }
     if matches!(work.underlying(), Work::Migrate(it) if it.reads_source() || it.comparison().is_some()) {
         features.insert(SOURCE_COMPARISON.to_owned());
     }
@@ -89,6 +107,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         _ => false,
     };
     features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
+    features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
     features.extend(work.endpoints().any(|it| it.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
     features.extend(works_in_passes.then(|| SYNC.to_owned()));

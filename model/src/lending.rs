@@ -54,7 +54,7 @@ pub fn lend(loans: &Loans, cluster: &str, endpoint: &mut Endpoint) {
 #[must_use]
 pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, Work> {
     let mut work = Cow::Borrowed(work);
-    if work.endpoints().any(|endpoint| endpoint.identity.is_some()) {
+    if work.endpoints().chain(work.fallback_endpoints()).any(|endpoint| endpoint.identity.is_some()) {
         endpoints_mut(work.to_mut()).into_iter().for_each(|endpoint| lend(loans, cluster, endpoint));
     }
     if work.guard().into_iter().flat_map(Guard::endpoints).any(|endpoint| endpoint.identity.is_some()) {
@@ -80,8 +80,13 @@ fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
         Work::Scan(w) => w.sources.iter_mut().collect(),
         Work::Serve(w) => w.sources.iter_mut().collect(),
         Work::Cache(w) => {
-            let pinned = w.versions.iter_mut().flat_map(|version| &mut version.sources);
-            w.sources.iter_mut().chain(&mut w.write_targets).chain(pinned).collect()
+            let mut all: Vec<_> = w.sources.iter_mut().chain(&mut w.write_targets).collect();
+            all.extend(w.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
+            for version in &mut w.versions {
+                all.extend(&mut version.sources);
+                all.extend(version.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
+            }
+            all
         }
         Work::Mount(w) => w.write_targets.iter_mut().collect(),
         Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => {

@@ -10,6 +10,8 @@
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 
+pub mod adoption;
+pub mod availability;
 pub mod backup;
 pub mod bandwidth;
 pub mod budget;
@@ -21,15 +23,18 @@ pub mod copies;
 pub mod cutover;
 pub mod dataset_controller;
 pub mod dependency;
+pub mod description;
 pub mod desired;
 mod endpoint;
 pub mod engines;
 pub mod enrolment;
 pub mod expiry;
+pub mod fallbacks;
 pub mod features;
 pub mod flow;
 pub mod folders;
 pub mod guard;
+mod hold_up;
 mod home_state;
 mod json;
 pub mod kept;
@@ -45,6 +50,7 @@ pub mod peer_cache;
 pub mod placement;
 mod pricing;
 pub mod process;
+pub mod protection;
 pub mod ranking;
 pub mod reads;
 pub mod report;
@@ -59,7 +65,7 @@ pub mod writes;
 use fluvial_api::substitution;
 pub use fluvial_api::{
     access, binding, catalog, cloudevent, default_roles, dialect, display, field, kinds, meta, names, readiness,
-    registration, resource, schema, selector, tolerant, uri, usage,
+    redundancy, registration, resource, schema, selector, tolerant, uri, usage,
 };
 pub use fluvial_base::{
     audit, backends, backoff, causes, claim, file_report, health, manifest, place, source_filter, storage_check, store,

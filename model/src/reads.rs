@@ -104,6 +104,8 @@ pub struct Candidate {
     pub cached: bool,
     /// The agent runs on the client's machine.
     pub local: bool,
+    /// The agent has the identity that the source may need.
+    pub is_lent: bool,
 }
 
 /// The manifest that is read for a reference. A whole root stands for itself, unless a copy has replaced it.
@@ -190,8 +192,13 @@ pub fn candidates(
             let is_lent = source.identity_refusal(cluster).is_none();
             if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
                 let (ready, own) = (cluster.state() == ClusterState::Ready, source.cluster.as_ref() == Some(name));
-                let candidate =
-                    Candidate { cluster: name.clone(), source: source.clone(), cached: cache.is_some(), local };
+                let candidate = Candidate {
+                    cluster: name.clone(),
+                    source: source.clone(),
+                    cached: cache.is_some(),
+                    local,
+                    is_lent,
+                };
                 ranked.push(((is_lent, preferred, ready, local, cache, Reverse(index), own), candidate));
             }
         }

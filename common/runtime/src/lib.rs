@@ -1,5 +1,5 @@
 //! The runtime abstraction: tasks ([`spawn`]), blocking work ([`blocking()`]), connections ([`connect`], [`Listener`])
-//! and RPCs ([`with_rpc_faults`]).
+//! and RPCs ([`with_rpc_faults`]). [`failover`] races the places that can serve a read.
 //!
 //! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
 //! blocking work inline and routes connections itself. It can also enable known bugs ([`known_bug`]) to prove that they
@@ -9,6 +9,7 @@
 
 mod blocking;
 mod calls;
+pub mod failover;
 mod pending;
 #[cfg(debug_assertions)]
 pub mod simulation;

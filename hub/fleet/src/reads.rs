@@ -3,6 +3,7 @@
 //!
 //! Deliberately absent: file contents, and any record of the keys.
 
+mod fallbacks;
 mod key;
 mod loans;
 mod lookup;
@@ -17,6 +18,7 @@ use fluvial_model::manifest::Root;
 use fluvial_model::reads::{self, Candidate, Client};
 use fluvial_model::report::CachePhase;
 
+pub use self::fallbacks::fallbacks;
 pub use self::key::AccessKey;
 pub use self::loans::{clusters, lend, need_identity};
 use self::lookup::caches_of;

@@ -33,12 +33,23 @@ pub struct CacheRequest {
     /// Whether files there may change although the version has digests. A digest is checked only when a file is complete,
     /// which is too late for its readers.
     pub sources_may_change: bool,
+    /// Where files with digests are read if `sources` fail or do not answer, in order of preference.
+    pub fallbacks: Vec<Fallback>,
     /// Files and directories to hold; everything if empty.
     pub paths: Vec<RelativePath>,
     /// Never evict it.
     pub pinned: bool,
     /// [`Engine::load`] fetches nothing. Files are fetched when read, and evicted when space is needed.
     pub on_demand: bool,
+}
+
+/// Another place that has a version.
+#[derive(Debug, Clone)]
+pub struct Fallback {
+    /// As [`CacheRequest::sources`].
+    pub sources: Vec<OpenMount>,
+    /// As [`CacheRequest::sources_may_change`].
+    pub may_change: bool,
 }
 
 /// Which files of a prepared version to prefetch.

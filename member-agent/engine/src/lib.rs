@@ -19,8 +19,8 @@ pub mod nodecache;
 
 pub use cached_file::CachedFile;
 pub use engine::{
-    CacheRequest, Contents, Engine, EngineError, Filling, Loaded, OpenFile, PrefetchProgress, PrefetchRequest,
-    UncachedFile,
+    CacheRequest, Contents, Engine, EngineError, Fallback, Filling, Loaded, OpenFile, PrefetchProgress,
+    PrefetchRequest, UncachedFile,
 };
 pub use nodecache::peer_cache::{FromPeer, Peers, SharedRange};
 pub use nodecache::{InFlight, NodeCache, NodeCacheConfig, PART_BYTES, PIECE_BYTES, RANGE_BYTES, Tier, Watermarks};

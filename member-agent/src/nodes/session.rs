@@ -522,6 +522,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
             let replicas = cache.replicas.filter(|replicas| *replicas > 0);
             let without_sources = |version: &PinnedVersion| PinnedVersion {
                 sources: Vec::new(),
+                fallbacks: Vec::new(),
                 through_nodes: true,
                 paths: Vec::new(),
                 on_demand: true,
@@ -530,6 +531,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
             let own = CacheWork {
                 versions: cache.versions.iter().map(without_sources).collect(),
                 sources: Vec::new(),
+                fallbacks: Vec::new(),
                 paths: Vec::new(),
                 pinned: false,
                 on_demand: true,

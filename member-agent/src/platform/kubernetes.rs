@@ -326,7 +326,7 @@ impl Kubernetes {
     /// Resolves the work's cluster-local secrets into `secrets`.
     ///
     /// # Errors
-    /// If a secret is missing, or no object in the cluster uses it for that endpoint.
+    /// If a secret is missing, or no object in the cluster uses it for that endpoint. Such a secret of a fallback is left out.
     pub async fn complete(&self, work: &Work, secrets: &mut Secrets) -> Result<(), Problem> {
         let target = match work.underlying() {
             Work::Migrate(migrate) => Some(&migrate.target),
@@ -343,6 +343,17 @@ impl Kubernetes {
                 }
                 let value = self.secret(namespace, reference).await?;
                 secrets.0.insert(Endpoint::secret_id(reference), value);
+            }
+        }
+        for endpoint in work.fallback_endpoints() {
+            let namespace = &work.dataset().namespace;
+            for reference in endpoint.secrets.values() {
+                if reference.cluster == self.cluster
+                    && Box::pin(self.authorize(namespace, User::Reader, endpoint, &reference.name)).await.is_ok()
+                    && let Ok(value) = Box::pin(self.secret(namespace, reference)).await
+                {
+                    secrets.0.entry(Endpoint::secret_id(reference)).or_insert(value);
+                }
             }
         }
         if let Some((operation, target)) = work.operation().zip(target) {

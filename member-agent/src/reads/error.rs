@@ -32,6 +32,11 @@ impl ReadError {
         Self::Failed(Problem { reason: Problem::SOURCE_CHANGED.to_owned(), message, retrying: false })
     }
 
+    /// Whether a retry may succeed without intervention.
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self, Self::Failed(problem) if problem.retrying)
+    }
+
     /// Clients retry 503, so a failure that needs user action is 409.
     pub(super) fn status(&self) -> StatusCode {
         match self {

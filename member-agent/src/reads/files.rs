@@ -1,6 +1,8 @@
-//! Opens files of a version and reads them from the nearest place: this machine's cache, the cluster's nodes, or the source.
+//! Opens files of a version and reads them from the nearest place: this machine's cache, the cluster's nodes, the source, or a
+//! fallback.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -10,13 +12,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_engine::{Contents, EngineError, OpenFile, PART_BYTES, Peers as _, SharedRange};
-use fluvial_model::desired::{DatasetKey, Endpoint};
-use fluvial_model::manifest::{File, RelativePath};
+use fluvial_model::desired::{DatasetKey, Endpoint, Fallback};
+use fluvial_model::manifest::{Digest, File, RelativePath};
 use fluvial_model::reads::{DatasetVersion, ReadEndpoint};
 use fluvial_model::report::Problem;
 use fluvial_model::usage::Consumer;
 use fluvial_mount::usage::Counter;
 use fluvial_proto::v1::{CheckStorage, ReadFile};
+use fluvial_seams::failover::{Health, PATIENCE, first_success};
 use fluvial_transfer::BlockStore;
 use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
@@ -34,8 +37,10 @@ use crate::reconciler::work::{CachedAt, WorkContext};
 use crate::usage::Meter;
 use crate::writes::Writes;
 
-/// Datasets whose sources stay open, with their connections.
-const OPEN_DATASETS: usize = 64;
+/// Sources and copies that stay open, with their connections.
+const OPEN_PLACES: usize = 128;
+/// Those whose failures are remembered.
+const KNOWN_PLACES: usize = 4096;
 /// Shorter than the hub's timeout, so that an unresponsive store is reported as the cause.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -44,12 +49,14 @@ pub struct Files {
     /// Where this agent serves reads directly, if it does.
     pub(crate) endpoint: Option<ReadEndpoint>,
     pub(crate) writes: Writes,
-    works: Arc<WorkContext>,
+    pub(crate) works: Arc<WorkContext>,
     trees: Trees,
     meter: Arc<Meter>,
     locations: LocationTables,
     /// By the hash of dataset, endpoints and secrets.
     sources: Cache<blake3::Hash, Arc<Sources>>,
+    /// By the hash of the endpoints.
+    health: Cache<blake3::Hash, Arc<Health>>,
     cache_bytes: AtomicU64,
     peer_bytes: AtomicU64,
     source_bytes: AtomicU64,
@@ -60,8 +67,17 @@ pub(super) struct View {
     pub version: DatasetVersion,
     pub usage: Arc<Counter>,
     files: Arc<Files>,
-    endpoints: Vec<Endpoint>,
+    /// The nearest source, then its fallbacks.
+    places: Vec<Place>,
     secrets: Secrets,
+}
+
+/// A source or copy that has the version.
+struct Place {
+    endpoints: Vec<Endpoint>,
+    /// The version as it is checked there.
+    version: DatasetVersion,
+    health: Arc<Health>,
     /// Opened on first use, so that cached files are readable without them.
     sources: OnceCell<Arc<Sources>>,
 }
@@ -89,7 +105,7 @@ impl Files {
         endpoint: Option<ReadEndpoint>,
         meter: Arc<Meter>,
     ) -> Self {
-        let (trees, sources) = (Trees::new(link, blocks), Cache::new(OPEN_DATASETS));
+        let (trees, sources) = (Trees::new(link, blocks), Cache::new(OPEN_PLACES));
         let (cache_bytes, peer_bytes, source_bytes) = Default::default();
         Self {
             endpoint,
@@ -99,6 +115,7 @@ impl Files {
             meter,
             locations: LocationTables::new(),
             sources,
+            health: Cache::new(KNOWN_PLACES),
             cache_bytes,
             peer_bytes,
             source_bytes,
@@ -116,17 +133,29 @@ impl Files {
         self: &Arc<Self>,
         version: &[u8],
         sources: &[u8],
+        fallbacks: &[u8],
         secrets: HashMap<String, String>,
     ) -> Result<Arc<View>, ReadError> {
         let version: DatasetVersion = parse("version", version)?;
+        let mut places = vec![self.place(parse("sources", sources)?, version.clone())];
+        // An older hub sends none, and a newer one may name a kind of store that this agent does not know.
+        for Fallback { sources, is_copy, .. } in serde_json::from_slice::<Vec<Fallback>>(fallbacks).unwrap_or_default()
+        {
+            places.push(self.place(sources, DatasetVersion { check_mtime: !is_copy, ..version.clone() }));
+        }
         Ok(Arc::new(View {
             usage: self.meter.counter(Consumer::new(&version.dataset, &version.reader)),
             version,
             files: self.clone(),
-            endpoints: parse("sources", sources)?,
+            places,
             secrets: Secrets(secrets.into_iter().collect()),
-            sources: OnceCell::new(),
         }))
+    }
+
+    fn place(&self, endpoints: Vec<Endpoint>, version: DatasetVersion) -> Place {
+        let key = blake3::hash(serde_json::json!(endpoints).to_string().as_bytes());
+        let Ok(health) = self.health.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));
+        Place { endpoints, version, health, sources: OnceCell::new() }
     }
 
     async fn open_sources(
@@ -143,7 +172,7 @@ impl Files {
 
     /// Answers the hub's request for a range.
     pub(crate) async fn read_file(self: &Arc<Self>, request: ReadFile) -> Result<Bytes, Problem> {
-        let ReadFile { sources, secrets, path, offset, length, version, continued } = request;
+        let ReadFile { sources, secrets, path, offset, length, version, continued, fallbacks } = request;
         let read = async {
             let path = locate::path(&path)?;
             if version.is_empty() {
@@ -153,7 +182,7 @@ impl Files {
                 let (backend, below) = sources.locate(&path)?;
                 return Ok(backend.read(&below, None, offset, length.into()).await?);
             }
-            let view = self.view(&version, &sources, secrets)?;
+            let view = self.view(&version, &sources, &fallbacks, secrets)?;
             let (path, file) = view.stat(path.as_str()).await?;
             let end = offset.saturating_add(length.into()).min(file.size);
             let reader = Reader { is_counted: continued.into(), ..view.open(path, file).await };
@@ -165,10 +194,17 @@ impl Files {
     /// Answers the hub's question whether a Storage is writable.
     pub(crate) async fn check_storage(
         &self,
-        CheckStorage { endpoint, secrets, full }: CheckStorage,
+        CheckStorage { endpoint, secrets, full, copies }: CheckStorage,
     ) -> Result<Bytes, Problem> {
         let endpoint: Endpoint = parse("storage", &endpoint).map_err(ReadError::into_problem)?;
         let secrets = Secrets(secrets.into_iter().collect());
+        if !copies.is_empty() {
+            let copies = parse("copies", &copies).map_err(ReadError::into_problem)?;
+            return match Box::pin(self.works.look(&endpoint, secrets, copies)).await {
+                Ok(found) => Ok(serde_json::json!(found).to_string().into()),
+                Err(error) => Err(ReadError::from(error).into_problem()),
+            };
+        }
         if full {
             let report = Box::pin(self.works.check_calls(&endpoint, secrets)).await;
             let report = report.map_err(|error| ReadError::from(error).into_problem())?;
@@ -229,9 +265,52 @@ impl View {
         }
     }
 
-    async fn sources(&self) -> Result<&Arc<Sources>, ReadError> {
-        let open = || self.files.open_sources(&self.version.dataset, &self.endpoints, self.secrets.clone());
-        self.sources.get_or_try_init(open).await
+    async fn sources<'a>(&self, place: &'a Place) -> Result<&'a Arc<Sources>, ReadError> {
+        let open = || self.files.open_sources(&self.version.dataset, &place.endpoints, self.secrets.clone());
+        place.sources.get_or_try_init(open).await
+    }
+
+    /// Reads a range from the first place that delivers it.
+    async fn read(&self, path: &RelativePath, file: &File, range: Range<u64>) -> Result<Bytes, ReadError> {
+        let health: Vec<&Health> = self.places.iter().map(|place| &*place.health).collect();
+        let attempt = |at: usize| self.read_at(&self.places[at], path, file, range.clone());
+        let on_outage = |at: usize, error: Option<&ReadError>| {
+            let place = self.places[at].endpoints.first().map(|endpoint| endpoint.uri.to_string());
+            let (dataset, error) = (&self.version.dataset.name, error.map(ToString::to_string));
+            tracing::warn!(dataset, place, error, "a place failed or was late: reading from another");
+        };
+        first_success(&health, attempt, on_outage).await.map_err(|errors| {
+            // The reader should try again while a copy is out of reach.
+            errors.into_iter().min_by_key(|error| !error.is_transient()).unwrap_or_else(|| ReadError::changed(path))
+        })
+    }
+
+    async fn read_at(
+        &self,
+        place: &Place,
+        path: &RelativePath,
+        file: &File,
+        range: Range<u64>,
+    ) -> Result<Bytes, ReadError> {
+        let length = range.end - range.start;
+        let data = self.sources(place).await?.read(&place.version, path, file, range).await?;
+        // The check at the end of a download is too late to turn to another place.
+        let digest = file.digest.filter(|_| length == file.size && self.places.len() > 1);
+        let is_right = data.len() as u64 == length && digest.is_none_or(|digest| digest == Digest::of(&data));
+        if is_right { Ok(data) } else { Err(ReadError::changed(path)) }
+    }
+
+    /// See [`Sources::open_local`]. If that fails and there are fallbacks, the file is to be read in ranges.
+    async fn open_local(&self, path: &RelativePath, file: &File) -> Result<Option<fs::File>, ReadError> {
+        let Some((first, fallbacks)) = self.places.split_first() else { return Ok(None) };
+        let open = async { self.sources(first).await?.open_local(&first.version, path, file).await };
+        if fallbacks.is_empty() {
+            open.await
+        } else if first.health.has_failed() {
+            Ok(None)
+        } else {
+            Ok(tokio::time::timeout(PATIENCE, open).await.ok().and_then(Result::ok).flatten())
+        }
     }
 }
 
@@ -262,7 +341,7 @@ impl Reader {
         } else if let Some(data) = self.read_nodes(&range).await {
             (data, &view.files.peer_bytes)
         } else {
-            (view.sources().await?.read(&view.version, &self.path, &self.file, range).await?, &view.files.source_bytes)
+            (view.read(&self.path, &self.file, range).await?, &view.files.source_bytes)
         };
         if data.len() as u64 != length {
             return Err(ReadError::changed(&self.path));
@@ -323,7 +402,7 @@ impl Reader {
             Some(Contents::Complete(file)) => (Some(file), &files.cache_bytes),
             Some(Contents::Filling(..)) => return Ok(None),
             Some(Contents::Uncached(_)) | None => {
-                let file = self.view.sources().await?.open_local(version, &self.path, &self.file).await?;
+                let file = self.view.open_local(&self.path, &self.file).await?;
                 (file.map(Arc::new), &files.source_bytes)
             }
         };

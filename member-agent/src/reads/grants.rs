@@ -141,8 +141,8 @@ impl Grants {
                 return Err(failure(&status));
             }
         };
-        let view =
-            (!answer.version.is_empty()).then(|| self.files.view(&answer.version, &answer.sources, answer.secrets));
+        let view = (!answer.version.is_empty())
+            .then(|| self.files.view(&answer.version, &answer.sources, &answer.fallbacks, answer.secrets));
         let grant = Arc::new(Grant {
             secret_key: answer.secret_key.into(),
             view: view.transpose()?,

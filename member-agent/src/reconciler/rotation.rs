@@ -37,7 +37,8 @@ impl Rotation {
     /// The assignment, if it is long-lived and names a Secret of a cluster.
     fn watched(&self, id: &str) -> Option<Assignment> {
         self.ledger.assignment(id).filter(|Assignment { work, unassigned, .. }| {
-            let mut secrets = work.endpoints().flat_map(|endpoint| endpoint.secrets.values());
+            let mut secrets =
+                work.endpoints().chain(work.fallback_endpoints()).flat_map(|endpoint| endpoint.secrets.values());
             let is_long_lived = matches!(work, Work::Cache(_) | Work::Engine(_) | Work::Mount(_) | Work::Serve(_));
             !unassigned && is_long_lived && secrets.any(|secret| !secret.cluster.is_empty())
         })
@@ -67,7 +68,11 @@ impl Rotation {
             let in_use = self.in_use().clone();
             for (id, used) in in_use {
                 let Some(assignment) = self.watched(&id) else { continue };
-                if self.current(assignment).await.is_some_and(|current| Some(current) != used) {
+                // The Secret of a fallback is left out if it cannot be read.
+                let differs = |current: Secrets| {
+                    used.is_none_or(|used| current.0.iter().any(|(id, value)| used.0.get(id) != Some(value)))
+                };
+                if self.current(assignment).await.is_some_and(differs) {
                     changed.insert(id);
                 }
             }

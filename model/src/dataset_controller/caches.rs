@@ -16,9 +16,9 @@ use crate::engines::{Access, NATIVE};
 use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
 use crate::kinds::dataset::annotations;
 use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Dataset, Placement};
-use crate::registration;
 use crate::report::{CachePhase, CacheReport, Report};
 use crate::route::{self, Source};
+use crate::{fallbacks, registration};
 
 /// The phase until an agent has reported.
 const PENDING: &str = "Pending";
@@ -59,7 +59,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &mut Plan) {
     for (cluster, desired) in desired_caches(inputs, pins, next) {
         let sources = route::lent_to(&sources, inputs.clusters.get(&cluster));
         let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
-        let current = current_version(next, &sources, &cluster).filter(|_| is_wanted);
+        let current = current_version(inputs, next, &sources, &cluster).filter(|_| is_wanted);
         let is_unreachable = desired.follows && current.is_none();
         let work =
             current.or_else(|| newest_pin(&desired)).map(|main| cache_work(inputs, next, &cluster, &desired, main));
@@ -144,7 +144,7 @@ fn desired_caches<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &Plan) -> BTre
 }
 
 /// The root and sources of a cache of the current version, if the cluster can read it.
-fn current_version(next: &Plan, sources: &[Source], cluster: &str) -> Option<CacheWork> {
+fn current_version(inputs: &Inputs<'_>, next: &Plan, sources: &[Source], cluster: &str) -> Option<CacheWork> {
     let root = next.status.root.clone()?;
     if let Some((_, Access::Socket)) = runtimes::assigned(next, cluster) {
         return Some(CacheWork { root, sources_may_change: next.status.digested, ..CacheWork::default() });
@@ -155,14 +155,16 @@ fn current_version(next: &Plan, sources: &[Source], cluster: &str) -> Option<Cac
         current_version: Some(next.status.version),
         sources: source.endpoints.clone(),
         sources_may_change: source.is_mirror || (next.status.digested && source.root.is_none()),
+        fallbacks: inputs.clusters.get(cluster).map(|it| fallbacks::choose(source, sources, it)).unwrap_or_default(),
         ..CacheWork::default()
     })
 }
 
 /// The root and sources of a cache without the current version.
 fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
-    let PinnedVersion { root, sources, sources_may_change, .. } = desired.versions.last_key_value()?.1.pin.clone();
-    Some(CacheWork { root, sources, sources_may_change, only_pinned: true, ..CacheWork::default() })
+    let PinnedVersion { root, sources, sources_may_change, fallbacks, .. } =
+        desired.versions.last_key_value()?.1.pin.clone();
+    Some(CacheWork { root, sources, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
 }
 
 /// The paths that Placements fetch ahead: empty for all, and `None` for none.

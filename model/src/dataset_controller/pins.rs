@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::context::{Inputs, Plan, condition, key};
 use super::writes::Refusal;
 use super::{mountable, runtimes};
-use crate::desired::PinnedVersion;
+use crate::desired::{Fallback, PinnedVersion};
 use crate::engines::Access;
+use crate::fallbacks::{self, MAX_FALLBACKS};
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{DataProcess, Dataset, DatasetMount, Placement};
+use crate::kinds::{Cluster, DataProcess, Dataset, DatasetMount, Placement};
 use crate::meta::ConditionStatus;
 use crate::reads::{NO_SUCH_VERSION, VERSION_GONE};
 use crate::report::Report;
@@ -128,7 +129,7 @@ impl Resolver<'_> {
         let holders = version.root.parse().map(|root| reads::sources(&dataset, storages, root)).unwrap_or_default();
         let holders = route::lent_to(&holders, clusters.get(cluster));
         // A copy keeps the version when the sources change.
-        let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some());
+        let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some() && !source.is_absent);
         if holder.is_none() && !is_existing && !self.is_fully_cached(version, cluster) {
             return Err(Refusal::Fails(if holders.is_empty() {
                 format!("{VERSION_GONE}: {}", reads::version_gone(&dataset, version))
@@ -139,6 +140,9 @@ impl Resolver<'_> {
             }));
         }
         let sources_may_change = holder.as_ref().is_none_or(|source| source.is_mirror || source.root.is_none());
+        let fallbacks = holder.as_ref().zip(clusters.get(cluster)).map_or_else(Vec::new, |(holder, cluster)| {
+            fallbacks_of(holder, &holders, route::own_sources(&dataset, storages), cluster)
+        });
         let unchanged_files =
             || nearest_preferring(&route::sources(&dataset, storages), cluster, |source| source.root.is_none());
         let sources = holder.or_else(unchanged_files).map(|source| source.endpoints).unwrap_or_default();
@@ -152,7 +156,7 @@ impl Resolver<'_> {
             )));
         }
         let (number, root, aliases) = (version.number, version.root.clone(), version.aliases.clone());
-        Ok(PinnedVersion { number, root, aliases, sources, sources_may_change, ..PinnedVersion::default() })
+        Ok(PinnedVersion { number, root, aliases, sources, sources_may_change, fallbacks, ..PinnedVersion::default() })
     }
 
     fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
@@ -161,6 +165,15 @@ impl Resolver<'_> {
         // Without a pin, the cache is about to drop it.
         version.in_use && report.of_root(&version.root).is_some_and(|held| held.cached_files == version.files)
     }
+}
+
+/// The version's other holders, and then the dataset's `own` sources, for the files that are unchanged there.
+fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluster: &Cluster) -> Vec<Fallback> {
+    own.retain(|own| !holders.iter().any(|it| it == own || fallbacks::confuses_secrets(&it.endpoints, &own.endpoints)));
+    let mut all = fallbacks::choose(first, holders, cluster);
+    all.extend(fallbacks::choose(first, &own, cluster));
+    all.truncate(MAX_FALLBACKS);
+    all
 }
 
 fn nearest_preferring(sources: &[Source], cluster: &str, is_preferred: fn(&Source) -> bool) -> Option<Source> {

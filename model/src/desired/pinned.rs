@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::fallback::Fallback;
 use crate::endpoint::Endpoint;
 
 /// With the root of its cache assignment it only adds names, and sources to fall back on.
@@ -18,6 +19,9 @@ pub struct PinnedVersion {
     pub sources: Vec<Endpoint>,
     /// Nothing guarantees that the files there are this version's.
     pub sources_may_change: bool,
+    /// Where its bytes are read if `sources` fail, the nearest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fallbacks: Vec<Fallback>,
     /// The agent reads through the cluster's nodes, and is not told the sources.
     pub through_nodes: bool,
     /// Paths to hold; all if empty.

@@ -13,7 +13,7 @@ use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::dataset::history::split_reference;
-use fluvial_model::kinds::{DATA_GROUP, Dataset};
+use fluvial_model::kinds::{Cluster, DATA_GROUP, Dataset};
 use fluvial_model::names::printable;
 use fluvial_model::reads::{self, DatasetVersion};
 use fluvial_model::resource::Resource as _;
@@ -26,6 +26,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use super::AccessKey;
+use super::fallbacks::fallbacks;
 use super::loans::{clusters, lend, need_identity};
 use super::lookup::{resolve, secrets, sources};
 use crate::sessions::{self, SessionContext};
@@ -110,8 +111,18 @@ impl ReadService for ReadCalls {
             return Err(no_version(reads::VERSION_GONE, reads::no_copy_left(&dataset, &root.to_string())));
         }
         let asks = sources.iter().any(|source| need_identity(&source.endpoints));
-        let known = if asks { clusters(&self.objects, true).await.map_err(unavailable)? } else { Vec::new() };
-        let sources = route::lent_to(&sources, known.iter().find(|it| it.metadata.name == cluster));
+        let known = if asks {
+            clusters(&self.objects, true).await.map_err(unavailable)?.into_iter().find(|it| it.metadata.name == cluster)
+        } else if sources.len() > 1 {
+            self.objects
+                .get::<Cluster>("", &cluster, Consistency::Stale)
+                .await
+                .map_err(unavailable)?
+                .map(|it| it.object)
+        } else {
+            None
+        };
+        let sources = route::lent_to(&sources, known.as_ref());
         let source = route::nearest(&sources, &cluster).ok_or_else(|| {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
             Status::failed_precondition(about(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
@@ -120,8 +131,14 @@ impl ReadService for ReadCalls {
             ApiError::Forbidden { message, .. } => Status::permission_denied(message),
             other => unavailable(other),
         })?;
+        let mut secrets = secrets(&self.objects, &source.endpoints).await.map_err(unavailable)?;
+        let fallbacks = match &known {
+            Some(known) => fallbacks(&self.objects, source, &sources, known, &mut secrets).await,
+            None => Vec::new(),
+        };
         Ok(Response::new(ReadGrant {
-            secrets: secrets(&self.objects, &source.endpoints).await.map_err(unavailable)?,
+            secrets,
+            fallbacks: json!(fallbacks).to_string().into(),
             version: json!(DatasetVersion::new(&dataset, root, source).read_by(&dataset, caller.user_info()))
                 .to_string()
                 .into(),

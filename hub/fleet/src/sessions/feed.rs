@@ -237,7 +237,8 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     };
     let mut read: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
     let neighbours = work.guard().into_iter().flat_map(Guard::endpoints);
-    for reference in work.endpoints().chain(neighbours).flat_map(Endpoint::hub_secrets) {
+    for reference in work.endpoints().chain(work.fallback_endpoints()).chain(neighbours).flat_map(Endpoint::hub_secrets)
+    {
         let key = Secret::INFO.key(&reference.namespace, &reference.name);
         if !read.contains_key(&key) {
             let secret = objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await?;

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_seams::failover::Health;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -21,18 +22,20 @@ pub(super) struct Sources {
     pub mounts: Vec<OpenMount>,
     /// See [`CacheRequest::sources_may_change`].
     pub may_change: bool,
+    pub health: Arc<Health>,
+    /// See [`CacheRequest::fallbacks`].
+    pub fallbacks: Vec<Arc<Self>>,
 }
 
 impl Sources {
     pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
-        let mut mounts = request.sources.clone();
-        mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
-        Arc::new(Self {
-            root: request.root,
-            aliases: request.aliases.clone(),
-            mounts,
-            may_change: request.sources_may_change,
-        })
+        let new = |mounts: &[OpenMount], may_change: bool, fallbacks: Vec<Arc<Self>>| {
+            let (root, aliases, mut mounts) = (request.root, request.aliases.clone(), mounts.to_vec());
+            mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
+            Arc::new(Self { root, aliases, mounts, may_change, health: Arc::default(), fallbacks })
+        };
+        let fallbacks = request.fallbacks.iter().map(|it| new(&it.sources, it.may_change, Vec::new()));
+        new(&request.sources, request.sources_may_change, fallbacks.collect())
     }
 
     /// The source that has a file, and the file's path there.

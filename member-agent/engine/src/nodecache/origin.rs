@@ -1,9 +1,12 @@
-//! Finds a file at its source and reads it there, checking that it is still the version in the manifest.
+//! Reads a file at its source, or at a fallback if that fails, checking that it is still the version in the manifest.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
+use fluvial_seams::failover::{Health, first_success};
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::{TransferError, read_digest};
 use tokio::sync::OnceCell;
@@ -27,8 +30,10 @@ pub(super) struct Origin {
     of: DatasetVersion,
     pub file: Missing,
     context: Weak<FetchContext>,
-    /// Replaced when it fails and the version has another, such as with rotated keys or in a copy.
-    place: Mutex<Arc<Place>>,
+    /// The places that it has been looked for at, with the one that delivered last at the front.
+    places: Mutex<Vec<Arc<Place>>>,
+    /// Size and time prove nothing, since the file was seen to change.
+    is_suspect: AtomicBool,
     /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
     /// The source version is unknown, and is checked during the file's single read.
@@ -41,8 +46,7 @@ struct Place {
     path: RelativePath,
     /// See [`Sources::may_change`].
     may_change: bool,
-    /// Size and time prove nothing, since the file was seen to change.
-    is_suspect: bool,
+    health: Arc<Health>,
     /// The version of a file that may change before its digest is checked. It is looked up on the first read, so that peers
     /// can supply the file without the source.
     tag: OnceCell<Tag>,
@@ -55,9 +59,13 @@ impl Place {
             backend: mount.backend.clone(),
             path,
             may_change: sources.may_change,
-            is_suspect: false,
+            health: sources.health.clone(),
             tag: OnceCell::new(),
         })
+    }
+
+    fn has_backend_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.backend, &other.backend)
     }
 }
 
@@ -71,9 +79,17 @@ impl Origin {
         sources: &Sources,
     ) -> Result<Self, EngineError> {
         let missing = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
-        let place = Mutex::new(Arc::new(Place::find(sources, &file.path).ok_or_else(missing)?));
-        let context = Arc::downgrade(context);
-        let mut origin = Self { dataset: dataset.to_owned(), of, file, context, place, tag: None, unseen: false };
+        let place = Arc::new(Place::find(sources, &file.path).ok_or_else(missing)?);
+        let mut origin = Self {
+            dataset: dataset.to_owned(),
+            of,
+            file,
+            context: Arc::downgrade(context),
+            places: Mutex::new(vec![place.clone()]),
+            is_suspect: AtomicBool::new(false),
+            tag: None,
+            unseen: false,
+        };
         if origin.file.digest.is_some() {
             return Ok(origin);
         }
@@ -83,9 +99,9 @@ impl Origin {
                 origin.unseen = true;
                 return Ok(origin);
             }
-            None => origin.stat(&origin.place()).await?,
+            None => origin.stat(&place).await?,
         };
-        origin.check(listed.bytes, listed.mtime_ns)?;
+        origin.check(&place, listed.bytes, listed.mtime_ns)?;
         origin.tag = Some(Tag(listed.tag));
         Ok(origin)
     }
@@ -115,8 +131,8 @@ impl Origin {
         // An object that a mirror took over from another tool has the time of its upload, and a whole second may have been
         // advanced to tell two versions apart.
         let may_have_other_time = place.backend.keeps_attributes() || place.backend.capabilities().has_whole_seconds;
-        let differs = match self.check(found.bytes, found.mtime_ns) {
-            Ok(()) if !place.is_suspect => return Ok(tag),
+        let differs = match self.check(place, found.bytes, found.mtime_ns) {
+            Ok(()) if !self.is_suspect.load(Ordering::Relaxed) => return Ok(tag),
             Ok(()) => self.differs("it was replaced or written to"),
             Err(differs) if found.bytes == self.file.bytes && may_have_other_time => differs,
             Err(differs) => return Err(differs),
@@ -126,11 +142,11 @@ impl Origin {
     }
 
     /// Checks the source file's size and time against the manifest.
-    fn check(&self, bytes: u64, mtime_ns: i64) -> Result<(), EngineError> {
+    fn check(&self, place: &Place, bytes: u64, mtime_ns: i64) -> Result<(), EngineError> {
         if bytes != self.file.bytes {
             return Err(self.differs("its size changed"));
         }
-        if mtime_ns != self.place().backend.capabilities().stored_time(self.file.mtime_ns) {
+        if mtime_ns != place.backend.capabilities().stored_time(self.file.mtime_ns) {
             return Err(self.differs("its modification time changed"));
         }
         Ok(())
@@ -154,55 +170,92 @@ impl Origin {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
-    fn place(&self) -> Arc<Place> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn known_places(&self) -> MutexGuard<'_, Vec<Arc<Place>>> {
+        self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where the file would be read if it were opened now; nowhere if its version is no longer held.
-    fn alternatives(&self) -> Vec<Arc<Sources>> {
-        self.context.upgrade().map(|context| context.alternatives(&self.of.uid, self.of.root)).unwrap_or_default()
-    }
-
-    pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let first = self.place();
-        let mut error = match self.read_from(&first, offset, length).await {
-            Err(error) if matches!(error, EngineError::Source { .. }) || self.file.digest.is_some() => error,
-            read => return read,
-        };
-        // It changed while it was open. A sync may only have set it aside.
-        let is_suspect = first.tag.initialized() && matches!(error, EngineError::SourceDiffers { .. });
-        for sources in self.alternatives() {
-            let Some(found) = Place::find(&sources, &self.file.path) else { continue };
-            let other = Place { is_suspect, ..found };
-            if !is_suspect && Arc::ptr_eq(&other.backend, &first.backend) {
-                continue;
-            }
-            match self.read_from(&other, offset, length).await {
-                Ok(data) => {
-                    *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(other);
-                    return Ok(data);
-                }
-                // The reader waits for a copy that is out of reach.
-                Err(outage) if outage.is_transient() => error = outage,
-                Err(_) => {}
+    /// Where to read, in order of preference: where the file would be read if it were opened now. The place that delivered last
+    /// comes before those if it is no longer among them, as after a rotation of keys or when the version is no longer held.
+    fn places(&self) -> Vec<(Arc<Place>, Arc<Health>)> {
+        let held = self.context.upgrade().map(|it| it.alternatives(&self.of.uid, self.of.root)).unwrap_or_default();
+        // Without a digest a file is known by its tag, which means nothing elsewhere.
+        let fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
+        let all = held.iter().flat_map(|it| std::iter::once(it).chain(it.fallbacks.iter().take(fallbacks)));
+        let (mut known, mut places) = (self.known_places(), Vec::<(Arc<Place>, Arc<Health>)>::new());
+        for found in all.filter_map(|sources| Place::find(sources, &self.file.path)) {
+            if !places.iter().any(|(place, _)| place.has_backend_of(&found)) {
+                let health = found.health.clone();
+                let same = known.iter().find(|place| place.has_backend_of(&found)).cloned();
+                places.push((same.unwrap_or_else(|| Arc::new(found)), health));
             }
         }
-        Err(error)
+        known.truncate(1);
+        if let Some(last) = known.first().cloned() {
+            known.extend(places.iter().map(|(place, _)| place).filter(|it| !it.has_backend_of(&last)).cloned());
+            if !places.iter().any(|(place, _)| place.has_backend_of(&last)) {
+                places.insert(0, (last.clone(), last.health.clone()));
+            }
+        }
+        places
+    }
+
+    /// Reads exactly this range.
+    pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let places = self.places();
+        let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
+        let attempt = |at: usize| self.attempt(places[at].0.clone(), offset, length, places.len() > 1);
+        let on_outage = |at: usize, error: Option<&EngineError>| {
+            let (place, error) = (places[at].0.backend.name(), error.map(|error| error as &dyn Error));
+            tracing::warn!(dataset = self.dataset, place, error, "a place failed or was late: reading from another");
+        };
+        let read = first_success(&health, attempt, on_outage).await;
+        let (place, data) = read.map_err(|errors| {
+            // The reader waits for a copy that is out of reach.
+            let error = errors.into_iter().min_by_key(|error| !error.is_transient());
+            error.unwrap_or(EngineError::Stopped { op: "read" })
+        })?;
+        let mut known = self.known_places();
+        known.retain(|other| !other.has_backend_of(&place));
+        known.insert(0, place);
+        Ok(data)
+    }
+
+    /// Reads at one place, and returns it as it is to be used from now on.
+    async fn attempt(
+        &self,
+        mut place: Arc<Place>,
+        offset: u64,
+        length: u64,
+        has_others: bool,
+    ) -> Result<(Arc<Place>, Bytes), EngineError> {
+        let mut read = self.read_from(&place, offset, length).await;
+        // It changed while it was open. A sync may only have set it aside.
+        if place.tag.initialized() && matches!(read, Err(EngineError::SourceDiffers { .. })) {
+            self.is_suspect.store(true, Ordering::Relaxed);
+            let (backend, path, health) = (place.backend.clone(), place.path.clone(), place.health.clone());
+            place = Arc::new(Place { backend, path, may_change: place.may_change, health, tag: OnceCell::new() });
+            read = self.read_from(&place, offset, length).await;
+        }
+        let data = read?;
+        if data.len() as u64 != length {
+            return Err(self.differs("it is shorter than expected"));
+        }
+        // The check of the complete file is too late to turn to another place, and an uncached file never gets it.
+        let is_unchecked = (place.may_change || has_others) && !place.tag.initialized() && length == self.file.bytes;
+        if is_unchecked && self.file.digest.is_some_and(|digest| digest != Digest::of(&data)) {
+            return Err(self.mismatch());
+        }
+        Ok((place, data))
     }
 
     async fn read_from(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         if !self.unseen {
             let tag = self.tag_at(place).await?;
-            let data =
-                place.backend.read(&place.path, tag, offset, length).await.map_err(|error| self.of_source(error))?;
-            // The check of the complete file is too late to turn to another place, and an uncached file never gets it.
-            let is_unchecked = place.may_change && tag.is_none() && length == self.file.bytes;
-            let is_wrong = is_unchecked && self.file.digest.is_some_and(|digest| digest != Digest::of(&data));
-            return if is_wrong { Err(self.mismatch()) } else { Ok(data) };
+            return place.backend.read(&place.path, tag, offset, length).await.map_err(|error| self.of_source(error));
         }
         match place.backend.fetch(&place.path, self.file.bytes).await {
             Ok((Found { entry: Entry::File(found), .. }, data)) => {
-                self.check(found.size, found.mtime_ns)?;
+                self.check(place, found.size, found.mtime_ns)?;
                 let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
                 Ok(data.slice(at(offset)..at(offset.saturating_add(length))))
             }

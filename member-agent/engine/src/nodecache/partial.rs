@@ -323,9 +323,6 @@ impl Partial {
                     (self.origin.read(start, end - start).await?, None)
                 }
             };
-            if data.len() as u64 != end - start {
-                return Err(self.origin.differs("it is shorter than expected"));
-            }
             let counter = if supplier.is_some() { &context.peer_bytes } else { &context.source_bytes };
             counter.fetch_add(end - start, Ordering::Relaxed);
             let written = data.clone();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::peer_cache::{FromPeer, SharedRange};
 use super::*;
 use crate::contract::{self, Bed};
-use crate::engine::Contents;
+use crate::engine::{Contents, Fallback};
 
 fn open_tiers(directory: &Path, blocks: &BlockStore, tiers: &[(&str, u64)]) -> Arc<dyn Engine> {
     Arc::new(open_cache(directory, blocks, tiers))
@@ -264,6 +264,37 @@ async fn changed_source_is_not_served_under_a_digest_that_is_checked_later() {
 
     let refused = filling.fill(2 * PART_BYTES, PART_BYTES).await;
     assert!(matches!(refused, Err(EngineError::SourceDiffers { .. })), "{refused:?}");
+}
+
+#[tokio::test]
+async fn fallbacks_supply_only_the_bytes_of_the_version() {
+    let [first, changed, intact] = [(); 3].map(|()| Bed::new(open));
+    let large = vec![1; usize::try_from(4 * PART_BYTES).unwrap()];
+    for bed in [&first, &intact] {
+        bed.write("large", &large, 1);
+        bed.write("small", b"right", 1);
+    }
+    changed.write("large", &vec![2; large.len()], 2);
+    changed.write("small", b"wrong", 1);
+    let (engine, root) = (first.engine(1 << 30), first.version(&["large", "small"], true));
+    let fallback = |bed: &Bed| Fallback { sources: bed.request("set", root).sources, may_change: true };
+    let request = CacheRequest { fallbacks: vec![fallback(&changed)], ..first.request("set", root) };
+    engine.prepare(&request).await.unwrap();
+    let open = engine.open("uid-set", root, &RelativePath::parse("large").unwrap()).await.unwrap();
+    let Contents::Filling(file, filling) = &open.contents else { panic!("the file should still be incomplete") };
+    filling.fill(0, PART_BYTES).await.unwrap();
+
+    first.remove("large");
+    first.write("small", b"rotten", 1);
+    assert!(filling.fill(PART_BYTES, PART_BYTES).await.is_err());
+
+    let request = CacheRequest { fallbacks: vec![fallback(&changed), fallback(&intact)], ..request };
+    engine.prepare(&request).await.unwrap();
+    filling.fill(PART_BYTES, PART_BYTES).await.unwrap();
+    assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
+    let mut read = vec![0; large.len()];
+    file.read_exact_at(&mut read, 0).unwrap();
+    assert!(read == large);
 }
 
 #[tokio::test]

@@ -62,7 +62,7 @@ impl Inner {
         let _permit = self.shared.fetch.acquire(length).await?;
         let data = self.origin.read(offset, length).await?;
         self.shared.fetch.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
-        if data.len() as u64 == length { Ok(data) } else { Err(self.origin.differs("it is shorter than expected")) }
+        Ok(data)
     }
 
     fn length(&self, piece: &Piece) -> u64 {

@@ -6,7 +6,7 @@ use fluvial_base::manifest::Root;
 use super::context::Sources;
 use super::state::Shared;
 use super::{pattern_prefetch, store};
-use crate::engine::{CacheRequest, EngineError};
+use crate::engine::{CacheRequest, EngineError, Fallback};
 
 /// See [`crate::Engine::prepare_versions`].
 pub(super) fn prepare(
@@ -28,11 +28,13 @@ pub(super) fn prepare(
         }
         let earlier = shared.fetch.alternatives(uid, root);
         let last = earlier.last();
+        let fallbacks = last.into_iter().flat_map(|last| &last.fallbacks);
         let request = CacheRequest {
             root,
             aliases: vec![*shown],
             sources: last.map_or_else(|| main.sources.clone(), |last| last.mounts.clone()),
             sources_may_change: last.is_none_or(|last| last.may_change),
+            fallbacks: fallbacks.map(|it| Fallback { sources: it.mounts.clone(), may_change: it.may_change }).collect(),
             paths: Vec::new(),
             on_demand: true,
             ..main.clone()

@@ -4,15 +4,16 @@ use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use fluvial_engine::{CacheRequest, EngineError, Loaded};
+use fluvial_engine::{CacheRequest, EngineError, Fallback, Loaded};
 use fluvial_model::backoff::Backoff;
-use fluvial_model::desired::{CacheWork, PinnedVersion};
+use fluvial_model::desired::{CacheWork, Endpoint, PinnedVersion, Work};
 use fluvial_model::lending::{Access, NOT_LENT};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::report::{CachePhase, CacheReport, Problem};
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::listing::OpenMount;
 
+use super::super::folders;
 use super::super::report::{self, WorkError};
 use super::context::WorkContext;
 use crate::ledger::Secrets;
@@ -47,6 +48,7 @@ impl WorkContext {
             root: work.root.clone(),
             sources: work.sources.clone(),
             sources_may_change: work.sources_may_change,
+            fallbacks: work.fallbacks.clone(),
             through_nodes: work.sources.is_empty(),
             paths: work.paths.clone(),
             on_demand: work.on_demand,
@@ -57,17 +59,23 @@ impl WorkContext {
         // After a withdrawal the engine must drop the sources that it has open, so the error comes last.
         let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
         let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, first, secrets)? };
-        let main = self.cache_request(work, first, sources)?;
+        let fallbacks = if refusal.is_some() { Vec::new() } else { self.fallbacks(work, first, secrets) };
+        let main = CacheRequest { fallbacks, ..self.cache_request(work, first, sources)? };
         let (mut others, mut problems) = (Vec::new(), HashMap::new());
         for version in rest {
-            let sources = match self.backends(work, version, secrets) {
+            // The engine knows a place by its backend, and must not take one for its own fallback.
+            let is_same =
+                !version.sources.is_empty() && (&version.root, &version.sources) == (&first.root, &first.sources);
+            let opened = if is_same { Ok(main.sources.clone()) } else { self.backends(work, version, secrets) };
+            let sources = match opened {
                 Err(WorkError::Problem(problem)) => {
                     problems.insert(version.root.clone(), problem);
                     Vec::new()
                 }
                 opened => opened?,
             };
-            others.push(self.cache_request(work, version, sources)?);
+            let fallbacks = if is_same { main.fallbacks.clone() } else { self.fallbacks(work, version, secrets) };
+            others.push(CacheRequest { fallbacks, ..self.cache_request(work, version, sources)? });
         }
         self.env.workers.set_desired(work);
         let mounted = self.volumes.fixed_roots(work);
@@ -104,6 +112,28 @@ impl WorkContext {
         Ok(vec![OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }])
     }
 
+    /// The version's fallbacks that can be opened here.
+    fn fallbacks(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Vec<Fallback> {
+        let open = |sources: &[Endpoint]| -> Result<Vec<OpenMount>, WorkError> {
+            let alone = Work::Cache(CacheWork { sources: sources.to_vec(), ..CacheWork::default() });
+            match folders::refused(&alone, self.env.folder.as_deref(), self.env.caches) {
+                Some(problem) => Err(WorkError::Problem(problem)),
+                None => self.open(&work.dataset, &locate::mounts(sources, secrets)?),
+            }
+        };
+        let mut opened = Vec::new();
+        for fallback in &version.fallbacks {
+            match open(&fallback.sources) {
+                Ok(sources) => opened.push(Fallback { sources, may_change: fallback.may_change }),
+                Err(WorkError::Problem(problem)) => {
+                    tracing::warn!(dataset = work.dataset.name, "a fallback is left out: {}", problem.message);
+                }
+                Err(WorkError::Cancelled) => {}
+            }
+        }
+        opened
+    }
+
     fn cache_request(
         &self,
         work: &CacheWork,
@@ -116,6 +146,7 @@ impl WorkContext {
             aliases: version.aliases.iter().map(|alias| alias.parse()).collect::<Result<_, _>>()?,
             sources,
             sources_may_change: version.sources_may_change && !version.through_nodes,
+            fallbacks: Vec::new(),
             paths: version.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             pinned: work.pinned,
             on_demand: version.on_demand || !self.env.caches || work.external.is_some(),

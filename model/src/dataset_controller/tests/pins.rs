@@ -82,6 +82,28 @@ fn a_placement_keeps_its_version_when_the_tag_moves() {
 }
 
 #[test]
+fn caches_and_pins_of_a_copy_fall_back_on_the_source() {
+    let mut world = World::tagged();
+    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features = crate::features::supported();
+    let spec = StorageSpec { uri: "s3://copies".into(), cluster: "a".into(), ..StorageSpec::default() };
+    let storage = Storage::new("", "st", spec);
+    let home = Home::new(&storage, &crate::uri::Uri::parse("s3://copies/d").unwrap(), "op", false, world.now);
+    world.dataset.status.as_mut().unwrap().homes.push(Home { root: "1".repeat(64), state: HomeState::Ready, ..home });
+    world.storages.insert("st".into(), storage);
+    world.place_in(&["a"]);
+    world.pin("best");
+    let current = world.settle_cache().unwrap();
+    let [source] = &current.fallbacks[..] else { panic!("{current:?}") };
+    assert_eq!(current.sources[0].uri.to_string(), "s3://copies/d");
+    assert!(source.may_change && source.sources[0].uri.to_string() == "s3://bucket/data");
+
+    world.move_on("2");
+    let work = world.settle_cache().unwrap();
+    assert!(work.fallbacks.is_empty(), "the copy has the earlier version");
+    assert_eq!((&work.versions[0].sources, &work.versions[0].fallbacks), (&current.sources, &current.fallbacks));
+}
+
+#[test]
 fn a_refused_mount_stays_refused() {
     let mut world = World::tagged();
     assert!(world.pin("2").message.starts_with("NoSuchVersion"));

@@ -1,0 +1,217 @@
+//! Reads from the first of several places that delivers.
+//!
+//! The next place is tried as soon as one fails, and beside it if it takes longer than usual, so that a slow place is not cut
+//! off. A place that has not delivered what another did is tried last for a while.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+/// How long a place may take before the next one is tried as well, unless it has been slow lately.
+pub const PATIENCE: Duration = Duration::from_secs(3);
+const MAX_PATIENCE: Duration = Duration::from_secs(30);
+/// The same for a place that has failed.
+const RETRY_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a slow answer is remembered.
+const SLOW_FOR: Duration = Duration::from_secs(60);
+/// How long a place is tried last: after its failure, and at most.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// What earlier reads have shown of a place.
+#[derive(Debug, Default)]
+pub struct Health(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// If it has failed: when it gets another chance, and the pause that ends then.
+    outage: Option<(Instant, Duration)>,
+    /// The slowest recent answer: when it came, and how long it took.
+    slowest: Option<(Instant, Duration)>,
+}
+
+impl State {
+    fn slowest(&self) -> Duration {
+        self.slowest.filter(|(at, _)| at.elapsed() < SLOW_FOR).map(|(_, took)| took).unwrap_or_default()
+    }
+}
+
+impl Health {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether it has failed, and has not delivered since.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.state().outage.is_some()
+    }
+
+    /// How long to wait for it, if it is to be tried in its turn. After a failure that is so for one read per pause.
+    fn admit(&self) -> Option<Duration> {
+        let (mut state, now) = (self.state(), Instant::now());
+        match state.outage {
+            None => Some((state.slowest() * 3 / 2).clamp(PATIENCE, MAX_PATIENCE)),
+            Some((until, _)) if now < until => None,
+            Some((_, pause)) => {
+                let pause = (pause * 2).min(MAX_PAUSE);
+                state.outage = Some((now + pause, pause));
+                Some(RETRY_PATIENCE)
+            }
+        }
+    }
+
+    fn record_success(&self, took: Duration) {
+        let mut state = self.state();
+        state.outage = None;
+        if took > state.slowest() {
+            state.slowest = Some((Instant::now(), took));
+        }
+    }
+
+    /// Returns whether this begins an outage.
+    fn record_failure(&self) -> bool {
+        let mut state = self.state();
+        let is_new = state.outage.is_none();
+        state.outage.get_or_insert((Instant::now() + FIRST_PAUSE, FIRST_PAUSE));
+        is_new
+    }
+}
+
+struct Attempt<F> {
+    place: usize,
+    started: Instant,
+    future: Pin<Box<F>>,
+}
+
+/// Removes the place to try next, and says how long to wait for it.
+fn take_next(places: &[&Health], untried: &mut Vec<usize>) -> Option<(usize, Duration)> {
+    let admitted = untried.iter().enumerate().find_map(|(at, place)| Some((at, places[*place].admit()?)));
+    let (at, patience) = admitted.unwrap_or((0, RETRY_PATIENCE));
+    (at < untried.len()).then(|| (untried.remove(at), patience))
+}
+
+/// Calls `attempt` with indices of `places`, which are in order of preference, until one succeeds. The others are then dropped.
+/// `on_outage` is told of a place that is tried last from now on, with its error unless it was only late.
+///
+/// # Errors
+/// Those of all places, in their order.
+pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
+    places: &[&Health],
+    attempt: impl Fn(usize) -> F,
+    on_outage: impl Fn(usize, Option<&E>),
+) -> Result<T, Vec<E>> {
+    let mut untried: Vec<usize> = (0..places.len()).collect();
+    let (mut running, mut failed) = (Vec::<Attempt<F>>::new(), Vec::<(usize, E)>::new());
+    let (mut is_due, mut due_at) = (true, Instant::now());
+    loop {
+        if is_due && let Some((place, patience)) = take_next(places, &mut untried) {
+            let started = Instant::now();
+            due_at = started + patience;
+            running.push(Attempt { place, started, future: Box::pin(attempt(place)) });
+        }
+        if running.is_empty() {
+            failed.sort_by_key(|(place, _)| *place);
+            return Err(failed.into_iter().map(|(_, error)| error).collect());
+        }
+        let any = poll_fn(|context| {
+            for (at, attempt) in running.iter_mut().enumerate() {
+                if let Poll::Ready(result) = attempt.future.as_mut().poll(context) {
+                    return Poll::Ready((at, result));
+                }
+            }
+            Poll::Pending
+        });
+        let ended = if untried.is_empty() { Some(any.await) } else { timeout_at(due_at, any).await.ok() };
+        match ended {
+            None => is_due = true,
+            Some((at, Err(error))) => {
+                is_due = at + 1 == running.len();
+                failed.push((running.remove(at).place, error));
+            }
+            Some((at, Ok(value))) => {
+                places[running[at].place].record_success(running[at].started.elapsed());
+                let overtaken = running[..at].iter().map(|attempt| (attempt.place, None));
+                for (place, error) in failed.iter().map(|(place, error)| (*place, Some(error))).chain(overtaken) {
+                    if places[place].record_failure() {
+                        on_outage(place, error);
+                    }
+                }
+                return Ok(value);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// After how many seconds a place answers, and whether it delivers.
+    type Answer = (u64, bool);
+    const WORKS: Answer = (0, true);
+    const REFUSES: Answer = (0, false);
+    const HANGS: Answer = (600, false);
+
+    /// The place that delivered, the places that were tried, and the seconds that it took.
+    async fn read(health: &[Health; 3], answers: [Answer; 3]) -> (Result<usize, Vec<usize>>, Vec<usize>, u64) {
+        let (tried, started) = (RefCell::new(Vec::new()), Instant::now());
+        let attempt = |place: usize| {
+            tried.borrow_mut().push(place);
+            async move {
+                let (seconds, delivers) = answers[place];
+                sleep(Duration::from_secs(seconds)).await;
+                if delivers { Ok(place) } else { Err(place) }
+            }
+        };
+        let result = first_success(&health.each_ref(), attempt, |_, _| {}).await;
+        (result, tried.into_inner(), started.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_read_waits_for_a_dead_place() {
+        let health = Default::default();
+        assert_eq!(read(&health, [WORKS; 3]).await, (Ok(0), vec![0], 0));
+        assert_eq!(read(&health, [HANGS, REFUSES, WORKS]).await, (Ok(2), vec![0, 1, 2], 3));
+        assert_eq!(read(&health, [HANGS, REFUSES, WORKS]).await, (Ok(2), vec![2], 0));
+        // It is still the last resort.
+        assert_eq!(read(&health, [REFUSES, WORKS, REFUSES]).await, (Ok(1), vec![2, 0, 1], 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dead_place_is_tried_again_after_growing_pauses() {
+        let health = Default::default();
+        assert_eq!(read(&health, [HANGS, WORKS, WORKS]).await.0, Ok(1));
+        sleep(FIRST_PAUSE).await;
+        assert_eq!(read(&health, [HANGS, WORKS, WORKS]).await, (Ok(1), vec![0, 1], 1));
+        sleep(FIRST_PAUSE).await;
+        assert_eq!(read(&health, [WORKS; 3]).await, (Ok(1), vec![1], 0));
+        sleep(FIRST_PAUSE).await;
+        assert_eq!(read(&health, [WORKS; 3]).await, (Ok(0), vec![0], 0));
+        assert!(!health[0].has_failed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_link_carries_a_read_twice_only_once() {
+        let health = Default::default();
+        assert_eq!(read(&health, [(5, true); 3]).await, (Ok(0), vec![0, 1], 5));
+        assert_eq!(read(&health, [(6, true); 3]).await, (Ok(0), vec![0], 6));
+        sleep(SLOW_FOR).await;
+        assert_eq!(read(&health, [HANGS, WORKS, WORKS]).await, (Ok(1), vec![0, 1], 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_no_place_has_counts_against_none() {
+        let health = Default::default();
+        assert_eq!(read(&health, [(4, false), REFUSES, REFUSES]).await, (Err(vec![0, 1, 2]), vec![0, 1, 2], 4));
+        assert!(!health.iter().any(Health::has_failed));
+    }
+}
