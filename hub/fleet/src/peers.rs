@@ -18,8 +18,11 @@ use fluvial_model::rotation::SharedKey;
 use fluvial_proto::clients::HubServiceClient;
 use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
+use fluvial_proto::v1::ask::Question;
 use fluvial_raft::{ConnectError, PeerConnector};
 use fluvial_seams::Stream;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use thiserror::Error;
@@ -298,14 +301,25 @@ impl Peers {
         ask: &v1::Ask,
         timeout: Duration,
     ) -> Result<Option<v1::AskReply>, Status> {
-        for hub in self.others() {
-            let Ok(mut client) = self.client(&hub) else { continue };
-            let request = v1::AskAgentRequest { cluster: cluster.to_owned(), ask: Some(ask.clone()) };
-            match tokio::time::timeout(timeout, client.ask_agent(request)).await {
-                Ok(Ok(reply)) => return Ok(Some(reply.into_inner())),
-                Ok(Err(status)) if matches!(status.code(), Code::NotFound | Code::Unavailable) => {}
-                Ok(Err(status)) => return Err(status),
-                Err(_) => tracing::debug!(hub = hub.id, cluster, "request to an agent timed out"),
+        let hubs = self.others();
+        // A hub that is gone must not hold up a read. Other requests may be large, and must not be carried out twice.
+        let is_read = matches!(ask.question, Some(Question::ReadFile(_) | Question::DescribeEndpoint(_)));
+        let (at_once, mut hubs, mut calls) =
+            (if is_read { hubs.len() } else { 1 }, hubs.into_iter(), FuturesUnordered::new());
+        loop {
+            while calls.len() < at_once
+                && let Some(hub) = hubs.next()
+            {
+                let Ok(mut client) = self.client(&hub) else { continue };
+                let request = v1::AskAgentRequest { cluster: cluster.to_owned(), ask: Some(ask.clone()) };
+                calls.push(async move { (hub.id, tokio::time::timeout(timeout, client.ask_agent(request)).await) });
+            }
+            match calls.next().await {
+                Some((_, Ok(Ok(reply)))) => return Ok(Some(reply.into_inner())),
+                Some((_, Ok(Err(status)))) if matches!(status.code(), Code::NotFound | Code::Unavailable) => {}
+                Some((_, Ok(Err(status)))) => return Err(status),
+                Some((hub, Err(_))) => tracing::debug!(hub, cluster, "request to an agent timed out"),
+                None => break,
             }
         }
         Ok(None)

@@ -6,12 +6,15 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
-use fluvial_model::reads::{Client, ReadEndpoint};
+use fluvial_model::reads::{Candidate, Client, ReadEndpoint};
 use fluvial_model::store::Txn;
 use fluvial_proto::v1::DescribeEndpoint;
 use fluvial_proto::v1::ask::Question;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 
 use super::agents::ask;
 use super::lookup::dataset;
@@ -25,8 +28,9 @@ const TTL: u64 = 3600;
 const MAX_TTL: u64 = 7 * 24 * 3600;
 /// How many of the best agents are asked for their endpoint.
 const MAX_AGENTS: usize = 16;
-/// An agent that takes longer to answer is left out.
+/// An agent that takes longer to answer is left out: in all, and after another has offered an endpoint.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -56,7 +60,7 @@ pub(super) async fn create(
     let mut seen = BTreeSet::new();
     agents.retain(|agent| (cluster.is_empty() || agent.cluster == cluster) && seen.insert(agent.cluster.clone()));
     agents.truncate(MAX_AGENTS);
-    let endpoints = futures::future::join_all(agents.iter().map(|agent| endpoint(&state, &agent.cluster))).await;
+    let endpoints = endpoints(&state, &agents, &cluster).await;
 
     let now = state.issuer.clock.now();
     let mut expires = now + Duration::from_secs(ttl);
@@ -64,9 +68,7 @@ pub(super) async fn create(
     let mut entry = Origin::of(&extensions).entry(&action, 200, now);
     let mut items = Vec::new();
     for (agent, endpoint) in agents.iter().zip(endpoints) {
-        // A user who names the cluster may have a tunnel to it.
-        let usable = |endpoint: &ReadEndpoint| agent.local || agent.cluster == cluster || !endpoint.is_loopback();
-        let Some(endpoint) = endpoint.filter(usable) else { continue };
+        let Some(endpoint) = endpoint else { continue };
         // Each agent learns the secret of its key, so they must not share one.
         let key = AccessKey::new(&extensions, now, expires)?;
         expires = key.expires;
@@ -93,8 +95,24 @@ pub(super) async fn create(
     })))
 }
 
-/// `None` if the agent serves no reads, is too old to support them, or does not answer.
+/// The endpoint of each agent, if it answers in time and the reader can use it.
+async fn endpoints(state: &ViewsState, agents: &[Candidate], named: &str) -> Vec<Option<ReadEndpoint>> {
+    let mut asked = FuturesUnordered::new();
+    for (at, agent) in agents.iter().enumerate() {
+        asked.push(async move { (at, endpoint(state, &agent.cluster).await) });
+    }
+    let (mut found, mut deadline) = (vec![None; agents.len()], Instant::now() + ASK_TIMEOUT);
+    while let Ok(Some((at, endpoint))) = timeout_at(deadline, asked.next()).await {
+        // A user who names the cluster may have a tunnel to it.
+        found[at] = endpoint.filter(|it| agents[at].local || agents[at].cluster == named || !it.is_loopback());
+        if found[at].is_some() {
+            deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
+        }
+    }
+    found
+}
+
+/// `None` if the agent serves no reads, or is too old to support them.
 async fn endpoint(state: &ViewsState, cluster: &str) -> Option<ReadEndpoint> {
-    let asked = ask(state, cluster, Question::DescribeEndpoint(DescribeEndpoint {}));
-    serde_json::from_slice(&tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()?.ok()?).ok()
+    serde_json::from_slice(&ask(state, cluster, Question::DescribeEndpoint(DescribeEndpoint {})).await.ok()?).ok()
 }

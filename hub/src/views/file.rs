@@ -1,8 +1,9 @@
 //! Proxies a file, or a range of it, from an agent: one that caches the version, or else one that reaches its source.
 //!
-//! The hub stores nothing and forwards one chunk at a time. The last chunk of a whole file is sent only if the contents
-//! match the version's digest.
+//! The hub stores nothing and forwards one chunk at a time, from another agent or source if one fails. The last chunk of a whole
+//! file is sent only if the contents match the version's digest.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use axum::body::{Body, Bytes};
@@ -10,23 +11,27 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use fluvial_hub_core::access::Caller;
-use fluvial_model::kinds::Dataset;
+use fluvial_model::kinds::{Cluster, Dataset};
 use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root, links};
 use fluvial_model::reads::http::{Answer, etag};
 use fluvial_model::reads::{self, Candidate, Client, DatasetVersion};
 use fluvial_model::report::Problem;
+use fluvial_model::route::Source;
 use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use fluvial_seams::failover::{Health, first_success};
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde_json::json;
 use thiserror::Error;
+use tokio::sync::OnceCell;
 
 use super::agents::{AgentRequestError, ask};
 use super::lookup::{dataset, path};
 use super::state::ViewsState;
 use super::tree;
-use crate::reads::{candidates, lend, resolve, secrets, sources};
+use crate::reads::{candidates, fallbacks, lend, resolve, secrets, sources};
 use crate::status::ApiError;
 
 /// Bytes asked for at a time.
@@ -47,6 +52,8 @@ pub(super) struct FileQuery {
 enum FileError {
     #[error(transparent)]
     Agent(#[from] AgentRequestError),
+    #[error(transparent)]
+    Hub(#[from] Box<ApiError>),
     #[error("the source is shorter than recorded in the version: it ends after {read} of {size} bytes")]
     Short { read: u64, size: u64 },
     #[error("the agent sent more bytes than it was asked for")]
@@ -61,18 +68,34 @@ impl FileError {
         match self {
             Self::Agent(AgentRequestError::Problem { problem, .. }) => problem.reason == Problem::SOURCE_CHANGED,
             Self::Short { .. } | Self::Changed => true,
-            Self::Agent(_) | Self::Long => false,
+            Self::Agent(_) | Self::Hub(_) | Self::Long => false,
         }
     }
 }
 
-/// A range that is being read from one agent.
+/// An agent and the source that it is asked to read.
+struct Supplier {
+    cluster: String,
+    source: Source,
+    version: DatasetVersion,
+    /// Whether the agent may turn to the other sources by itself.
+    has_fallbacks: bool,
+    /// Made on first use: there may be thousands of suppliers.
+    request: OnceCell<v1::ReadFile>,
+    health: Health,
+}
+
+/// A range that is being read.
 struct Reading {
     state: ViewsState,
-    cluster: String,
-    request: v1::ReadFile,
+    path: String,
+    sources: Vec<Source>,
+    /// The best first.
+    suppliers: Vec<Supplier>,
     size: u64,
     left: Range<u64>,
+    /// A chunk has been read.
+    continued: bool,
     /// Set if the range is a whole file whose digest is known.
     digest: Option<Digest>,
     hasher: blake3::Hasher,
@@ -122,7 +145,7 @@ async fn follow(state: &ViewsState, root: Root, path: RelativePath) -> Result<(R
     Ok((path, item))
 }
 
-/// Streams a range from the first agent that can read it.
+/// Streams a range from the agents that can read it.
 async fn body(
     state: &ViewsState,
     dataset: &Dataset,
@@ -134,83 +157,129 @@ async fn body(
 ) -> Result<Body, ApiError> {
     let digest = file.digest.filter(|_| range == (0..file.size));
     let client = Client { cluster: preferred, ..Client::default() };
-    let mut unchanged = sources(&state.objects, dataset, root).await?;
-    if unchanged.is_empty() {
+    let sources = sources(&state.objects, dataset, root).await?;
+    if sources.is_empty() {
         return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
     }
-    let (mut failure, mut has_tried) = (None, false);
-    for Candidate { cluster, source, .. } in candidates(&state.objects, dataset, root, client).await? {
+    let (mut suppliers, mut clusters) = (Vec::new(), BTreeSet::new());
+    for Candidate { cluster, source, is_lent, .. } in candidates(&state.objects, dataset, root, client).await? {
+        // Clusters without the identity come last. If there are no others, the refusal is the answer.
+        if !is_lent && !suppliers.is_empty() {
+            break;
+        }
         let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
         // Prefer the digest to the mtime, unless the path may name a different file on that machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
-        let endpoints = match lend(&state.objects, &cluster, &source.endpoints).await {
-            // Clusters without the identity come last.
-            Err(ApiError::Forbidden { .. }) if has_tried => break,
-            lent => lent?,
-        };
-        has_tried = true;
-        let request = v1::ReadFile {
-            secrets: secrets(&state.objects, &source.endpoints).await?,
-            sources: json!(endpoints).to_string().into(),
-            version: json!(version).to_string().into(),
-            path: path.as_str().to_owned(),
-            ..v1::ReadFile::default()
-        };
-        let (left, hasher) = (range.clone(), blake3::Hasher::new());
-        let mut reading =
-            Box::new(Reading { state: state.clone(), cluster, request, size: file.size, left, digest, hasher });
-        // Read the first chunk before responding, while falling back to another source is still possible.
-        match reading.chunk().await {
-            Ok(first) => {
-                let rest = futures::stream::try_unfold(reading, |mut reading| async move {
-                    if reading.left.is_empty() {
-                        return Ok(None);
-                    }
-                    reading.chunk().await.map(|chunk| Some((chunk, reading)))
-                });
-                let rest = rest.inspect_err(|error| tracing::warn!(%error, "a file download was interrupted"));
-                return Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)));
-            }
-            Err(FileError::Agent(AgentRequestError::NoAgent)) => {}
-            Err(error) => {
-                // On another machine the path may name another file.
-                if error.is_change() && source.reached_by(&reading.cluster) {
-                    unchanged.retain(|other| *other != source);
-                }
-                failure = failure.or(Some(error));
-            }
-        }
+        let has_fallbacks = sources.len() > 1 && clusters.insert(cluster.clone());
+        let (request, health) = Default::default();
+        suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
     }
-    let error = failure.unwrap_or(FileError::Agent(AgentRequestError::NoAgent));
-    let message = format!("file \"{}\": {error}", path.as_str());
-    Err(if unchanged.is_empty() {
-        ApiError::SourceChanged { message }
-    } else {
-        ApiError::Unavailable { message, retry_after_seconds: 5 }
-    })
+    // If an agent is gone, it is gone for all of its sources.
+    suppliers.sort_by_key(|supplier| !supplier.has_fallbacks);
+    let mut reading = Box::new(Reading {
+        state: state.clone(),
+        path: path.as_str().to_owned(),
+        sources,
+        suppliers,
+        size: file.size,
+        left: range,
+        continued: false,
+        digest,
+        hasher: blake3::Hasher::new(),
+    });
+    // Read the first chunk before responding, while a failure can still be the status.
+    let first = reading.chunk().await?;
+    let rest = futures::stream::try_unfold(reading, |mut reading| async move {
+        if reading.left.is_empty() {
+            return Ok(None);
+        }
+        reading.chunk().await.map(|chunk| Some((chunk, reading)))
+    });
+    let rest = rest.inspect_err(|error| tracing::warn!(%error, "a file download was interrupted"));
+    Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)))
 }
 
 impl Reading {
     /// The next bytes; at least one.
-    async fn chunk(&mut self) -> Result<Bytes, FileError> {
-        let offset = self.left.start;
+    async fn chunk(&mut self) -> Result<Bytes, ApiError> {
+        let this = &*self;
+        let health: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
+        let read = first_success(&health, |at| this.chunk_from(&this.suppliers[at]), |_, _| {}).await;
+        let data = read.map_err(|errors| this.failure(errors))?;
+        self.continued = true;
+        self.left.start += data.len() as u64;
+        if let Some(digest) = self.digest {
+            self.hasher.update(&data);
+            if self.left.is_empty() && digest != Digest::from_bytes(*self.hasher.finalize().as_bytes()) {
+                return Err(ApiError::SourceChanged { message: self.describe(&FileError::Changed) });
+            }
+        }
+        Ok(data)
+    }
+
+    async fn chunk_from(&self, supplier: &Supplier) -> Result<Bytes, FileError> {
+        let request = supplier.request.get_or_try_init(|| self.request(supplier)).await.map_err(Box::new)?;
+        let (offset, continued) = (self.left.start, self.continued);
         let length = u32::try_from(self.left.end - offset).unwrap_or(CHUNK).min(CHUNK);
-        let question = Question::ReadFile(v1::ReadFile { offset, length, ..self.request.clone() });
-        let data = ask(&self.state, &self.cluster, question).await?;
+        let question = Question::ReadFile(v1::ReadFile { offset, length, continued, ..request.clone() });
+        let data = ask(&self.state, &supplier.cluster, question).await?;
         if data.is_empty() {
             return Err(FileError::Short { read: offset, size: self.size });
         }
         if data.len() > length as usize {
             return Err(FileError::Long);
         }
-        self.request.continued = true;
-        self.left.start += data.len() as u64;
-        if let Some(digest) = self.digest {
-            self.hasher.update(&data);
-            if self.left.is_empty() && digest != Digest::from_bytes(*self.hasher.finalize().as_bytes()) {
-                return Err(FileError::Changed);
-            }
+        // Another source may have the right bytes of a file of one chunk.
+        if data.len() as u64 == self.size && self.digest.is_some_and(|digest| digest != Digest::of(&data)) {
+            return Err(FileError::Changed);
         }
         Ok(data)
+    }
+
+    async fn request(&self, supplier: &Supplier) -> Result<v1::ReadFile, ApiError> {
+        let (objects, source) = (&self.state.objects, &supplier.source);
+        let endpoints = lend(objects, &supplier.cluster, &source.endpoints).await?;
+        let (mut secrets, mut others) = (secrets(objects, &source.endpoints).await?, Vec::new());
+        if supplier.has_fallbacks
+            && let Some(cluster) = objects.get::<Cluster>("", &supplier.cluster, Consistency::Stale).await?
+        {
+            others = fallbacks(objects, source, &self.sources, &cluster.object, &mut secrets).await;
+        }
+        Ok(v1::ReadFile {
+            secrets,
+            sources: json!(endpoints).to_string().into(),
+            fallbacks: json!(others).to_string().into(),
+            version: json!(supplier.version).to_string().into(),
+            path: self.path.clone(),
+            ..v1::ReadFile::default()
+        })
+    }
+
+    /// The answer when all suppliers have failed, with these errors.
+    fn failure(&self, errors: Vec<FileError>) -> ApiError {
+        let (mut unchanged, mut first): (Vec<&Source>, _) = (self.sources.iter().collect(), None);
+        for (at, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
+            match error {
+                FileError::Hub(refusal) if at == 0 => return *refusal,
+                FileError::Agent(AgentRequestError::NoAgent) => {}
+                error => {
+                    // On another machine the path may name another file.
+                    if error.is_change() && supplier.source.reached_by(&supplier.cluster) {
+                        unchanged.retain(|other| **other != supplier.source);
+                    }
+                    first.get_or_insert(error);
+                }
+            }
+        }
+        let message = self.describe(&first.unwrap_or(FileError::Agent(AgentRequestError::NoAgent)));
+        if unchanged.is_empty() {
+            ApiError::SourceChanged { message }
+        } else {
+            ApiError::Unavailable { message, retry_after_seconds: 5 }
+        }
+    }
+
+    fn describe(&self, error: &FileError) -> String {
+        format!("file \"{}\": {error}", self.path)
     }
 }
