@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import http.client
+import io
 import json
 import logging
 import os
@@ -15,18 +16,23 @@ import socket
 import time
 import weakref
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from functools import partial
+from typing import Any, Generic, TypeVar
 from urllib.parse import quote, urlsplit
 
 from .._util import Json, T
 
 CONNECT_SECONDS = 2
+# After this long without a byte, a second connection checks whether the agent is only slow.
+SILENCE_SECONDS = 3
 READ_SECONDS = 60
 FETCH_SECONDS = 3600
 # How long an unreachable agent is left alone. A laptop may never reach one.
 AVOID_SECONDS = 300
+# The least for one that does not answer, since finding that out takes seconds.
+AVOID_SILENT_SECONDS = 8
 MAX_IDLE = 32
 
 Connection = TypeVar("Connection", socket.socket, http.client.HTTPConnection)
@@ -77,6 +83,15 @@ class Pool(Generic[Connection]):
     def disconnect(self) -> None:
         _close_all(self._idle)
 
+    def avoid(self, error: Exception) -> None:
+        """Leaves the address alone for a while, longer after each failure."""
+        if isinstance(error, TimeoutError):
+            self._avoid_for = max(self._avoid_for, AVOID_SILENT_SECONDS)
+            self.disconnect()
+        log.info("not reading from the agent at %s for %g s: %s", self._address, self._avoid_for, error)
+        self._avoid_until = time.monotonic() + self._avoid_for
+        self._avoid_for = min(self._avoid_for * 8, AVOID_SECONDS)
+
     def use(self, exchange: Callable[[Connection], T]) -> T | None:
         while time.monotonic() >= self._avoid_until:
             connection = None
@@ -94,9 +109,7 @@ class Pool(Generic[Connection]):
             except (OSError, http.client.HTTPException) as error:
                 # The agent closes idle connections, so only the failure of a new one says something.
                 if not reused or isinstance(error, TimeoutError):
-                    log.info("not reading from the agent at %s for %g s: %s", self._address, self._avoid_for, error)
-                    self._avoid_until = time.monotonic() + self._avoid_for
-                    self._avoid_for = min(self._avoid_for * 8, AVOID_SECONDS)
+                    self.avoid(error)
             finally:
                 if connection:
                     connection.close()
@@ -104,8 +117,21 @@ class Pool(Generic[Connection]):
 
 
 def _close_all(connections: list[Connection]) -> None:
-    while connections:
-        connections.pop().close()
+    with suppress(IndexError):
+        while True:
+            connections.pop().close()
+
+
+def _wait(receive: Callable[[], T], seconds: float, ping: Callable[[], None]) -> T:
+    """Repeats a call that times out for up to `seconds`, or until `ping` raises."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            return receive()
+        except TimeoutError:
+            if time.monotonic() >= deadline:
+                raise
+        ping()
 
 
 def _connect_socket(name: str) -> socket.socket:
@@ -113,20 +139,62 @@ def _connect_socket(name: str) -> socket.socket:
     try:
         connection.settimeout(CONNECT_SECONDS)
         connection.connect(f"\0{name[1:]}" if name.startswith("@") else name)
+        connection.settimeout(SILENCE_SECONDS)
     except OSError:
         connection.close()
         raise
     return connection
 
 
-def _connect_http(endpoint: str) -> http.client.HTTPConnection:
+def _ping_socket(name: str) -> None:
+    with _connect_socket(name) as connection:
+        connection.settimeout(CONNECT_SECONDS)
+        connection.send(b"{}")
+        connection.recv(4096)
+
+
+def _dial(endpoint: str) -> http.client.HTTPConnection:
     # The standard library's client costs much less per request and per byte than the one for the hub.
     url = urlsplit(endpoint)
     kind = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
-    connection = kind(url.netloc, timeout=CONNECT_SECONDS)
+    return kind(url.netloc, timeout=CONNECT_SECONDS)
+
+
+def _ping_http(endpoint: str) -> None:
+    """Any answer will do, also a refusal."""
+    with closing(_dial(endpoint)) as connection:
+        connection.request("HEAD", "/")
+        connection.getresponse().close()
+
+
+class _Incoming(io.RawIOBase):
+    """The bytes of a response, which are waited for only while the agent is alive."""
+
+    def __init__(self, endpoint: str, connection: socket.socket, file: io.BufferedReader) -> None:
+        # The file keeps the socket open after its connection has let go of it.
+        self._ping, self._connection, self._file = partial(_ping_http, endpoint), connection, file
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return _wait(partial(self._connection.recv_into, buffer), READ_SECONDS, self._ping)
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
+
+
+def _connect_http(endpoint: str) -> http.client.HTTPConnection:
+    class Response(http.client.HTTPResponse):
+        def __init__(self, sock: socket.socket, *arguments: Any, **options: Any) -> None:
+            super().__init__(sock, *arguments, **options)
+            self.fp = io.BufferedReader(_Incoming(endpoint, sock, self.fp))
+
+    connection = _dial(endpoint)
     connection.connect()
-    connection.timeout = READ_SECONDS
-    connection.sock.settimeout(READ_SECONDS)
+    connection.timeout, connection.response_class = SILENCE_SECONDS, Response
+    connection.sock.settimeout(SILENCE_SECONDS)
     return connection
 
 
@@ -150,7 +218,7 @@ class Agent:
         self._access = access = S3Access._parse(answer, item)
         self._host = urlsplit(access.endpoint).netloc
         self._http = pools.http.setdefault(access.endpoint, Pool(access.endpoint, _connect_http))
-        name = item.get("socket")
+        self._socket_name = name = item.get("socket") or ""
         self._socket = pools.sockets.setdefault(name, Pool(name, _connect_socket)) if name else None
         identity = {
             "accessKeyId": access.access_key_id,
@@ -177,10 +245,8 @@ class Agent:
 
     def _request(self, fields: str, timeout: float) -> tuple[Json, int | None]:
         def exchange(connection: socket.socket) -> tuple[Json, int | None]:
-            if connection.gettimeout() != timeout:
-                connection.settimeout(timeout)
             connection.send(f"{self._request_start},{fields}}}".encode())
-            packet, descriptors, _, _ = socket.recv_fds(connection, 65536, 1)
+            packet, descriptors, _, _ = _wait(partial(socket.recv_fds, connection, 65536, 1), timeout, self._ping)
             if not packet:
                 raise ConnectionResetError("the agent closed the connection")
             for descriptor in descriptors:
@@ -188,6 +254,14 @@ class Agent:
             return json.loads(packet.decode()), next(iter(descriptors), None)
 
         return (self._socket and self._socket.use(exchange)) or ({}, None)
+
+    def _ping(self) -> None:
+        try:
+            _ping_socket(self._socket_name)
+        except TimeoutError as error:
+            # Its S3 endpoint is the same process.
+            self._http.avoid(error)
+            raise
 
     def read(self, root: str, path: str, headers: dict[str, str]) -> bytes | None:
         return self._get(root, path, headers, http.client.HTTPResponse.read)
