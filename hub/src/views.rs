@@ -9,6 +9,7 @@
 //! | `POST /apis/fluvial.io/v1alpha1/users/NAME/credentials` | a certificate or a token ([`credentials`]) |
 //! | `DELETE /apis/fluvial.io/v1alpha1/users/NAME/credentials` | revokes the user's credentials |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/snapshot` | a snapshot of the hub ([`snapshot`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/hubs/snapshot/saved` | records that a client has saved it ([`snapshot`]) |
 //! | `GET`, `DELETE /apis/fluvial.io/v1alpha1/hubs/recovery` | the recovery after a restore, and its end ([`snapshot`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and the progress of their rotations ([`keys`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/keys/KEY` | a rotation begins, ends or is undone ([`keys`]) |
@@ -25,6 +26,8 @@
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`machine`]) |
 //! | `…/namespaces/NS/datasets/NAME/source/{file,tree,rename,upload,scan}` | writing without a mount ([`source`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/clusters/NAME/health` | the machines of its agent and nodes ([`health`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/adopt?dryRun=&continue=` | its copies enter the catalog ([`adopt`]) |
+//! | `POST …/namespaces/NS/copyrules/NAME/plan` | what the rule in the body would do ([`rule_plan`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | the catalog is written there as Parquet ([`export`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
@@ -35,6 +38,7 @@
 //!
 //! Deliberately absent: objects (served by the API), and storing file contents: the hub only proxies them.
 
+mod adopt;
 mod agents;
 mod copies;
 mod credentials;
@@ -52,11 +56,13 @@ mod machine;
 mod metrics;
 mod report;
 mod rights;
+mod rule_plan;
 mod snapshot;
 mod source;
 mod state;
 mod storage;
 mod storage_health;
+mod storage_monitor;
 mod tokens;
 mod tree;
 mod upload;
@@ -69,6 +75,7 @@ use fluvial_model::kinds::{DataBackup, DataRestore};
 use self::handler::boxed;
 pub use self::state::{MetricSources, ViewsState};
 pub use self::storage_health::keep_storages_checked;
+pub use self::storage_monitor::monitor_storages;
 
 /// The router for these endpoints, with `rest` as its fallback.
 pub fn router(state: ViewsState, rest: Router) -> Router {
@@ -88,6 +95,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             post(boxed(credentials::create)).delete(boxed(credentials::revoke)),
         ),
         ("/apis/fluvial.io/v1alpha1/hubs/snapshot", post(boxed(snapshot::save))),
+        ("/apis/fluvial.io/v1alpha1/hubs/snapshot/saved", post(boxed(snapshot::record))),
         ("/apis/fluvial.io/v1alpha1/hubs/keys", get(boxed(keys::show))),
         ("/apis/fluvial.io/v1alpha1/hubs/keys/{key}", post(boxed(keys::change))),
         ("/apis/fluvial.io/v1alpha1/hubs/recovery", get(boxed(snapshot::recovery)).delete(boxed(snapshot::settle))),
@@ -124,6 +132,8 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/scan", post(boxed(source::scan))),
         ("/apis/fluvial.io/v1alpha1/clusters/{name}/health", get(boxed(health::show))),
+        ("/apis/fluvial.io/v1alpha1/storages/{name}/adopt", post(boxed(adopt::adopt))),
+        ("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/copyrules/{name}/plan", post(boxed(rule_plan::create))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(boxed(storage::check))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/export", post(boxed(export::create))),
         (

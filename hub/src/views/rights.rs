@@ -61,7 +61,10 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, of_fleet("tokens", ""))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => Some((Verb::List, of_fleet("hubs", ""))),
         // A snapshot contains everything, so this amounts to full access.
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot"]) => Some((Verb::Create, part("snapshot"))),
+        (
+            &Method::POST,
+            ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot"] | ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot", "saved"],
+        ) => Some((Verb::Create, part("snapshot"))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => {
             Some((Verb::Get, part("recovery")))
         }
@@ -149,7 +152,13 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
             Some((Verb::Get, of_fleet("clusters", name)))
         }
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "check"]) => {
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, resource @ "copyrules", _, "plan"]) => {
+            Some((
+                Verb::Create,
+                ActionTarget::Resource { group: FLUVIAL_GROUP, resource, subresource: "", namespace, name: "" },
+            ))
+        }
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "adopt" | "check"]) => {
             Some((Verb::Update, of_fleet("storages", name)))
         }
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "export"]) => {

@@ -6,6 +6,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use fluvial_model::catalog::hub_snapshots::{self, SavedSnapshot};
+use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
 use serde::Deserialize;
 use serde_json::json;
@@ -52,6 +54,19 @@ pub(super) async fn save(State(state): State<ViewsState>, body: Bytes) -> Result
     let consistency = if request.stale { Consistency::Stale } else { Consistency::Linearizable };
     let chunks = state.saver.begin(request.derivation, key, consistency).await.map_err(refused)?;
     Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(ReceiverStream::new(chunks))).into_response())
+}
+
+/// `POST hubs/snapshot/saved`: `{"created": TIME, "revision": N}` of a snapshot's header. The client sends it, because the
+/// hub cannot know whether the bytes that it sent have reached a disk.
+pub(super) async fn record(State(state): State<ViewsState>, body: Bytes) -> Result<Response, ApiError> {
+    let mut saved: SavedSnapshot = serde_json::from_slice(&body)
+        .map_err(|_| ApiError::BadRequest("expected {\"created\": TIME, \"revision\": NUMBER}".to_owned()))?;
+    // A time in the future would silence the alert until then.
+    saved.created = saved.created.min(state.issuer.clock.now());
+    let value = json!(saved);
+    let put = Op::Put { key: hub_snapshots::KEY.to_owned(), value: value.to_string().into_bytes() };
+    state.objects.store.txn(Txn { ops: vec![put], ..Txn::default() }).await?;
+    Ok(axum::Json(value).into_response())
 }
 
 fn refused(error: SaveError) -> ApiError {

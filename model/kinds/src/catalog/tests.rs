@@ -9,8 +9,8 @@ use crate::resource::Scope;
 
 #[test]
 fn every_table_refers_to_existing_kinds_and_columns() {
-    // The audit log has no kind.
-    for table in TABLES.iter().filter(|table| table.name != "audit") {
+    // The audit log and the hubs have no kind.
+    for table in TABLES.iter().filter(|table| !["audit", "hub_snapshots"].contains(&table.name)) {
         let has = |name: &str| table.columns.iter().any(|column| column.name == name);
         for rows in table.rows {
             let scope = find(rows.group, rows.resource).unwrap().info.scope;
