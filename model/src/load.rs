@@ -17,10 +17,10 @@ use crate::desired::{DatasetKey, LoadWork};
 use crate::engines::{self, Access};
 use crate::kinds::dataload::{ClusterLoad, DataLoadStatus};
 use crate::kinds::dataset::history::{UnknownVersion, Version};
-use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, Progress};
+use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, OperationStatus, Progress};
 use crate::reads::{NO_SUCH_VERSION, VERSION_GONE, version_gone};
-use crate::registration;
 use crate::report::{CacheReport, LoadPhase, LoadReport};
+use crate::{hold_up, registration};
 
 /// The inputs for reconciling a load.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +29,8 @@ pub struct Inputs<'a> {
     pub dataset: Option<&'a Dataset>,
     /// The names of all clusters.
     pub clusters: &'a BTreeSet<String>,
+    /// Those whose agents do not answer.
+    pub unreachable: &'a BTreeSet<String>,
     /// See [`rescan::pending_scan`].
     pub pending_scan: Option<&'a str>,
     /// The root to load, by the clusters that hold the [`pinned_version`] or else the current one.
@@ -267,8 +269,9 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             }
         }
     }
-    status.operation.progress = sum(&status.clusters);
+    let before = std::mem::replace(&mut status.operation.progress, sum(&status.clusters));
     let open: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
+    record_problem(inputs, &mut status.operation, &open, &before);
     let describe = |loads: &[&ClusterLoad]| {
         let words = loads.iter().filter(|load| !load.message.is_empty());
         words.map(|load| format!("{}: {}", load.cluster, load.message)).collect::<Vec<_>>().join("; ")
@@ -289,6 +292,25 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             let message = if message.is_empty() { loaded } else { format!("{message}; {loaded}") };
             finish(inputs, status, OperationPhase::Complete, "Loaded", &message)
         }
+    }
+}
+
+/// Records what holds up the first of the `open` clusters. An agent that tries again reports no problem at first, so the last
+/// one stays until more is loaded than `before`.
+fn record_problem(inputs: &Inputs<'_>, status: &mut OperationStatus, open: &[&ClusterLoad], before: &Progress) {
+    let of = |load: &&ClusterLoad| {
+        if inputs.unreachable.contains(&load.cluster) {
+            return Some((hold_up::AGENT_UNREACHABLE, hold_up::silent_agent(&load.cluster)));
+        }
+        let problem = inputs.reports.get(&load.cluster)?.problem.as_ref()?;
+        Some((problem.reason.as_str(), format!("{}: {}", load.cluster, problem.message)))
+    };
+    let has_advanced = status.progress.bytes_done > before.bytes_done || status.progress.files_done > before.files_done;
+    let was_silent = status.problem.as_ref().is_some_and(|problem| problem.reason == hold_up::AGENT_UNREACHABLE);
+    match open.iter().find_map(of) {
+        Some((reason, message)) => status.set_problem(Some((reason, &message)), inputs.now),
+        None if has_advanced || was_silent => status.set_problem(None, inputs.now),
+        None => {}
     }
 }
 

@@ -10,8 +10,8 @@
 use jiff::{SignedDuration, Timestamp};
 
 use crate::binding::DATASET_DELETED;
-use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, Repetition};
-use crate::kinds::{EventKind, OperationPhase, OperationStatus, RunsStatus};
+use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, LAST_RUN_FAILED, Repetition};
+use crate::kinds::{EventKind, OperationPhase, OperationProblem, OperationStatus, RunsStatus};
 
 /// The label that names a run's parent operation.
 pub const RUN_OF: &str = "fluvial.io/run-of";
@@ -95,6 +95,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         }
         return next;
     }
+    next.status.problem = problem(inputs);
     let mut runs = next.status.runs.take().unwrap_or_default();
     runs.active = active.iter().map(|&name| name.into()).collect();
     let due = match &inputs.repetition.schedule {
@@ -126,6 +127,26 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     }
     next.status.runs = Some(runs);
     next
+}
+
+/// The failure of the last run that had a result, which the next run does not hide until it completes; or else what holds up
+/// the latest run. A suspended schedule has only the latter.
+fn problem(inputs: &Inputs<'_>) -> Option<Box<OperationProblem>> {
+    let mut newest_first = inputs.runs.iter().rev().filter_map(|run| Some((run.name, run.status?)));
+    let held_up = newest_first.clone().find_map(|(_, run)| run.problem.clone());
+    let earlier = inputs.status.problem.as_ref().filter(|problem| problem.reason == LAST_RUN_FAILED);
+    let failed =
+        match newest_first.find(|(_, run)| matches!(run.phase, OperationPhase::Complete | OperationPhase::Failed)) {
+            Some((_, run)) if run.phase == OperationPhase::Complete => None,
+            Some((name, run)) => Some(Box::new(OperationProblem {
+                reason: LAST_RUN_FAILED.to_owned(),
+                message: format!("{name}: {}", run.message),
+                since: earlier.map(|earlier| earlier.since).or(run.finished_time).unwrap_or(inputs.now),
+            })),
+            // The history limit has removed it.
+            None => earlier.cloned(),
+        };
+    failed.filter(|_| !inputs.repetition.trigger.suspend).or(held_up)
 }
 
 /// The status of a recurring operation whose dataset was deleted. It is no longer scheduled.

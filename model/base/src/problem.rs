@@ -30,6 +30,10 @@ impl Problem {
     pub const INCOMPLETE: &str = "Incomplete";
     /// The reason when the source of a mirror cannot be listed.
     pub const SOURCE_UNREADABLE: &str = "SourceUnreadable";
+    /// The reason when a pass gives up the copy that it reads, because there is another.
+    pub const COPY_UNREADABLE: &str = "CopyUnreadable";
+    /// The reason when a pass would replace or remove more files than `maxReplace` allows.
+    pub const TOO_MANY_REPLACEMENTS: &str = "TooManyReplacements";
     /// The reason when a server does not answer.
     pub const UNREACHABLE: &str = "Unreachable";
     /// The reason when a target has files in common with a source, a repository or another copy.
@@ -38,6 +42,8 @@ impl Problem {
     pub const NOT_OWNER: &str = "NotOwner";
     /// The reason when sources that had files have none.
     pub const SOURCE_EMPTY: &str = "SourceEmpty";
+    /// The reason when a running copy has left files out. It goes on, so this is no fault.
+    pub const SKIPPING: &str = "Skipping";
 
     /// Whether the gate has refused the work, which has changed nothing.
     #[must_use]

@@ -25,7 +25,7 @@ use crate::report::{MigratePhase, Problem, RestoreReport};
 use crate::route::{self, Source};
 use crate::uri::Uri;
 use crate::versions::Found;
-use crate::{claims, copies, home_state, kept};
+use crate::{claims, copies, hold_up, home_state, kept};
 
 /// The inputs for reconciling a restore.
 #[derive(Debug, Clone, Copy)]
@@ -84,7 +84,7 @@ fn finish(
 }
 
 fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
-    let spec = &inputs.operation.spec;
+    let (spec, earlier_problem) = (&inputs.operation.spec, status.operation.problem.take());
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
     let Some((repository, endpoint)) =
         inputs.repository.and_then(|repository| Some((repository, endpoint(repository)?)))
@@ -105,13 +105,22 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     }
     let cluster = Some(repository.spec.cluster.clone()).filter(|cluster| !cluster.is_empty());
     let what = format!("repository {}", repository.metadata.name);
-    let source = Source { endpoints: vec![endpoint], cluster, root: None, maybe_shared: false, is_mirror: false, what };
+    let source = Source {
+        endpoints: vec![endpoint],
+        cluster,
+        root: None,
+        maybe_shared: false,
+        is_mirror: false,
+        is_absent: false,
+        what,
+    };
     // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
     // agent.
     let route = match route::direct(&[source], &storage, inputs.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
-            status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
+            status.operation.problem = earlier_problem;
+            hold_up::wait_for_agent(&mut status.operation, &none.reasons, inputs.now);
             return Plan { status, assignment: None, dataset: None, remove_finalizer: false };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
@@ -218,11 +227,12 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
         let work = RestoreWork { copy: MigrateWork { cancel, ..work.copy.clone() }, ..work.clone() };
         Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
     };
-    if !inputs.clusters.contains_key(cluster) {
+    let Some(executor) = inputs.clusters.get(cluster) else {
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
         return finish(inputs, status, phase, "ClusterRemoved", &message);
-    }
+    };
+    hold_up::record(&mut status.operation, executor, inputs.report.and_then(|it| it.copy.problem.as_ref()), inputs.now);
     let Some(report) = inputs.report.filter(|report| !report.copy.is_elsewhere(&work.copy.target)) else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);

@@ -9,7 +9,7 @@ use crate::file_report::Summary;
 use crate::kinds::backuprepository::{CHECK_REQUESTED, PRUNE_REQUESTED};
 use crate::kinds::{
     BackupRepositorySpec, ClusterSpec, ClusterStatus, DataBackupSpec, DataRestore, DataRestoreSpec, DatasetSpec,
-    DatasetStatus, HomeState, MemberDirectory, Mount, SnapshotInfo,
+    DatasetStatus, Home, HomeState, MemberDirectory, Mount, SnapshotInfo,
 };
 use crate::meta::ConditionStatus;
 use crate::report::{
@@ -462,4 +462,44 @@ fn maintenance_leaves_a_cluster_that_does_not_answer() {
     world.clusters.get_mut(&first).unwrap().status.as_mut().unwrap().state = ClusterState::Unreachable;
     let (second, _) = world.maintenance_plan(Some((&first, &work)), None).assignment.unwrap();
     assert_eq!([first, second], ["a", "b"]);
+}
+
+#[test]
+fn a_backup_says_what_holds_it_up_until_it_goes_on() {
+    let mut world = world("s3://bucket/r", "");
+    let (mut started, first) = (operation(), world.backup(&operation(), None, None));
+    let (cluster, work) = first.assignment.unwrap();
+    started.status = Some(first.status);
+    let mut reason_after = |world: &World, problem: Option<(&str, bool)>| {
+        let problem =
+            problem.map(|(reason, retrying)| Problem { reason: reason.into(), message: "why".into(), retrying });
+        let report = BackupReport { problem, ..BackupReport::default() };
+        let status = world.backup(&started, Some((&cluster, &work)), Some(&report)).status;
+        started.status.insert(status).operation.problem.as_ref().map(|problem| problem.reason.clone())
+    };
+    assert_eq!(reason_after(&world, Some(("Locked", true))).as_deref(), Some("Locked"));
+    assert_eq!(reason_after(&world, Some((Problem::SKIPPING, true))), None);
+    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = ClusterState::Unreachable;
+    assert_eq!(reason_after(&world, None).as_deref(), Some("AgentUnreachable"));
+    assert_eq!(reason_after(&world, Some(("Corrupt", false))), None, "it has failed");
+}
+
+#[test]
+fn a_backup_whose_copy_is_lost_goes_on_from_the_source() {
+    let mut world = world("s3://bucket/r", "");
+    let mut home = Home::new(&world.storages["st"], &Uri::parse("file:///homes/d").unwrap(), "", false, NOW);
+    (home.root, home.state) = ("listed".into(), HomeState::Ready);
+    world.dataset.status.as_mut().unwrap().homes.push(home);
+    let mut started = operation();
+    let scan = crate::kinds::operation::RequestedScan { answered_time: Some(NOW), ..Default::default() };
+    started.status.get_or_insert_default().operation.scan = Some(scan);
+    let first = world.backup(&started, None, None);
+    let (cluster, work) = first.assignment.unwrap();
+    assert_eq!((cluster.as_str(), work.root.as_deref()), ("b", Some("listed")));
+    started.status = Some(first.status);
+
+    let absence = crate::kinds::Absence::unreachable("no answer", NOW);
+    world.dataset.status.as_mut().unwrap().homes[0].absence = Some(Box::new(absence));
+    let (cluster, work) = world.backup(&started, Some((&cluster, &work)), None).assignment.unwrap();
+    assert_eq!((cluster.as_str(), work.root), ("a", None));
 }

@@ -60,6 +60,7 @@ impl World {
             operation: &self.operation,
             dataset: self.dataset.as_ref(),
             clusters: &self.clusters,
+            unreachable: &BTreeSet::new(),
             pending_scan: known.filter(|known| known.source_changes > known.listed_changes).map(|_| "a scan"),
             caches: &self.caches,
             is_version_gone: false,
@@ -215,4 +216,19 @@ fn load_waits_for_the_changes_before_it_but_not_for_later_ones() {
         world.phase().0
     };
     assert_eq!([phase(1, 0), phase(2, 1)], [OperationPhase::Pending, OperationPhase::Executing]);
+}
+
+#[test]
+fn a_problem_stays_between_attempts_until_more_is_loaded() {
+    let mut world = world();
+    world.step();
+    let mut problem_after = |report| {
+        world.report("a", report);
+        world.step().status.operation.problem.map(|problem| problem.message)
+    };
+    let problem = Some(Problem { reason: "Unreachable".into(), message: "no route".into(), retrying: true });
+    let stuck = Some("a: no route".to_owned());
+    assert_eq!(problem_after(LoadReport { problem, ..report("r1", LoadPhase::Loading, 10) }), stuck);
+    assert_eq!(problem_after(report("r1", LoadPhase::Loading, 10)), stuck);
+    assert_eq!(problem_after(report("r1", LoadPhase::Loading, 11)), None);
 }

@@ -248,3 +248,23 @@ fn event_is_not_lost_when_the_key_of_an_earlier_release_is_replaced() {
     assert!(played.reconcile(at(1_000_000_001), &["two"]).is_some());
     assert_eq!(played.status.runs.unwrap().trigger_key, r#"[{"event":"SourceChanged"}]"#);
 }
+
+#[test]
+fn a_failed_run_is_a_problem_until_one_completes() {
+    for history_limit in [None, Some(0)] {
+        let minute = |number: i64| at(1_000_000_000 + number * 60);
+        let mut played = Fixture::new("Cron", "* * * * *", &Trigger { history_limit, ..Trigger::default() });
+        played.reconcile(minute(0), &[]);
+        let first = played.reconcile(minute(1), &[]).unwrap();
+        played.end(&format!("{NAME}-{}", first.as_second()), OperationPhase::Failed, minute(1));
+        for _ in 0..3 {
+            played.reconcile(minute(2), &[]);
+            let problem = played.status.problem.as_ref().unwrap();
+            assert_eq!((problem.reason.as_str(), problem.since), (LAST_RUN_FAILED, minute(1)));
+        }
+        assert_eq!(played.status.phase, OperationPhase::Pending, "the next run has begun");
+        played.end_all(minute(2));
+        played.reconcile(minute(2), &[]);
+        assert_eq!(played.status.problem, None);
+    }
+}

@@ -194,7 +194,8 @@ async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: b
             let (metadata, status) = (&item["metadata"], &item["status"]);
             let created = time(&metadata["creationTimestamp"]);
             let bytes = |field: &str| status["progress"][field].as_u64().unwrap_or(0);
-            let mut reason = vec![output::cell(&status["reason"]), output::cell(&status["message"])];
+            let why = if status["problem"].is_object() { &status["problem"] } else { status };
+            let mut reason = vec![output::cell(&why["reason"]), output::cell(&why["message"])];
             reason.retain(|part| !part.is_empty());
             let row = [
                 output::cell(&metadata["namespace"]),

@@ -24,7 +24,7 @@ use crate::{objects, output};
 /// The poll interval while waiting for an operation.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default timeout when waiting for an operation.
-pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The default timeout for a dry run, which may have to wait for an agent or a scan.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -342,8 +342,13 @@ fn summary(name: &str, status: &CommonStatus) -> String {
 }
 
 fn common_status(status: &Value) -> Result<CommonStatus> {
-    let OperationStatus { phase, reason, message, progress, duration, finished_time, .. } =
+    let OperationStatus { phase, reason, message, progress, duration, finished_time, problem, .. } =
         objects::decode_answer(status)?;
+    // Between two attempts, the message may not have the problem.
+    let message = match problem.filter(|problem| !phase.is_final() && !message.contains(&problem.message)) {
+        Some(problem) => format!("{}: {}", problem.reason, problem.message),
+        None => message,
+    };
     let unknown_phase = status["phase"].as_str().filter(|text| !text.is_empty() && *text != phase.as_str());
     let phase = match (unknown_phase, finished_time) {
         (None, _) => phase,
@@ -364,6 +369,14 @@ mod tests {
         assert_eq!(current_status(&flow(2, 1)), Value::Null);
         assert_eq!(current_status(&flow(2, 2))["attempt"], 2);
         assert_eq!(current_status(&serde_json::json!({ "status": { "phase": "Failed" } }))["phase"], "Failed");
+    }
+
+    #[test]
+    fn progress_shows_the_problem_between_attempts() {
+        let problem =
+            serde_json::json!({ "reason": "Unreachable", "message": "no route", "since": "2030-01-01T00:00:00Z" });
+        let status = serde_json::json!({ "phase": "Executing", "reason": "Planning", "problem": problem });
+        assert_eq!(common_status(&status).unwrap().message, "Unreachable: no route");
     }
 
     #[test]

@@ -128,8 +128,29 @@ async fn commit<O: Handler>(
         let notice = Notice { reason: status.phase.as_str(), message: &status.message, is_warning };
         event::record(context, &mut change, &operation.meta().namespace, operation.as_owner(), notice)?;
     }
+    record_problem(context, &mut change, &current.value, &operation)?;
     if change.commit(context).await? && operation.phase().is_final() && !current.value.phase().is_final() {
         trace::ended(&operation, context.clock.now());
     }
     Ok(())
+}
+
+/// Adds an Event when something begins to hold the operation up, and when it gets further again.
+fn record_problem<O: Handler>(
+    context: &PlannerContext,
+    change: &mut Change,
+    before: &O,
+    after: &O,
+) -> Result<(), ObjectError> {
+    let [old, new] = [before, after].map(|it| it.operation_status().and_then(|status| status.problem.as_ref()));
+    let has_stopped =
+        matches!(after.phase(), OperationPhase::Failed | OperationPhase::Cancelled | OperationPhase::Paused);
+    let (reason, message) = match (old, new) {
+        _ if has_stopped => return Ok(()),
+        (None, Some(new)) => ("Stuck", format!("{}: {}", new.reason, new.message)),
+        (Some(old), None) => ("Recovered", format!("it was held up since {:.0} ({})", old.since, old.reason)),
+        _ => return Ok(()),
+    };
+    let notice = Notice { reason, message: &message, is_warning: new.is_some() };
+    event::record(context, change, &after.meta().namespace, after.as_owner(), notice)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::dataset_controller::rescan;
 use fluvial_model::desired::Work;
-use fluvial_model::kinds::{DataLoad, OperationKind};
+use fluvial_model::kinds::{ClusterState, DataLoad, OperationKind};
 use fluvial_model::load::{self, Inputs};
 use fluvial_model::reads;
 
@@ -40,10 +40,12 @@ impl Handler for DataLoad {
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
         let pending_scan = known.and_then(|known| rescan::pending_scan(known, &informer.clusters));
+        let unreachable = informer.clusters.iter().filter(|(_, it)| it.state() == ClusterState::Unreachable);
         let next = load::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             clusters: &informer.clusters.keys().cloned().collect(),
+            unreachable: &unreachable.map(|(name, _)| name.clone()).collect(),
             pending_scan: pending_scan.as_deref(),
             caches: &caches,
             is_version_gone,

@@ -76,7 +76,9 @@ pub(super) async fn reconcile<O: Handler>(
     {
         // Keep the old status so that the run stays due.
         next.status = before.cloned().unwrap_or_default();
-        next.status.message = format!("the next run cannot start: {why}");
+        let message = format!("the next run cannot start: {why}");
+        next.status.set_problem(Some(("RunRefused", &message)), context.clock.now());
+        next.status.message = message;
     }
     if before != Some(&next.status) {
         *operation.operation_status_mut() = next.status;

@@ -1,12 +1,15 @@
 //! ② The tables of operations and of syncs that follow their sources.
 
 use fluvial_base::table::{Row, Rows};
+use jiff::Timestamp;
 
 use super::declare::{annotations, json, non_empty, table};
 use super::history;
-use crate::kinds::datamigrate::{FollowStatus, MigratePlan};
+use crate::kinds::datamigrate::{FollowStatus, MigrateMode, MigratePlan};
 use crate::kinds::dataset::history::VersionId;
-use crate::kinds::{DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Operation, OperationStatus};
+use crate::kinds::{
+    DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Operation, OperationPhase, OperationStatus,
+};
 use crate::meta::ObjectMeta;
 use crate::resource::Resource;
 use crate::uri::redacted;
@@ -22,6 +25,11 @@ struct Details<'a> {
     root: Option<&'a str>,
     inputs: &'a [VersionId],
     outputs: &'a [VersionId],
+    mode: Option<&'a str>,
+    target: &'a str,
+    is_dry_run: bool,
+    /// Of a follower.
+    synced_time: Option<Timestamp>,
 }
 
 const fn rows_of<R: Resource>() -> Rows {
@@ -39,7 +47,7 @@ table! {
         rows_of::<DataProcess>().when("kind = 'DataProcess'"),
     ],
     indexes: [[namespace, name], [namespace, dataset], [phase]],
-    fn operation_row(kind: &str, meta: &ObjectMeta, status: &OperationStatus, details: &Details<'_>) {
+    fn operation_row(kind: &str, meta: &ObjectMeta, status: &OperationStatus, details: &Details<'_>, recurs: bool) {
         namespace: Text "The operation's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;
         kind: Text "Such as `DataMigrate`." = kind;
@@ -67,6 +75,14 @@ table! {
         outputs: Text "The versions that a job wrote, in the same form." = names(details.outputs);
         labels: Text "Its labels, as a JSON object." = json(&meta.labels);
         annotations: Text "Its annotations, as a JSON object, without copies of its manifest." = annotations(meta);
+        mode: Text "A migration's mode, such as `sync` or `verify`; also `undo-cutover` and `verify-old-source`." = details.mode;
+        target: Text "The Storages, repository, cluster or location that it names as its target; null if it names none."
+            = non_empty(details.target);
+        recurring: Integer "1 for a schedule, which shows its latest run. Each run has a row too." = recurs;
+        succeeded_at: Time "When it completed, or a run of it last did; for a follower, when its last complete pass \
+            began. Null for a dry run." = success_time(status, details);
+        problem: Text "What holds it up, or why the last run of a schedule failed; null if all is well." = problem(status);
+        problem_since: Time "When that began." = status.problem.as_ref().map(|problem| problem.since);
     }
 }
 
@@ -81,10 +97,13 @@ table! {
         storage: Text "The mirror's Storage, or several with commas." = sync.targets().collect::<Vec<_>>().join(",");
         uri: Text "The mirror's location." = redacted(&plan.to_uri);
         passes: Integer "The number of passes." = follow.passes;
-        failures: Integer "How many failed in a row." = follow.failures;
+        failures: Integer "How many failed in a row; at least 1 while a pass is held up."
+            = follow.failures.max(status.problem.is_some().into());
         synced_at: Time "When the mirror last matched the source." = follow.synced_time;
         lag_seconds: Integer "How far the mirror is behind." = follow.lag_seconds;
         message: Text "What it is doing." = &status.message;
+        problem: Text "What holds it up; null if nothing does." = problem(status);
+        problem_since: Time "When that began." = status.problem.as_ref().map(|problem| problem.since);
     }
 }
 
@@ -92,9 +111,41 @@ fn names(versions: &[VersionId]) -> Option<String> {
     json(&versions.iter().map(ToString::to_string).collect::<Vec<_>>())
 }
 
+fn problem(status: &OperationStatus) -> Option<String> {
+    status.problem.as_ref().map(|problem| format!("{}: {}", problem.reason, problem.message))
+}
+
+fn success_time(status: &OperationStatus, details: &Details<'_>) -> Option<Timestamp> {
+    let completed = status.finished_time.filter(|_| status.phase == OperationPhase::Complete);
+    completed.max(status.last_successful_time).max(details.synced_time).filter(|_| !details.is_dry_run)
+}
+
+fn mode(migration: &DataMigrate) -> &'static str {
+    match migration.spec.mode {
+        MigrateMode::Copy => "copy",
+        MigrateMode::Move => "move",
+        MigrateMode::Sync => "sync",
+        MigrateMode::Verify if migration.spec.old_source => "verify-old-source",
+        MigrateMode::Verify => "verify",
+        MigrateMode::Cutover if migration.spec.undo => "undo-cutover",
+        MigrateMode::Cutover => "cutover",
+    }
+}
+
+/// The Storages, or else the location of an export, or the dataset's directory that an import fills.
+fn target(migration: &DataMigrate) -> String {
+    let to = &migration.spec.to;
+    match (&to.external_storage, &to.dataset) {
+        (Some(outside), _) => redacted(&outside.uri),
+        (None, Some(dataset)) => format!("{}/{}", dataset.name, dataset.path.trim_matches('/')),
+        (None, None) => migration.targets().collect::<Vec<_>>().join(","),
+    }
+}
+
 fn of_operation<O: Operation>(operation: &O, details: &Details<'_>) -> Vec<Row> {
     let none = OperationStatus::default();
-    vec![operation_row(O::INFO.kind, operation.meta(), operation.operation_status().unwrap_or(&none), details)]
+    let status = operation.operation_status().unwrap_or(&none);
+    vec![operation_row(O::INFO.kind, operation.meta(), status, details, operation.repetition().is_some())]
 }
 
 fn executor(operation: &impl Operation) -> &str {
@@ -107,18 +158,22 @@ pub(super) fn of_flow(flow: &DataFlow) -> Vec<Row> {
 
 pub(super) fn of_load(load: &DataLoad) -> Vec<Row> {
     let clusters: Vec<&str> = load.status.iter().flat_map(|it| &it.clusters).map(|it| it.cluster.as_str()).collect();
-    of_operation(load, &Details { dataset: &load.spec.dataset.name, to: &clusters.join(","), ..Details::default() })
+    let (dataset, target, is_dry_run) = (&*load.spec.dataset.name, &*load.spec.cluster, load.spec.dry_run);
+    of_operation(load, &Details { dataset, to: &clusters.join(","), target, is_dry_run, ..Details::default() })
 }
 
 pub(super) fn of_backup(backup: &DataBackup) -> Vec<Row> {
     let root = backup.status.as_ref().and_then(|status| Some(status.snapshot.as_ref()?.root.as_str()));
-    of_operation(backup, &Details { dataset: &backup.spec.dataset, from: executor(backup), root, ..Details::default() })
+    let (dataset, target, is_dry_run) = (&*backup.spec.dataset, &*backup.spec.repository, backup.spec.dry_run);
+    of_operation(backup, &Details { dataset, from: executor(backup), root, target, is_dry_run, ..Details::default() })
 }
 
 pub(super) fn of_restore(restore: &DataRestore) -> Vec<Row> {
     let root = restore.status.as_ref().and_then(|status| status.root.as_deref());
-    let details = Details { dataset: &restore.spec.dataset, to: executor(restore), root, ..Details::default() };
-    of_operation(restore, &details)
+    let spec = &restore.spec;
+    let target = spec.directory.as_ref().map_or(&spec.storage, |directory| &directory.path).as_str();
+    let (dataset, is_dry_run) = (&*spec.dataset, spec.dry_run);
+    of_operation(restore, &Details { dataset, to: executor(restore), root, target, is_dry_run, ..Details::default() })
 }
 
 pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
@@ -130,6 +185,10 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
         to: &plan.to_cluster,
         cost: plan.cost.filter(|_| !migration.spec.dry_run && !migration.fans_out()),
         root: status.and_then(|status| status.root.as_deref()),
+        mode: Some(mode(migration)),
+        target: &target(migration),
+        is_dry_run: migration.spec.dry_run,
+        synced_time: status.and_then(|status| status.follow.as_ref()?.synced_time),
         ..Details::default()
     };
     let mut rows = of_operation(migration, &details);

@@ -133,6 +133,7 @@ impl Resource for DataBackup {
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
             PrinterColumn { name: "Repository", kind: "string", pointer: "/spec/repository", priority: 0 },
+            PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
         ],
         secret: false,
     };

@@ -154,6 +154,7 @@ impl Resource for DataRestore {
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/progress/bytesTotal", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
+            PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
         ],
         secret: false,
     };

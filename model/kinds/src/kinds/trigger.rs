@@ -16,6 +16,8 @@ use crate::names::NameRule;
 pub const MAX_EVENTS: usize = 32;
 /// Length of the suffix of a run's name: a hyphen and the Unix time in seconds.
 pub const RUN_SUFFIX: usize = 11;
+/// The reason of a schedule's problem from a failed run until one completes.
+pub const LAST_RUN_FAILED: &str = "LastRunFailed";
 /// The default number of finished runs to keep.
 const HISTORY: u32 = 10;
 

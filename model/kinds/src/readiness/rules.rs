@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::kinds::datamigrate::FOLLOWING;
 use crate::kinds::dataset::scanned;
+use crate::kinds::trigger::LAST_RUN_FAILED;
 
 /// The object is what its spec asks for.
 pub const READY: &str = "Ready";
@@ -103,7 +104,7 @@ pub(super) fn of(kind: &str) -> Option<Rule> {
         "DatasetMount" => mount,
         "CacheLocation" => cache,
         "BackupRepository" => repository,
-        "Placement" | "Storage" => recorded,
+        "CopyRule" | "Placement" | "Storage" => recorded,
         "Quota" | "SourceHook" | "ThinRuntimeProfile" => setting,
         _ if kind.ends_with("Runtime") => runtime,
         _ => return None,
@@ -230,13 +231,17 @@ fn operation(_: Server, object: &Value) -> Finding {
     let is_final = matches!(phase, "Complete" | "Failed" | "Cancelled");
     // The other fields of a recurring operation describe its latest run, which may have been cancelled by itself.
     let recurs = status["runs"].is_object() && object["spec"]["cancel"] != true;
-    let follow = &status["follow"];
+    let (follow, problem) = (&status["follow"], &status["problem"]);
+    let held_up = |health| Readiness::new(health, text(&problem["reason"]), text(&problem["message"]));
     let readiness = match phase {
-        "Failed" if recurs => Readiness::new(Health::Ready, "LastRunFailed", message),
+        "Failed" if recurs => Readiness::new(Health::Ready, LAST_RUN_FAILED, message),
+        _ if recurs && problem.is_object() => held_up(Health::Ready),
         _ if recurs => Readiness::new(Health::Ready, "Scheduled", "its runs are separate operations"),
         "Complete" => Readiness::new(Health::Ready, reason, message),
         "Failed" | "Cancelled" => Readiness::new(Health::Stalled, reason, message),
         "Paused" => Readiness::new(Health::Reconciling, phase, message),
+        // It goes on by itself when the store or the agent is back.
+        _ if problem.is_object() => held_up(Health::Reconciling),
         _ if follow["syncedTime"].is_string() && number(&follow["failures"]) == 0 => {
             Readiness::new(Health::Ready, FOLLOWING, "the copy follows its source")
         }
@@ -245,7 +250,13 @@ fn operation(_: Server, object: &Value) -> Finding {
     // No change of the spec undoes a result, except another attempt of a flow.
     let is_over = is_final && !recurs && number(&object["spec"]["attempt"]) <= number(&status["attempt"]);
     let observed = if is_over { &object["metadata"]["generation"] } else { &status["observedGeneration"] };
-    let since = if is_over { &status["finishedTime"] } else { &Value::Null };
+    let since = if is_over {
+        &status["finishedTime"]
+    } else if recurs {
+        &Value::Null
+    } else {
+        &problem["since"]
+    };
     Finding { outcome: is_over.then(|| phase.to_owned()), ..Finding::new(readiness, observed, since) }
 }
 

@@ -150,3 +150,14 @@ fn failed_flow_is_in_progress_once_another_attempt_is_requested() {
     flow["spec"] = json!({ "attempt": 1 });
     assert_eq!(kstatus(&derived("DataFlow", Server::Hub, flow)), "InProgress");
 }
+
+#[test]
+fn a_follower_that_is_held_up_is_not_ready() {
+    let follow = json!({ "syncedTime": "2026-01-02T00:00:00Z", "failures": 0 });
+    let mut status = json!({ "phase": "Executing", "observedGeneration": 2, "follow": follow });
+    assert_eq!(kstatus(&derived("DataMigrate", Server::Hub, object(2, &status))), "Current");
+    status["problem"] = json!({ "reason": "Unreachable", "message": "no route", "since": "2026-01-03T00:00:00Z" });
+    let shown = derived("DataMigrate", Server::Hub, object(2, &status));
+    assert_eq!(kstatus(&shown), "InProgress");
+    assert!(shown["status"]["conditions"].to_string().contains("no route"), "{shown}");
+}
