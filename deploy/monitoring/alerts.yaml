@@ -97,3 +97,69 @@ groups:
         annotations:
           summary: "A sync into {{ $labels.storage }} is {{ $value | humanizeDuration }} behind."
           description: "See `fluvial query \"select * from syncs\"`."
+      - alert: FluvialOperationStuck
+        expr: max by (kind) (fluvial_stuck_operations) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Operations of the kind {{ $labels.kind }} that are held up: {{ $value }}."
+          description: "`fluvial status` says what they wait for. They go on by themselves when it is back."
+      - alert: FluvialScheduleFailing
+        expr: max by (kind) (fluvial_failing_schedules) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Schedules of the kind {{ $labels.kind }} that fail: {{ $value }}."
+          description: "`fluvial status` has the reasons. The alert ends when a run completes."
+  - name: fluvial-data
+    rules:
+      - alert: FluvialDatasetsAtRisk
+        expr: max(fluvial_datasets_at_risk) > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "Datasets with too few copies: {{ $value }}."
+          description: "`fluvial status` names them, with the reasons. `fluvial protect` keeps a number of copies."
+      - alert: FluvialTagsAtRisk
+        expr: max(fluvial_tags_at_risk) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tagged versions with too few copies: {{ $value }}."
+          description: "`fluvial status` names them."
+      - alert: FluvialStorageUnreachable
+        expr: max(fluvial_storages{state="Unreachable"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Unreachable Storages: {{ $value }}."
+          description: "`fluvial doctor` says why. Their copies count again when they are back."
+      - alert: FluvialCopyDamaged
+        expr: max by (state) (fluvial_copies{state=~"Damaged|Missing"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Copies that are {{ $labels.state }}: {{ $value }}."
+          description: "`fluvial status` names them, and `fluvial verify DATASET --repair` repairs them."
+      # These two stay silent in a fleet that has never had a backup or a check.
+      - alert: FluvialBackupOld
+        expr: time() - max(fluvial_last_backup_timestamp_seconds > 0) > 8 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No backup has succeeded for {{ $value | humanizeDuration }}."
+          description: "See `fluvial status`. This rule assumes at least one backup a week."
+      - alert: FluvialCheckOld
+        expr: time() - max(fluvial_last_check_timestamp_seconds > 0) > 35 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No copy has been checked for {{ $value | humanizeDuration }}."
+          description: "Run `fluvial verify`, or let `fluvial protect` do it. This rule assumes at least one check a month."
+      - alert: FluvialHubSnapshotOld
+        expr: time() - max(fluvial_last_hub_snapshot_timestamp_seconds) > 86400
+        for: 1d
+        labels: { severity: warning }
+        annotations:
+          summary: "No hub snapshot has been saved for two days."
+          description: "Run `fluvial hub snapshot save` on a timer, or see why that fails."

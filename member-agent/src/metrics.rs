@@ -10,7 +10,7 @@ use std::sync::Arc;
 use fluvial_certs::Reloadable;
 use fluvial_engine::{Engine as _, NodeCache};
 use fluvial_model::metrics::{Scrape, families};
-use fluvial_model::report::Report;
+use fluvial_model::report::{LoadPhase, Problem, ProcessPhase, Report};
 use jiff::Timestamp;
 use tokio::sync::watch;
 
@@ -101,8 +101,12 @@ impl Sources {
     }
 }
 
+/// Whether work that is still to be done has a fault.
 fn has_problem(report: &Report) -> bool {
     let problem = match report {
+        // These stay assigned when they have ended: a job for its output, a load until its other clusters are done.
+        Report::Process(report) if !matches!(report.phase, ProcessPhase::Waiting | ProcessPhase::Running) => &None,
+        Report::Load(report) if report.phase != LoadPhase::Loading => &None,
         Report::Scan(report) => &report.problem,
         Report::Cache(report) => &report.problem,
         Report::Engine(report) => {
@@ -121,5 +125,20 @@ fn has_problem(report: &Report) -> bool {
         Report::Claim(report) => &report.problem,
         Report::Leave(report) => &report.problem,
     };
-    problem.is_some()
+    problem.as_ref().is_some_and(|problem| problem.reason != Problem::SKIPPING)
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::report::ProcessReport;
+
+    use super::*;
+
+    #[test]
+    fn a_job_that_has_ended_is_not_failing_work() {
+        let problem = Some(Problem { reason: "Exited".into(), message: "exit code 3".into(), retrying: false });
+        let job =
+            |phase| Report::Process(ProcessReport { phase, problem: problem.clone(), ..ProcessReport::default() });
+        assert_eq!([ProcessPhase::Waiting, ProcessPhase::Failed].map(|phase| has_problem(&job(phase))), [true, false]);
+    }
 }

@@ -2,4 +2,5 @@
 
 mod alerts;
 mod doctor;
+mod risks;
 mod traces;

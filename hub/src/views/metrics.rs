@@ -4,7 +4,9 @@
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use fluvial_model::catalog::attention;
 use fluvial_model::metrics::{CONTENT_TYPE, Family, Scrape, families};
+use jiff::Timestamp;
 use serde_json::Value;
 
 use super::state::ViewsState;
@@ -23,6 +25,23 @@ const FLEET: &[(Family, &str)] = &[
     (families::CLUSTER_USED, "select name as member, used_bytes as n from clusters"),
     (families::CLUSTER_CAPACITY, "select name as member, capacity_bytes as n from clusters"),
     (families::STORAGE_USED, "select name as storage, used_bytes as n from storages"),
+    (families::STORAGES, "select state, count(*) as n from storages group by state"),
+    (families::COPIES, "select state, count(*) as n from copies group by state"),
+    (families::DATASETS_AT_RISK, "select count(*) as n from datasets where at_risk = 1"),
+    (families::TAGS_AT_RISK, "select sum(json_array_length(tags_at_risk)) as n from datasets where at_risk = 1"),
+];
+
+/// Counts by kind of the operations that meet a condition.
+const OPERATIONS: [(Family, &str); 3] = [
+    (families::STUCK_OPERATIONS, attention::STUCK),
+    (families::UNRESOLVED_FAILURES, attention::UNRESOLVED_FAILURE),
+    (families::FAILING_SCHEDULES, attention::FAILING_SCHEDULE),
+];
+
+const TIMES: [(Family, &str); 3] = [
+    (families::LAST_BACKUP, attention::LAST_BACKUP),
+    (families::LAST_CHECK, attention::LAST_CHECK),
+    (families::LAST_HUB_SNAPSHOT, attention::LAST_HUB_SNAPSHOT),
 ];
 
 pub(super) async fn scrape(State(state): State<ViewsState>) -> Response {
@@ -55,15 +74,29 @@ async fn own(state: &ViewsState, scrape: &mut Scrape) {
 }
 
 async fn fleet(catalog: &QueryEngine, scrape: &mut Scrape) -> Result<(), QueryError> {
-    for (family, sql) in FLEET {
-        let answer = catalog.query(sql, Format::Json, &RowFilter::All).await?;
-        let rows: Vec<Value> = serde_json::from_slice(&answer.bytes)
-            .map_err(|error| QueryError::Encode { format: "metrics", source: error.into() })?;
-        for row in rows {
+    // Only in a `case` does SQLite stop at the first false term.
+    let count = |condition| {
+        format!("select kind, sum(case when {condition} then 1 else 0 end) as n from operations o group by kind")
+    };
+    let counts = OPERATIONS.map(|(family, condition)| (family, count(condition)));
+    for (family, sql) in
+        FLEET.iter().map(|(family, sql)| (*family, (*sql).to_owned())).chain(counts).collect::<Vec<_>>()
+    {
+        for row in rows(catalog, &sql).await? {
             let labels: Vec<&str> =
                 family.labels.iter().map(|label| row[*label].as_str().unwrap_or_default()).collect();
-            scrape.sample(family, &labels, row["n"].as_u64().unwrap_or_default());
+            scrape.sample(&family, &labels, row["n"].as_u64().unwrap_or_default());
         }
     }
+    for (family, sql) in TIMES {
+        let time = rows(catalog, sql).await?.first().and_then(|row| row["time"].as_str()?.parse::<Timestamp>().ok());
+        scrape.sample(&family, &[], time.map_or(0, Timestamp::as_second));
+    }
     Ok(())
+}
+
+async fn rows(catalog: &QueryEngine, sql: &str) -> Result<Vec<Value>, QueryError> {
+    let answer = catalog.query(sql, Format::Json, &RowFilter::All).await?;
+    serde_json::from_slice(&answer.bytes)
+        .map_err(|error| QueryError::Encode { format: "metrics", source: error.into() })
 }

@@ -61,6 +61,12 @@ families! {
         "Total size of all datasets."
     OPERATIONS: Gauge "fluvial_operations" ["kind", "phase"]
         "Operations that have not been deleted."
+    STUCK_OPERATIONS: Gauge "fluvial_stuck_operations" ["kind"]
+        "Operations that something holds up, such as a store or an agent that does not answer."
+    UNRESOLVED_FAILURES: Gauge "fluvial_unresolved_failures" ["kind"]
+        "Failed operations whose work has not succeeded since."
+    FAILING_SCHEDULES: Gauge "fluvial_failing_schedules" ["kind"]
+        "Schedules whose last run has failed, or whose next run is held up."
     SYNC_LAG: Gauge "fluvial_sync_lag_seconds" ["storage"]
         "The largest lag of the syncs that follow their source into a Storage. The SQL table `syncs` has each."
     CACHES: Gauge "fluvial_caches" ["phase"]
@@ -73,6 +79,20 @@ families! {
         "Cache capacity of a member cluster."
     STORAGE_USED: Gauge "fluvial_storage_used_bytes" ["storage"]
         "Size of the dataset copies in a Storage."
+    STORAGES: Gauge "fluvial_storages" ["state"]
+        "Storages: Ready or Unreachable."
+    COPIES: Gauge "fluvial_copies" ["state"]
+        "Rows of the SQL table `copies`: sources, copies, kept versions and snapshots. Only Ready ones count."
+    DATASETS_AT_RISK: Gauge "fluvial_datasets_at_risk" []
+        "Datasets whose CopyRule is not met, or that a loss has left with one place or none, also for a tagged version."
+    TAGS_AT_RISK: Gauge "fluvial_tags_at_risk" []
+        "Tags whose version has too few copies."
+    LAST_BACKUP: Gauge "fluvial_last_backup_timestamp_seconds" []
+        "When a backup of any dataset last succeeded, in Unix time; 0 if none has."
+    LAST_CHECK: Gauge "fluvial_last_check_timestamp_seconds" []
+        "When any copy was last read in full and found intact, in Unix time; 0 if none was."
+    LAST_HUB_SNAPSHOT: Gauge "fluvial_last_hub_snapshot_timestamp_seconds" []
+        "When the last saved hub snapshot was taken, in Unix time; 0 if there is none."
 }
 
 families! {
@@ -92,7 +112,7 @@ families! {
     ASSIGNMENTS: Gauge "fluvial_agent_assignments" ["kind"]
         "Assigned work, such as cache, mount or migrate."
     FAILING: Gauge "fluvial_agent_failing_assignments" ["kind"]
-        "Assignments whose last report names a problem."
+        "Assignments that have not ended, and whose last report names a problem."
     ENGINE_RESTARTS: Counter "fluvial_agent_engine_restarts_total" ["engine"]
         "Exits of an external engine's components: of this machine's processes, or of the cluster's pods."
 }

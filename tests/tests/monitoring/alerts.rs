@@ -9,6 +9,7 @@ use fluvial_model::metrics::families::{AGENT, COMMON, FLEET, HUB};
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::federation::{Federation, Process, stdout_of};
 use fluvial_tests::kubernetes::deployed;
+use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -59,6 +60,38 @@ fn rules_and_dashboards_name_only_metrics_and_labels_that_exist() {
 }
 
 #[test]
+fn alerts_about_the_data_fire_only_for_series_that_show_a_fault() {
+    // Each alert with its series, a sound value and a faulty one. They are judged 40 days after the time 0.
+    let cases = [
+        ("FluvialDatasetsAtRisk", "fluvial_datasets_at_risk", 0, 6),
+        ("FluvialTagsAtRisk", "fluvial_tags_at_risk", 0, 1),
+        ("FluvialStorageUnreachable", r#"fluvial_storages{state="Unreachable"}"#, 0, 1),
+        ("FluvialCopyDamaged", r#"fluvial_copies{state="Missing"}"#, 0, 1),
+        ("FluvialOperationStuck", r#"fluvial_stuck_operations{kind="DataMigrate"}"#, 0, 1),
+        ("FluvialScheduleFailing", r#"fluvial_failing_schedules{kind="DataBackup"}"#, 0, 1),
+        ("FluvialHubSnapshotOld", "fluvial_last_hub_snapshot_timestamp_seconds", 3_400_000, 0),
+        ("FluvialBackupOld", "fluvial_last_backup_timestamp_seconds", 0, 1),
+        ("FluvialCheckOld", "fluvial_last_check_timestamp_seconds", 0, 1),
+    ];
+    let tests = [0, 1].map(|firing| {
+        let series = cases.map(|(_, series, sound, faulty)| {
+            json!({ "series": series, "values": format!("{}+0x10", if firing == 0 { sound } else { faulty }) })
+        });
+        let expected = cases.map(|(alert, ..)| {
+            let expr = format!(r#"count(ALERTS{{alertname="{alert}",alertstate="firing"}}) or vector(0)"#);
+            json!({ "expr": expr, "eval_time": "40d", "exp_samples": [{ "labels": "{}", "value": firing }] })
+        });
+        json!({ "interval": "4d", "input_series": series, "promql_expr_test": expected })
+    });
+    let all =
+        json!({ "rule_files": [deployed("monitoring/alerts.yaml")], "evaluation_interval": "4d", "tests": tests });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, all.to_string()).unwrap();
+    let promtool = bed_bin("prometheus").canonicalize().unwrap().with_file_name("promtool");
+    stdout_of(Command::new(promtool).args(["test", "rules"]).arg(file.path()).output().unwrap()).unwrap();
+}
+
+#[test]
 fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
     let mut fleet = Federation::start_on_disks(3);
     let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
@@ -66,6 +99,10 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
     fleet.member_arguments = vec![format!("--metrics-listen={agent}")];
     fleet.add_member("a");
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
+    tree::make(&folder.join("source"), 1, 5, 100);
+    api.path_dataset("photos", &folder.join("source"));
+    api.path_storage("disk", "a", &folder.join("disk"));
+    api.fluvial(&["sync", "photos", "--to", "disk", "--wait"]).unwrap();
     let scraper: Value =
         serde_yaml_ng::from_str(&api.fluvial(&["user", "create", "prometheus", "--token"]).unwrap()).unwrap();
     api.kubectl(&["create", "clusterrolebinding", "p", "--clusterrole=fluvial:metrics", "--user=prometheus"]).unwrap();
@@ -114,6 +151,11 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
             if expected.iter().all(|name| firing.contains(*name)) { Ok(()) } else { Err(format!("{firing:?}")) }
         });
     };
+    until_firing(&["FluvialHubSnapshotOld"]);
+    let (file, password) = (folder.join("hubs.snapshot"), folder.join("password"));
+    fs::write(&password, "correct horse battery").unwrap();
+    let password = format!("file:{}", password.display());
+    api.fluvial(&["hub", "snapshot", "save", file.to_str().unwrap(), "--password", &password]).unwrap();
     wait_for(LONG, "a sound fleet to raise no alert", || {
         let (up, firing) = (query("up == 1")?.len(), firing()?);
         if up == 4 && firing.is_empty() {
@@ -130,7 +172,9 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
     fleet.kill_member("a");
     fleet.disks[0].leave(8);
     until_firing(&["FluvialClusterUnreachable", "FluvialAgentDown", "FluvialDiskAlmostFull"]);
+    until_firing(&["FluvialStorageUnreachable", "FluvialDatasetsAtRisk"]);
     let said = diagnosis();
+    assert!(said.contains("Storage disk: ") && said.contains("dataset default/photos: no copy"), "{said}");
     assert!(said.contains("cluster a: it is Unreachable") && said.contains("hub-1: the disk of"), "{said}");
 
     fleet.kill_hub(2);

@@ -5,23 +5,24 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
+use fluvial_api::catalog::attention;
+use fluvial_api::display::age;
 use fluvial_api::kinds::BackupRepository;
 use fluvial_api::meta::ConditionStatus;
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::query;
+use super::risks::{self, LastSuccess, MAX_ROWS};
 use crate::args::duration;
 use crate::client::{self, Failure};
 use crate::wait::{WaitReason, scan_problem};
 use crate::{objects, output};
 
-/// Rows shown in each section.
-const MAX_ROWS: usize = 10;
+const CONSISTENCY: &str = "linearizable";
 /// How long another hub may take to answer.
 const HUB_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -85,7 +86,7 @@ const SECTIONS: [(&str, &str, &str); 9] = [
            case phase when 'Partial' then 'the cache has no room for all of it' else 'filling the cache failed' end \
            from cache_locations where phase in ('Failed', 'Partial') \
          union all select namespace, dataset, 'Dataset', 'its copy at ' || uri || ' is ' || lower(state) from homes \
-         where state = 'Damaged' or (state = 'Incomplete' and (kind = 'copy' or root != '')) \
+         where state in ('Damaged', 'Missing') or (state = 'Incomplete' and (kind = 'copy' or root != '')) \
          union all select namespace, name, 'Placement', 'no cluster is chosen: ' || reasons from placements \
            where clusters = '[]'",
     ),
@@ -119,16 +120,17 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         report[key] = rows.into_iter().take(MAX_ROWS).collect();
         output::print(&text)
     };
+    let sees_hubs = !hubs.is_empty();
     add("hubs", "Hubs", hubs)?;
     for (key, title, sql) in SECTIONS {
-        let sql = format!("{sql} limit {}", MAX_ROWS + 1);
-        let ask = || query::ask(&client, &sql, query::Form::Json, "linearizable");
-        let answer = match ask().await {
-            // Users often run this just after a hub has failed, when a query may time out during the election.
-            Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await?,
-            answer => answer?,
+        let newer = match with_newer_columns(key, sql) {
+            Some(sql) => risks::if_known(&client, &sql, CONSISTENCY).await?,
+            None => None,
         };
-        let mut rows: Vec<Value> = serde_json::from_slice(&answer).context("reading the hub's response")?;
+        let mut rows = match newer {
+            Some(rows) => rows,
+            None => risks::first_rows(&client, sql, CONSISTENCY).await?,
+        };
         if key == "unlisted" {
             for row in &mut rows {
                 let problem =
@@ -140,6 +142,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     add("approvals", "Clusters that wait for `fluvial cluster approve`", super::cluster::waiting(&client).await?)?;
     add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?)?;
+    for risk in risks::lists() {
+        let rows = risks::if_known(&client, &risk.sql, CONSISTENCY).await?.unwrap_or_default();
+        let has_more = rows.len() > MAX_ROWS;
+        add(risk.key, risk.title, rows)?;
+        if has_more && arguments.output == output::Form::Table {
+            output::print(&format!("To list all: fluvial query \"{}\"\n\n", risk.sql))?;
+        }
+    }
+    let successes = risks::last_successes(&client, sees_hubs, CONSISTENCY).await?;
+    report["last"] = Value::Object(successes.iter().map(|last| (last.key.to_owned(), json!(last.time))).collect());
     if arguments.output != output::Form::Table {
         return output::value(&report, arguments.output);
     }
@@ -149,7 +161,22 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         ("failed", "No operation has failed."),
     ];
     let idle: Vec<&str> = idle.iter().filter(|(key, _)| report[key][0].is_null()).map(|(_, text)| *text).collect();
+    output::print(&successes.iter().map(last_success).collect::<Vec<_>>().join(" "))?;
     output::print(&idle.join(" "))
+}
+
+/// A section's query with the columns that older hubs lack, if it can use any.
+fn with_newer_columns(key: &str, sql: &str) -> Option<String> {
+    match key {
+        "running" | "syncs" => Some(sql.replace("message as reason", "coalesce(problem, message) as reason")),
+        "failed" => Some(sql.replace("where phase = 'Failed'", &format!("o where {}", attention::UNRESOLVED_FAILURE))),
+        _ => None,
+    }
+}
+
+fn last_success(LastSuccess { what, time, .. }: &LastSuccess) -> String {
+    let when = time.map_or_else(|| "none".to_owned(), |time| format!("{} ago", age(time, Timestamp::now().max(time))));
+    format!("Last {what}: {when}.")
 }
 
 /// The hubs, and whether each answers from here. Empty for a user who may not list them.

@@ -1,0 +1,122 @@
+//! What endangers the data, as `fluvial status` and `fluvial doctor` list it.
+//!
+//! Invariant: all of it comes from SQL, so it shows only what the user may list, and nothing from a hub that is too old for it.
+
+use anyhow::{Context as _, Result};
+use fluvial_api::catalog::attention;
+use jiff::Timestamp;
+use kube::Client;
+use serde_json::Value;
+
+use super::query;
+use crate::client::Failure;
+
+/// Rows shown in each list.
+pub(super) const MAX_ROWS: usize = 10;
+
+/// A list of objects, each with a `name` and a `reason`.
+pub(super) struct Risk {
+    /// Its key in the JSON of `status`, and its check in `doctor`.
+    pub key: &'static str,
+    pub title: &'static str,
+    /// What one of its objects is called.
+    pub noun: &'static str,
+    pub advice: &'static str,
+    pub sql: String,
+}
+
+/// The lists, the gravest first.
+pub(super) fn lists() -> [Risk; 5] {
+    let operations = |condition: &str| {
+        format!(
+            "select namespace, name, kind, substr(problem_since, 1, 19) || 'Z' as since, problem as reason from operations o \
+             where {condition} order by problem_since"
+        )
+    };
+    [
+        Risk {
+            key: "unreachable",
+            title: "Storages that cannot be reached",
+            noun: "Storage",
+            advice: "its copies count again when it is back; if it is gone for good, `fluvial storage drain` it",
+            sql: "select name, cluster, homes as copies, problem as reason from storages where state != 'Ready' order by name"
+                .to_owned(),
+        },
+        Risk {
+            key: "risks",
+            title: "Datasets at risk",
+            noun: "dataset",
+            advice: "bring back what is lost, or make more copies with `fluvial protect`",
+            sql: "select namespace, name, places, risk as reason from datasets where at_risk = 1 order by places, namespace, name"
+                .to_owned(),
+        },
+        Risk {
+            key: "rules",
+            title: "Copy rules that cannot be met",
+            noun: "CopyRule",
+            advice: "add a Storage that it may use, or change the rule; `fluvial describe copyrule NAME` has the details",
+            sql: "select namespace, name, datasets, protected, reason || ': ' || message as reason from copy_rules \
+                  where reason not in ('Protected', 'Copying') order by namespace, name"
+                .to_owned(),
+        },
+        Risk {
+            key: "schedules",
+            title: "Schedules that fail",
+            noun: "schedule",
+            advice: "`fluvial op list` shows its runs",
+            sql: operations(attention::FAILING_SCHEDULE),
+        },
+        Risk {
+            key: "stuck",
+            title: "Operations that are held up",
+            noun: "operation",
+            advice: "it goes on by itself when the fault is mended; `fluvial op cancel` stops it",
+            sql: operations(attention::STUCK),
+        },
+    ]
+}
+
+/// The first rows of a list, and one more if there are more.
+pub(super) async fn first_rows(client: &Client, sql: &str, consistency: &str) -> Result<Vec<Value>> {
+    let sql = format!("{sql} limit {}", MAX_ROWS + 1);
+    let ask = || query::ask(client, &sql, query::Form::Json, consistency);
+    let answer = match ask().await {
+        // Users often ask just after a hub has failed, when a query may time out during the election.
+        Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await?,
+        answer => answer?,
+    };
+    serde_json::from_slice(&answer).context("reading the hub's response")
+}
+
+/// The same, or `None` from an older hub that lacks a table or column.
+pub(super) async fn if_known(client: &Client, sql: &str, consistency: &str) -> Result<Option<Vec<Value>>> {
+    match first_rows(client, sql, consistency).await {
+        Err(error) if error.downcast_ref().and_then(Failure::code) == Some(400) => Ok(None),
+        rows => rows.map(Some),
+    }
+}
+
+/// When something last succeeded.
+pub(super) struct LastSuccess {
+    pub key: &'static str,
+    /// Such as `backup`.
+    pub what: &'static str,
+    pub time: Option<Timestamp>,
+}
+
+/// The last backup, the last check and, for a user who `sees_hubs`, the last hub snapshot.
+pub(super) async fn last_successes(client: &Client, sees_hubs: bool, consistency: &str) -> Result<Vec<LastSuccess>> {
+    let of_data = [("backup", "backup", attention::LAST_BACKUP), ("check", "check of a copy", attention::LAST_CHECK)];
+    let of_hubs = sees_hubs.then_some(("hubSnapshot", "hub snapshot", attention::LAST_HUB_SNAPSHOT));
+    let mut found = Vec::new();
+    for (key, what, sql) in of_data.into_iter().chain(of_hubs) {
+        if let Some(rows) = if_known(client, sql, consistency).await? {
+            found.push(LastSuccess {
+                key,
+                what,
+                time: rows.first().and_then(|row| row["time"].as_str()?.parse().ok()),
+            });
+        }
+    }
+    Ok(found)
+}
