@@ -209,7 +209,7 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
 /// Fetches the manifests of kept versions as their readers need them.
 pub(crate) struct Fetcher(pub HubLink, pub BlockStore);
 
-fn not_fetched(error: Error) -> TransferError {
+pub(crate) fn not_fetched(error: Error) -> TransferError {
     TransferError::Unreachable { op: "fetch a manifest from", backend: "the hub".to_owned(), why: chain(&error) }
 }
 

@@ -15,9 +15,17 @@ use crate::uri::Uri;
 /// Where a home's files are set aside. A mirror that takes up its whole Storage has no such place.
 #[must_use]
 pub fn area(home: &Home, storage: &Storage) -> Option<Uri> {
-    let name = short_hash(&format!("{} {}", home.uri, home.operation), 16);
-    let area = Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{name}")).ok()?;
+    let area = Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{}", area_name(home))).ok()?;
     (!Uri::parse(&home.uri).ok()?.contains(&area)).then_some(area)
+}
+
+/// The name of its directory. An adopted copy records it, because its URI may have been spelt differently.
+pub(crate) fn area_name(home: &Home) -> String {
+    if home.keeping.area.is_empty() {
+        short_hash(&format!("{} {}", home.uri, home.operation), 16)
+    } else {
+        home.keeping.area.clone()
+    }
 }
 
 /// Whether a root is that of a version that is tagged, in use or rolled back to.

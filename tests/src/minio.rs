@@ -190,10 +190,12 @@ impl Minio {
             .replace("SECRET_KEY", &self.secret_key)
     }
 
-    /// [`Self::all_keys`] without the claims of copies.
+    /// [`Self::all_keys`] without the claims and descriptions of copies.
     #[track_caller]
     pub fn keys(&self, bucket: &str) -> Vec<String> {
-        self.all_keys(bucket).into_iter().filter(|key| !key.contains(".fluvial-versions/claims/")).collect()
+        let is_record =
+            |key: &String| ["claims", "catalog"].iter().any(|it| key.contains(&format!(".fluvial-versions/{it}/")));
+        self.all_keys(bucket).into_iter().filter(|key| !is_record(key)).collect()
     }
 
     /// The keys of all objects of a bucket, sorted: up to a thousand.

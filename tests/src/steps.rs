@@ -70,6 +70,18 @@ impl Api {
         self.wait_until("storage", storage, "/status/conditions/0/status", |ready| ready != "Unknown");
     }
 
+    /// Waits until the versions in a dataset's copies are described in their Storages, which happens after a pass has ended.
+    #[track_caller]
+    pub fn until_described(&self, dataset: &str) {
+        let is_described = |home: &Value| {
+            let description = &home["claim"]["description"];
+            description["written"]["roots"][0] == home["root"] && description["writing"].is_null()
+        };
+        self.wait_until("dataset", dataset, "/status/homes", |homes| {
+            homes.as_array().is_some_and(|all| all.iter().all(is_described))
+        });
+    }
+
     /// A dataset of a folder, scanned.
     #[track_caller]
     pub fn path_dataset(&self, name: &str, folder: &Path) -> Value {

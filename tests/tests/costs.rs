@@ -33,8 +33,8 @@ fn apply(api: &Api, kind: &str, name: &str, spec: &Value) {
 
 #[track_caller]
 fn assert_close(counted: u64, planned: u64, what: &str) {
-    // Plans leave out probes and claims, each of a few hundred bytes.
-    assert!(counted.abs_diff(planned) <= planned / 20 + 4000, "{counted} counted, {planned} planned: {what}");
+    // Plans leave out probes and claims, each of a few hundred bytes, and the description with its manifest.
+    assert!(counted.abs_diff(planned) <= planned / 20 + 12_000, "{counted} counted, {planned} planned: {what}");
 }
 
 /// The dataset `d` at the server `source`, and the Storages `one` and `two` of the cluster `aws` at the server `target`.
@@ -81,6 +81,7 @@ impl Clouds {
         self.source.take_requests();
         self.target.take_requests();
         run(&self.up.api, &format!("{line} --wait"), 0, "");
+        self.up.api.until_described("d");
         let what = format!("{line}: {plan:#}");
         assert_eq!(planned(&["read"], "gcp"), egress, "{what}");
         assert_close(self.source.take_bytes(), egress, &what);
@@ -114,7 +115,7 @@ fn plans_have_the_bytes_and_requests_that_the_servers_count() {
     for (planned, server) in plan["requests"].as_array().unwrap().iter().zip([&clouds.source, &clouds.target]) {
         let (planned, counted) =
             (planned["reads"].as_u64().unwrap() + planned["writes"].as_u64().unwrap(), server.take_requests());
-        assert!(counted.abs_diff(planned) <= 10, "{counted} requests, {planned} planned");
+        assert!(counted.abs_diff(planned) <= 13, "{counted} requests, {planned} planned");
     }
     assert_eq!(clouds.as_planned("migrate d --to two --max-cost 0", 0)["route"], "server-side");
     clouds.change(100);

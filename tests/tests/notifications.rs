@@ -63,6 +63,7 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     api.until_checked("far");
     api.fluvial(&["sync", "set", "--to=far", "--name=follower", "--follow", "--interval=1h", "--wait"]).unwrap();
     assert_eq!(Requests { list: 0, ..source.take_requests() }, Requests { get: 1101, ..Requests::default() });
+    api.until_described("set");
     target.take_requests();
 
     source.put_object("data", "set/0007", b"changed");
@@ -78,9 +79,10 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
 
     // The scan and the pass each list the three keys.
     assert_eq!(source.take_requests(), Requests { list: 6, get: 2, ..Requests::default() });
+    api.until_described("set");
     let asked = target.take_requests();
-    // Two files and the claim are written.
-    assert!(asked.list == 0 && asked.put == 3 && asked.total() < 20, "{asked:?}");
+    // Two files, the claim and the description are written.
+    assert!(asked.list == 0 && asked.put == 4 && asked.total() < 20, "{asked:?}");
     let mirrored = ["0007", "new/one", "old/last"].map(|key| target.get_object("copies", &format!("set/{key}")));
     assert_eq!(mirrored, [Some("changed".into()), Some("new".into()), None]);
     let status = &api.get("dataset", "set").unwrap()["status"];

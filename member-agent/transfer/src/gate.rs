@@ -6,7 +6,7 @@
 //!
 //! Invariant: a pass that has nothing to change makes no request here.
 
-mod claims;
+pub(crate) mod claims;
 pub mod folders;
 mod servers;
 mod types;
@@ -17,9 +17,10 @@ use fluvial_base::place::{Place, StoreKind};
 pub use self::claims::Comparison;
 use self::claims::Records;
 pub use self::types::{Intent, Neighbour, Reach};
-use crate::TransferError;
+use crate::description::{Fetch, Update};
 use crate::journal::Journal;
 use crate::location::Location;
+use crate::{BlockStore, TransferError};
 
 /// What stands between work and its target.
 #[derive(Clone)]
@@ -100,6 +101,22 @@ impl Gate {
             None => Ok(Comparison::Agrees),
         }
     }
+
+    /// Writes an entry of the copy's description, unless the claim disagrees. No file of the copy changes.
+    ///
+    /// # Errors
+    /// If the store fails, or a block cannot be fetched.
+    pub async fn describe(
+        &self,
+        update: &Update,
+        blocks: &BlockStore,
+        fetch: Fetch<'_>,
+    ) -> Result<Comparison, TransferError> {
+        match &self.records {
+            Some(records) => Box::pin(records.describe(&self.target, update, blocks, fetch)).await,
+            None => Ok(Comparison::Missing),
+        }
+    }
 }
 
 impl Permit {
@@ -115,7 +132,7 @@ impl Permit {
         Self { gate: Gate::new(Location { uri: uri.to_owned(), ..self.gate.target.clone() }) }
     }
 
-    /// Gives up the claim of a copy that has been removed.
+    /// Gives up the description and the claim of a copy that has been removed.
     ///
     /// # Errors
     /// If the store fails; the call can be repeated.

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
-use crate::{BlockStore, TransferError};
+use crate::{BlockStore, Location, TransferError};
 
 /// The entries of a listing one by one.
 pub(crate) type Rows<'a> = Cursor<'a, Listed>;
@@ -393,6 +393,26 @@ impl Listing {
             builder.push(&path, entry(row)?).map_err(built)?;
         }
         builder.finish().map_err(built)
+    }
+}
+
+/// Calls `each` with the files of a location until it returns false. One that does not exist has none.
+pub(crate) async fn for_each_file(
+    location: &Location,
+    mut each: impl FnMut(Found) -> bool + Send,
+) -> Result<(), TransferError> {
+    let backend = location.open_in_place()?;
+    let (sender, mut found) = mpsc::channel::<Found>(LISTING_QUEUE);
+    let visit = async move {
+        while let Some(entry) = found.recv().await {
+            if !entry.entry.is_directory() && !each(entry) {
+                return;
+            }
+        }
+    };
+    match tokio::join!(backend.list(Detail::Tags, sender), visit) {
+        (Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. }), ()) => Ok(()),
+        (listed, ()) => listed,
     }
 }
 

@@ -6,7 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The directory of a Storage that has Fluvial's own files: the claims, and the files of kept versions.
+/// The directory of a Storage that has Fluvial's own files: the claims, the descriptions, and the files of kept versions.
 pub const DIRECTORY: &str = ".fluvial-versions";
 
 /// A fleet, and one history of it.

@@ -25,9 +25,11 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let Some(storage) = inputs.storages.get(&home.storage) else { continue };
         home.keeping.fills_storage = home.mirror && kept::area(&home, storage).is_none();
         home.keeping.pass.take_if(|operation| !inputs.syncs.contains(operation));
+        // Until a take-over is recorded, the claim would refuse the work.
+        let is_taking_over = home.claim.taken_over && home.claim.writing.is_some();
         if home.state == HomeState::Removing || home.claim.conflict.is_some() {
             home.keeping.maintenance = None;
-        } else if home.keeping.pass.is_none() && Hold::of(&home).is_none() {
+        } else if home.keeping.pass.is_none() && Hold::of(&home).is_none() && !is_taking_over {
             let problem = maintain(inputs, next, &mut home, storage).err();
             problems.extend(problem.map(|why| format!("{}: {why}", home.uri)));
         }

@@ -53,11 +53,10 @@ pub(super) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
 }
 
 /// The cluster of a copy, or for a bucket any other while that one is away.
-fn executor(inputs: &Inputs<'_>, home: &Home) -> String {
+pub(super) fn executor(inputs: &Inputs<'_>, home: &Home, feature: &str) -> String {
     let source = route::home_source(home, inputs.storages);
     let is_able = |name: &&String| {
-        inputs.clusters.get(*name).is_some_and(route::is_available)
-            && knows_claims(inputs, name)
+        inputs.clusters.get(*name).is_some_and(|it| route::is_available(it) && features::supports(it, feature))
             && source.as_ref().is_some_and(|source| source.opened_by(name, inputs.clusters))
     };
     std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(is_able).unwrap_or(&home.cluster).clone()
@@ -74,7 +73,8 @@ pub(super) fn ask<'a>(
 ) -> Option<&'a ClaimReport> {
     let target = route::storage_endpoint(inputs.storages.get(&home.storage)?, home.uri.clone().try_into().ok()?);
     let request = short_hash(&format!("{} {} {request}", inputs.dataset.metadata.uid, home.id()), 16);
-    let work = Work::Claim(ClaimWork { dataset: key(inputs.dataset), request, target, guard, checks_removal });
+    let work =
+        Work::Claim(ClaimWork { dataset: key(inputs.dataset), request, target, guard, checks_removal, describe: None });
     let reported = if let Some(Report::Claim(it)) = report(inputs, cluster, &work) { Some(it) } else { None };
     // The answers for a removal are needed together.
     let is_final = reported.is_some_and(|it| !checks_removal && !it.problem.as_ref().is_some_and(|it| it.retrying));
@@ -86,7 +86,8 @@ pub(super) fn ask<'a>(
 
 /// Has a restored hub's knowledge of a copy compared with its claim. Returns why that has not happened yet.
 fn compare(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) -> Option<String> {
-    let (cluster, guard) = (executor(inputs, home), guard(inputs, &next.status, home, Guard::default()));
+    let (cluster, guard) =
+        (executor(inputs, home, features::CLAIMS), guard(inputs, &next.status, home, Guard::default()));
     let request = format!("compare {}", inputs.registry.fleet.epoch);
     let waiting = format!("nothing is written to {} until cluster {cluster} has compared its claim", home.uri);
     let Some(reported) = ask(inputs, next, &cluster, home, (&request, false), guard) else { return Some(waiting) };
@@ -113,7 +114,7 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
     if is_busy || home.claim.conflict.is_some() || (hash == home.claim.recorded && home.claim.writing.is_none()) {
         return;
     }
-    let cluster = executor(inputs, home);
+    let cluster = executor(inputs, home, features::CLAIMS);
     if home.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
         // Maintenance, and a pass that continues a new copy, rely on the counter that they were given.
         let is_continued = !home.mirror && home.state == HomeState::Incomplete;

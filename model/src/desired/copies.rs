@@ -103,6 +103,12 @@ pub struct Pass {
     /// Read every file at both ends, whatever the journal has recorded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_source: bool,
+    /// The version can be read elsewhere too, so the pass ends if its sources do not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_fallback: bool,
+    /// The root that the sources are known to have, and in how many of the mirror's files that may differ.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_limit: Option<(String, u64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Comparison>,
 }
@@ -202,4 +208,21 @@ pub struct ClaimWork {
     /// Say whether the copy could be removed. Otherwise the claim is compared, and written if the guard's is newer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_removal: bool,
+    /// Write the copy's description instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub describe: Option<Box<DescribeWork>>,
+}
+
+/// One entry of a copy's description.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DescribeWork {
+    /// The JSON of a [`crate::description::Description`].
+    pub text: String,
+    pub series: u64,
+    /// Its place in the series. The claim is compared before entry 0 is written.
+    pub number: u32,
+    /// The manifests to store, the copy's own first.
+    pub roots: Vec<String>,
+    /// Those of the entry before it, whose blocks the series has already.
+    pub written_roots: Vec<String>,
 }

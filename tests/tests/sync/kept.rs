@@ -11,10 +11,10 @@ use fluvial_tests::wait::wait_for;
 
 use super::{run, small_dataset, states, until_file};
 
-/// The files of copies and of kept versions, without the claims.
+/// The files of copies and of kept versions, without the claims and descriptions.
 fn files_below(path: &Path) -> Vec<PathBuf> {
     match fs::read_dir(path) {
-        _ if path.ends_with(".fluvial-versions/claims") => Vec::new(),
+        _ if path.ends_with(".fluvial-versions/claims") || path.ends_with(".fluvial-versions/catalog") => Vec::new(),
         Ok(entries) => entries.flatten().flat_map(|entry| files_below(&entry.path())).collect(),
         Err(_) => Vec::from_iter(path.is_file().then(|| path.to_owned())),
     }

@@ -80,6 +80,7 @@ fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
     run(api, "dataset tag d paper", 0, "");
     fs::write(source.join("3"), "changed").unwrap();
     run(api, "sync d --to one --to two --to three --wait", 0, "");
+    api.until_described("d");
     fs::remove_dir_all(folder.join("three/.fluvial-versions")).unwrap();
     run(api, "delete storage two --remove-copies", 0, "in one is intact");
     run(api, "delete storage one --remove-copies", 1, "version 1 (paper)");
@@ -101,13 +102,15 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
     api.s3_storage_at("new", "a", "lake", &new, &line.endpoint);
     run(api, "sync d --to new --path data --wait", 0, "4 added");
     promised("ownership/cost");
+    api.until_described("d");
     line.take_requests();
     run(api, "sync d --to new --wait", 0, "4 unchanged");
     let idle = line.take_requests();
     old.put_object("lake", "data/0", b"second");
     run(api, "sync d --to new --wait", 0, "1 changed");
-    // One listing; and two listings, the object, and reading and writing the claim.
-    assert_eq!((idle, line.take_requests()), (1, 5));
+    api.until_described("d");
+    // One listing; and two listings, the object, reading and writing the claim, and the description.
+    assert_eq!((idle, line.take_requests()), (1, 6));
 
     run(api, "dataset tag d paper", 0, "kept in new");
     new.put_object("lake", "data/1", b"wrong");

@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_engine::Engine;
+use fluvial_model::description::FoundCopy;
 use fluvial_model::report::Problem;
 use fluvial_transfer::{BlockStore, Journal};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::MissedTickBehavior;
 
 use crate::blocks::HubLink;
@@ -32,6 +33,8 @@ use crate::workers::Workers;
 const SCANS: usize = 4;
 /// Maximum concurrent cache fills; the engine bounds their total memory.
 const LOADS: usize = 4;
+/// Maximum descriptions that are written at a time; each holds a few MiB.
+const DESCRIPTIONS: usize = 4;
 /// Minimum interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -68,6 +71,12 @@ pub struct TaskEnvironment {
     pub kubernetes: Option<Kubernetes>,
 }
 
+/// The survey of a Storage, between two requests of the hub. Dropping it ends its task.
+pub(super) struct Survey {
+    pub(super) found: mpsc::Receiver<Result<FoundCopy, Problem>>,
+    pub(super) next_page: u32,
+}
+
 /// The context shared by all tasks.
 pub struct WorkContext {
     pub(crate) ledger: Ledger,
@@ -81,6 +90,9 @@ pub struct WorkContext {
     pub(super) scans: Semaphore,
     pub(super) copies: Semaphore,
     pub(super) loads: Semaphore,
+    pub(super) descriptions: Semaphore,
+    /// By their ids.
+    pub(super) surveys: Mutex<HashMap<String, Survey>>,
     /// The reference count tracks how many caches are being monitored.
     pub(super) followed: Arc<()>,
     /// Why pinned versions are not filled, by dataset uid and root.
@@ -113,6 +125,8 @@ impl WorkContext {
             scans,
             copies,
             loads,
+            descriptions: Semaphore::new(DESCRIPTIONS),
+            surveys: Mutex::default(),
             followed,
             version_problems: Mutex::default(),
         }

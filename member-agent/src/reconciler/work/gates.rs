@@ -2,20 +2,23 @@
 
 use std::path::Path;
 
-use fluvial_model::desired::{ClaimWork, Endpoint, MigrateWork, Work};
+use fluvial_model::desired::{ClaimWork, DescribeWork, Endpoint, MigrateWork, Work};
 use fluvial_model::folders::{self, Found};
 use fluvial_model::guard::{self, Guard};
 use fluvial_model::lending::Access;
+use fluvial_model::manifest::Root;
 use fluvial_model::place::SourceFolder;
 use fluvial_model::report::{ClaimReport, Problem, Report};
+use fluvial_transfer::description::Update;
 use fluvial_transfer::gate::folders::identify;
 use fluvial_transfer::gate::{Comparison, Neighbour, Reach};
 use fluvial_transfer::{Gate, Intent, Location};
+use futures::{FutureExt as _, TryFutureExt as _};
 
 use super::super::report::WorkError;
 use super::context::WorkContext;
 use crate::ledger::Secrets;
-use crate::locate;
+use crate::{blocks, locate};
 
 /// The ways in which a neighbour can be looked at.
 fn reaches(neighbour: &guard::Neighbour, secrets: &Secrets) -> Vec<Reach> {
@@ -58,12 +61,18 @@ impl WorkContext {
 
     pub(super) async fn claim(&self, work: &ClaimWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let gate = self.gate(locate::location(&work.target, secrets)?, Some(&work.guard), secrets);
-        let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        // A long description must not hold up scans, nor the claims that passes wait for.
+        let permits = if work.describe.is_some() { &self.descriptions } else { &self.scans };
+        let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
         if work.checks_removal {
             gate.open(Intent::Remove).await?;
             return Ok(Report::Claim(ClaimReport::default()));
         }
-        Ok(Report::Claim(match gate.compare().await? {
+        let comparison = match &work.describe {
+            Some(describe) => self.describe_copy(&gate, describe).await?,
+            None => gate.compare().await?,
+        };
+        Ok(Report::Claim(match comparison {
             Comparison::Agrees => ClaimReport::default(),
             Comparison::Missing => ClaimReport { is_missing: true, ..ClaimReport::default() },
             Comparison::Conflicts { message, has_known_files } => {
@@ -71,6 +80,14 @@ impl WorkContext {
                 ClaimReport { is_missing: false, has_known_files, problem: Some(problem) }
             }
         }))
+    }
+
+    async fn describe_copy(&self, gate: &Gate, work: &DescribeWork) -> Result<Comparison, WorkError> {
+        let parse = |roots: &[String]| roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>();
+        let (roots, written_roots) = (parse(&work.roots)?, parse(&work.written_roots)?);
+        let update = Update { text: work.text.clone(), series: work.series, number: work.number, roots, written_roots };
+        let fetch = |hash| blocks::fetch(&self.link, &self.blocks, hash).map_err(blocks::not_fetched).boxed();
+        Ok(gate.describe(&update, &self.blocks, &fetch).await?)
     }
 
     /// Refuses to take a folder for a dataset's source if it is on another machine or file system than it was.

@@ -9,18 +9,19 @@ use bytes::Bytes;
 use fluvial_base::claim::{Claim, Conflict, DIRECTORY, Token};
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_base::place::is_within;
-use tokio::sync::mpsc;
 
 use super::types::Intent;
-use crate::TransferError;
 use crate::backend::s3::{Precondition, S3Backend, etag_of};
-use crate::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use crate::backend::{StorageBackend, Tag};
+use crate::description::{self, Fetch, Update};
 use crate::journal::Journal;
+use crate::listing::for_each_file;
 use crate::location::Location;
 use crate::protected::real_path;
+use crate::{BlockStore, TransferError};
 
-const CLAIMS: &str = "claims";
-const FILE: &str = "claim.json";
+pub(crate) const CLAIMS: &str = "claims";
+pub(crate) const FILE: &str = "claim.json";
 /// Enough for some thousand tags.
 const MAX_BYTES: u64 = 1 << 20;
 /// How many claims above and below its path a new copy reads.
@@ -92,27 +93,19 @@ fn journal_key(location: &Location) -> String {
     }
 }
 
-/// Calls `each` with the files of a location until it returns false. One that does not exist has none.
-async fn for_each_file(location: &Location, mut each: impl FnMut(Found) -> bool + Send) -> Result<(), TransferError> {
-    let backend = location.open_in_place()?;
-    let (sender, mut found) = mpsc::channel::<Found>(LISTING_QUEUE);
-    let visit = async move {
-        while let Some(entry) = found.recv().await {
-            if !entry.entry.is_directory() && !each(entry) {
-                return;
-            }
-        }
-    };
-    match tokio::join!(backend.list(Detail::Tags, sender), visit) {
-        (Err(error), ()) if !is_absent(&error) => Err(error),
-        _ => Ok(()),
-    }
-}
-
 async fn has_files(location: &Location) -> Result<bool, TransferError> {
     let mut has_files = false;
     for_each_file(location, |_| !std::mem::replace(&mut has_files, true)).await?;
     Ok(has_files)
+}
+
+/// The claim of the copy at a path of a Storage, if it has a valid one.
+pub(crate) async fn read(storage: &Location, path: &str) -> Result<Option<Claim>, TransferError> {
+    let Some(file) = Records::file_of(path) else { return Ok(None) };
+    match storage.open_in_place()?.fetch(&file, MAX_BYTES).await {
+        Err(error) if is_absent(&error) => Ok(None),
+        fetched => Ok(serde_json::from_slice(&fetched?.1).ok()),
+    }
 }
 
 impl Records {
@@ -303,7 +296,30 @@ impl Records {
         }
     }
 
+    /// An entry after the first is in a series that nobody else writes, so it needs no look at the claim.
+    pub(super) async fn describe(
+        &self,
+        target: &Location,
+        update: &Update,
+        blocks: &BlockStore,
+        fetch: Fetch<'_>,
+    ) -> Result<Comparison, TransferError> {
+        let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
+        let comparison = if update.number == 0 { self.compare(target).await? } else { Comparison::Agrees };
+        if comparison == Comparison::Agrees {
+            description::write(&self.storage, &self.token.claim, update, blocks, fetch).await?;
+        }
+        Ok(comparison)
+    }
+
     pub(super) async fn release(&self, target: &Location) -> Result<(), TransferError> {
+        let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
+        if self.directory().is_some()
+            && let Err(error) = description::remove(&self.storage, &self.token.claim.path).await
+            && error.is_transient()
+        {
+            return Err(error);
+        }
         let backend = self.backend()?;
         let file = Self::file_of(&self.token.claim.path);
         let paths = std::iter::successors(file, RelativePath::parent).take_while(|path| !path.is_root());
