@@ -53,7 +53,7 @@ pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Valu
 ///
 /// # Errors
 /// If the store does not answer.
-pub(super) async fn withdraw(
+pub async fn withdraw(
     objects: &Objects,
     extensions: &Extensions,
     info: &KindInfo,

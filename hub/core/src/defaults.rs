@@ -16,7 +16,8 @@ use crate::status::ApiError;
 pub const DEFAULT_NAMESPACE: &str = "default";
 
 /// Builds a hub-created namespace without storing it.
-pub(crate) fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
+#[must_use]
+pub fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
     let mut namespace = Namespace::new("", name, NamespaceSpec::default());
     begin(&mut namespace.metadata, clock.now());
     namespace.metadata.finalizers = vec![NAMESPACE_FINALIZER.to_owned()];

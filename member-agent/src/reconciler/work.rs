@@ -14,6 +14,7 @@ mod context;
 mod engine;
 mod engine_cache;
 mod engine_mount;
+mod failover;
 mod gates;
 mod kept;
 mod migrate;
@@ -21,6 +22,8 @@ mod mount;
 mod process;
 mod reads;
 mod relay;
+mod replacements;
+mod survey;
 mod trace;
 
 use std::path::Path;
@@ -31,13 +34,13 @@ use fluvial_model::desired::{Endpoint, PausedWork, RestoreWork, ScanWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::report::{
     BackupReport, CachePhase, CacheReport, ClaimReport, KeepReport, LeaveReport, MigratePhase, MigrateReport,
-    MountReport, Problem, RemoveReport, Report, RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport,
-    Version,
+    MountReport, Problem, RemoveReport, Report, RepositoryReport, ScanReport, ServeReport, StoredReport, Version,
 };
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Access, ScanHistory, TransferError};
 use tokio_util::sync::CancellationToken;
 
+use self::migrate::copy_of;
 use super::folders;
 use super::report::{self, WorkError};
 use crate::blocks;
@@ -323,6 +326,9 @@ impl WorkContext {
     }
 
     async fn scan(&self, work: &ScanWork, secrets: &Secrets, cancel: &CancellationToken) -> Result<Report, WorkError> {
+        let last = self.ledger.last_report(&Work::Scan(work.clone()).id()).map(|last| last.report);
+        let has_failed =
+            matches!(last, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
         let mut mounts = self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?)?;
         if work.allow_empty {
             mounts = without_empty_prefixes(work, mounts).await;
@@ -340,6 +346,10 @@ impl WorkContext {
         let changes = work.changes.clone().filter(|_| mounts.len() == work.sources.len());
         let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
         let history = ScanHistory { listing: has_stable_tags.then_some(listing), current, changes };
+        // Sources that are gone must not take turns at the permits, where each would outwait its store's retries.
+        if has_failed {
+            failover::check_reachable(&mounts).await?;
+        }
         let (found, top_mode) = {
             let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
             let scan = fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone());
@@ -472,14 +482,6 @@ async fn without_empty_prefixes(work: &ScanWork, mounts: Vec<OpenMount>) -> Vec<
         }
     }
     kept
-}
-
-/// The copy status in a migrate or restore report.
-fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
-    match &stored.report {
-        Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }) => Some(copy),
-        _ => None,
-    }
 }
 
 /// Sleeps with exponential backoff. Returns false if cancelled.

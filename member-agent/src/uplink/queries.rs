@@ -55,6 +55,9 @@ pub(super) async fn answer(
             }
         }
         (Some(Question::CheckStorage(question)), Some(files)) => files.check_storage(question).await,
+        (Some(Question::SurveyStorage(question)), Some(files)) => {
+            Box::pin(files.works.survey_page(question)).await.map(|page| serde_json::json!(page).to_string().into())
+        }
         (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
         (Some(Question::DescribeMachine(_)), _) if let Some((inspector, agent)) = &machine => {

@@ -24,6 +24,13 @@ pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&st
     };
     let not_found = || UnknownVersion::NotFound(reference.to_owned());
     let why = match status.ok_or_else(not_found).and_then(|status| reads::manifest(status, reference)) {
+        Ok(root) if status.and_then(|it| it.version_of(&root.to_string())).is_some_and(|it| it.lacks_manifest) => {
+            let message = format!(
+                "no copy of version {reference} of dataset \"{name}\" is known, nor its list of files: none of the adopted \
+                 Storages keeps it"
+            );
+            return Err(ApiError::VersionGone { message });
+        }
         Ok(root) => return Ok(root),
         Err(why) => why,
     };

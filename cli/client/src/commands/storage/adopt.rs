@@ -1,0 +1,110 @@
+//! `fluvial storage adopt`: takes the copies in a Storage into the catalog, with their datasets, versions and tags.
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use fluvial_api::kinds::Storage;
+use fluvial_api::resource::Resource as _;
+use kube::Client;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::kinds::in_path;
+use crate::output::Form;
+use crate::{client, objects, output};
+
+const ADOPTED: &str = "Adopted";
+const KNOWN: &str = "Known";
+
+#[derive(Debug, Args)]
+pub struct Adopt {
+    name: String,
+    /// Check the copies and show what would be adopted, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// The output format.
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Form,
+}
+
+/// The hub's answer for one copy. Its texts come from the Storage.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Adoption {
+    path: String,
+    namespace: String,
+    dataset: String,
+    outcome: String,
+    state: String,
+    version: Option<u64>,
+    tags: Vec<String>,
+    sources: Vec<String>,
+    notes: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    copies: Vec<Adoption>,
+    #[serde(rename = "continue")]
+    next: Option<String>,
+}
+
+pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: Adopt) -> Result<()> {
+    let path = format!("{}/adopt", objects::path(&Storage::INFO, "", Some(in_path("storage", &name)?)));
+    let mut copies = Vec::new();
+    let ended = ask_for_all(client, &path, dry_run, &mut copies).await;
+    if form != Form::Table {
+        output::value(&json!({ "storage": name, "dryRun": dry_run, "copies": copies }), form)?;
+    } else if !copies.is_empty() {
+        print(&copies, dry_run)?;
+    }
+    ended?;
+    let count = |outcome: &str| copies.iter().filter(|copy| copy.outcome == outcome).count() as u64;
+    let (adopted, known) = (count(ADOPTED), count(KNOWN));
+    if form == Form::Table {
+        let (adopted_copies, verb) = (output::count(adopted, "copy", "copies"), if dry_run { "would be " } else { "" });
+        let advice =
+            if adopted > 0 && !dry_run { "; their files were listed, and `fluvial verify` reads them" } else { "" };
+        output::print(&if copies.is_empty() {
+            format!("storage \"{name}\" has no described copies; its --uri must be that of the Storage that made them")
+        } else {
+            format!("storage \"{name}\": {adopted_copies} {verb}adopted, {known} known already{advice}")
+        })?;
+    }
+    let skipped = copies.len() as u64 - adopted - known;
+    ensure!(skipped == 0, "{} in storage \"{name}\" cannot be adopted", output::count(skipped, "copy", "copies"));
+    Ok(())
+}
+
+/// The copies of the pages before a failure stay in `copies`.
+async fn ask_for_all(client: &Client, path: &str, dry_run: bool, copies: &mut Vec<Adoption>) -> Result<()> {
+    let mut next: Option<String> = None;
+    loop {
+        let parameters =
+            dry_run.then_some(("dryRun", "All")).into_iter().chain(next.as_deref().map(|it| ("continue", it)));
+        let page = client::with_query(path, parameters);
+        let page = client::write(client, http::Method::POST, &page, None).await?;
+        let page: Page = serde_json::from_value(page).context("reading the hub's response")?;
+        copies.extend(page.copies);
+        next = page.next;
+        if next.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn print(copies: &[Adoption], dry_run: bool) -> Result<()> {
+    let row = |copy: &Adoption| {
+        let result = if dry_run && copy.outcome == ADOPTED { "Adoptable" } else { copy.outcome.as_str() };
+        let version = copy.version.map(|number| number.to_string()).unwrap_or_default();
+        let (tags, sources) = (copy.tags.join(","), copy.sources.join(","));
+        let cells: [&str; 8] =
+            [&copy.namespace, &copy.dataset, &copy.path, result, &copy.state, &version, &tags, &sources];
+        cells.map(output::plain).to_vec()
+    };
+    let headings = ["NAMESPACE", "DATASET", "PATH", "RESULT", "STATE", "VERSION", "TAGS", "SOURCE"].map(str::to_owned);
+    output::print(&output::full_table(&headings, copies.iter().map(row).collect(), &[]))?;
+    for copy in copies {
+        copy.notes.iter().try_for_each(|note| output::print(&output::plain(&format!("{}: {note}", copy.path))))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,220 @@
+//! Adopts the copies in a Storage: its agent finds and checks them, page by page, and each enters the catalog with its dataset.
+//!
+//! Invariants: the caller needs the rights to create or update each dataset; a dataset passes admission like any other; a copy
+//! that is refused does not stop the rest.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::Extensions;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::adoption::{self, Adoption, Inputs};
+use fluvial_model::causes::chain;
+use fluvial_model::description::{FoundCopy, SurveyPage};
+use fluvial_model::kinds::{self, BackupRepository, Cluster, Dataset, Namespace, Storage};
+use fluvial_model::meta::CREATOR;
+use fluvial_model::neighbours::{self, Occupant};
+use fluvial_model::resource::{KindInfo, Resource as _};
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_model::uri::Uri;
+use fluvial_model::{backup, features, route};
+use fluvial_proto::v1::SurveyStorage;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use serde_json::{Value, json};
+
+use super::agents::{AgentRequestError, ask};
+use super::state::ViewsState;
+use crate::access::{Caller, Verb};
+use crate::admission::{self, CachedNamespace, Origin, References};
+use crate::api::options::Options;
+use crate::api::{allowed, withdraw_trust};
+use crate::audit::{self, AuditAction};
+use crate::clock::{begin, fresh_uid};
+use crate::defaults;
+use crate::objects::{Objects, visit_all};
+use crate::reads::{clusters, lend, secrets};
+use crate::status::{ApiError, Subject};
+
+/// How often a copy is decided on, while its dataset changes.
+const ATTEMPTS: usize = 8;
+
+/// `POST adopt?dryRun=&continue=`. The answer has the next copies, and a `continue` unless they are the last.
+pub(super) async fn adopt(
+    State(state): State<ViewsState>,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+    extensions: Extensions,
+) -> Result<Json<Value>, ApiError> {
+    let options = Options::parse(query.as_deref())?;
+    let found = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
+    let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    let (id, number) = match options.text("continue").filter(|token| !token.is_empty()) {
+        None => (fresh_uid(), 0),
+        Some(token) => token
+            .split_once('.')
+            .and_then(|(id, page)| Some((id.to_owned(), page.parse::<u32>().ok()?)))
+            .ok_or_else(|| ApiError::BadRequest("`continue` must be the value in the last answer".to_owned()))?,
+    };
+    let dry_run = options.dry_run()?;
+    let clusters =
+        clusters(&state.objects, false).await?.into_iter().map(|it| (it.metadata.name.clone(), it)).collect();
+    let page = Box::pin(survey(&state, &storage, &clusters, (&id, number), dry_run)).await?;
+    let storages = state.objects.list::<Storage>(Consistency::Stale).await?;
+    let storages = storages.into_iter().map(|it| (it.object.metadata.name.clone(), it.object)).collect();
+    let act = AuditAction::of_fleet("adopt", "storages", &name);
+    let mut adopter = Adopter {
+        occupants: occupants(&state.objects, &storage, &storages, &page.copies).await?,
+        objects: state.objects.recorded(&audit::Origin::of(&extensions), act, 200, &state.issuer.clock),
+        state: &state,
+        extensions: &extensions,
+        storage: &storage,
+        storages,
+        clusters,
+        dry_run,
+    };
+    let mut copies = Vec::new();
+    for found in &page.copies {
+        let adopted = Box::pin(adopter.adopt(found)).await;
+        copies.push(adopted.unwrap_or_else(|error| Adoption::skipped(found, chain(&error))));
+    }
+    let next = (!page.is_last).then(|| format!("{id}.{}", number.saturating_add(1)));
+    Ok(Json(json!({ "copies": copies, "continue": next })))
+}
+
+async fn survey(
+    state: &ViewsState,
+    storage: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    (id, page): (&str, u32),
+    dry_run: bool,
+) -> Result<SurveyPage, ApiError> {
+    let (cluster, meta) = (&storage.spec.cluster, &storage.metadata);
+    let not_now = |message: String| ApiError::NotNow { message };
+    let needed = [features::DESCRIPTIONS.to_owned()];
+    if let Some(message) = clusters.get(cluster).and_then(|it| features::cluster_too_old(it, &needed)) {
+        return Err(not_now(message));
+    }
+    let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
+    let question = SurveyStorage {
+        endpoint: json!(endpoints[0]).to_string().into_bytes().into(),
+        secrets: secrets(&state.objects, &endpoints).await?,
+        // A survey goes on only for the Storage and in the mode that it began with.
+        id: format!("{} {dry_run} {id}", meta.uid),
+        page,
+        dry_run,
+    };
+    match ask(state, cluster, Question::SurveyStorage(question)).await {
+        Ok(data) => serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() }),
+        Err(AgentRequestError::NoAgent) => Err(not_now(format!("the agent of cluster \"{cluster}\" is not connected"))),
+        Err(error) => Err(not_now(format!("storage \"{}\": {error}", meta.name))),
+    }
+}
+
+/// The repositories, and the sources and copies whose paths lie above or below that of a copy that may be adopted.
+async fn occupants(
+    objects: &Objects,
+    storage: &Storage,
+    storages: &BTreeMap<String, Storage>,
+    copies: &[FoundCopy],
+) -> Result<Vec<Occupant>, ApiError> {
+    let uris =
+        copies.iter().filter(|found| found.contents.is_ok()).filter_map(|found| adoption::uri_of(storage, found));
+    let places: Vec<_> = uris.filter_map(|uri| route::storage_endpoint(storage, uri).place("")).collect();
+    if places.is_empty() {
+        return Ok(Vec::new());
+    }
+    let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
+    let mut found: Vec<Occupant> = repositories.iter().filter_map(|it| backup::occupant(&it.object)).collect();
+    let is_near =
+        |it: &Occupant| it.endpoint.place("").is_some_and(|own| places.iter().any(|place| place.is_nested_with(&own)));
+    visit_all(&*objects.store, &Dataset::INFO.prefix(), Consistency::Linearizable, |page| {
+        let datasets = page.iter().filter_map(|kv| objects.decode::<Dataset>(kv).ok());
+        found.extend(datasets.flat_map(|it| neighbours::of_dataset(&it.object, storages)).filter(is_near));
+    })
+    .await?;
+    Ok(found)
+}
+
+/// What the copies of one page share.
+struct Adopter<'a> {
+    state: &'a ViewsState,
+    /// Its writes are audited as the caller's.
+    objects: Objects,
+    extensions: &'a Extensions,
+    storage: &'a Storage,
+    storages: BTreeMap<String, Storage>,
+    clusters: BTreeMap<String, Cluster>,
+    occupants: Vec<Occupant>,
+    dry_run: bool,
+}
+
+impl Adopter<'_> {
+    fn authorize(&self, verb: Verb, info: &KindInfo, namespace: &str, name: &str) -> Result<(), ApiError> {
+        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
+        allowed(self.extensions, verb, on, None)
+    }
+
+    async fn adopt(&mut self, found: &FoundCopy) -> Result<Adoption, ApiError> {
+        let (namespace, name) = adoption::name_of(found).unwrap_or_default();
+        for _ in 0..ATTEMPTS {
+            let existing = self.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+            match &existing {
+                Some(_) => self.authorize(Verb::Update, &Dataset::INFO, namespace, name)?,
+                None if found.contents.is_ok() => self.authorize(Verb::Create, &Dataset::INFO, namespace, "")?,
+                None => {}
+            }
+            let inputs = Inputs {
+                storage: self.storage,
+                existing: existing.as_ref().map(|stored| &stored.object),
+                occupants: &self.occupants,
+                clusters: &self.clusters,
+                now: self.state.issuer.clock.now(),
+            };
+            let (adoption, dataset) = adoption::adopt(&inputs, found);
+            let Some(mut dataset) = dataset else { return Ok(adoption) };
+            let txn = match &existing {
+                Some(stored) => Txn::replace(dataset.key(), stored.revision, self.objects.encode(&dataset)?),
+                None => self.admit(&mut dataset).await?,
+            };
+            if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
+                let home = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::Home::id);
+                let places = neighbours::of_dataset(&dataset, &self.storages).into_iter();
+                self.occupants.extend(places.filter(|it| Some(&it.copy) == home.as_ref()));
+                return Ok(adoption);
+            }
+        }
+        Ok(Adoption::skipped(found, "its dataset kept changing: run the command again".to_owned()))
+    }
+
+    /// Completes a new dataset, and returns the transaction that creates it. Its namespace is created if it is missing.
+    async fn admit(&self, dataset: &mut Dataset) -> Result<Txn, ApiError> {
+        let (info, clock) = (&Dataset::INFO, &self.state.issuer.clock);
+        begin(&mut dataset.metadata, clock.now());
+        let creator = self.extensions.get::<Caller>().and_then(Caller::user_info).map(|who| who.user.to_owned());
+        dataset.metadata.annotations.extend(creator.map(|user| (CREATOR.to_owned(), user)));
+        let refused = |error| admission::refused(Subject::new(info, &dataset.metadata.name), error);
+        let kind = kinds::find(info.group, info.plural);
+        let kind = kind.ok_or_else(|| ApiError::Internal { message: "datasets are not a known kind".to_owned() })?;
+        let mut object = dataset.to_value().map_err(|error| ApiError::Internal { message: error.to_string() })?;
+        admission::validate(kind, &object, None).map_err(refused)?;
+        let name = &dataset.metadata.namespace;
+        if self.objects.get::<Namespace>("", name, Consistency::Linearizable).await?.is_none() {
+            self.authorize(Verb::Create, &Namespace::INFO, "", "")?;
+            if self.dry_run {
+                return Ok(Txn::default());
+            }
+            let namespace = defaults::namespace(name, clock.as_ref());
+            self.objects.txn(Txn::create(namespace.key(), self.objects.encode(&namespace)?)).await?;
+        }
+        let origin = Origin::Request { references: References::Awaited, namespace: CachedNamespace::default() };
+        let admitted = admission::admit(&self.objects, kind, &mut object, None, origin).await.map_err(refused)?;
+        let mut txn = Txn::create(dataset.key(), self.objects.encode(&*dataset)?);
+        txn.compares.extend(admitted.compares);
+        txn.ops.extend(admitted.ops);
+        Box::pin(withdraw_trust(&self.objects, self.extensions, info, (&object, None), &mut txn)).await?;
+        Ok(txn)
+    }
+}
