@@ -164,6 +164,9 @@ pub struct VersionInfo {
     /// The warning will be settled by an operation that is running.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
+    /// The Storages whose claims lack its tags so far. A hub that is restored to an earlier time would not spare its bytes there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unclaimed_in: Vec<String>,
 }
 
 /// A job with the versions that it read and wrote.
