@@ -275,6 +275,7 @@ impl Hub {
                 (api.catalog.clone(), audit.clone()),
             );
             let storage_checks = views::keep_storages_checked(views.clone());
+            let storage_monitor = views::monitor_storages(views.clone());
             let api = crate::api::router(api);
             let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
             let services =
@@ -324,6 +325,7 @@ impl Hub {
             };
             if config.plans {
                 tasks.spawn(storage_checks);
+                tasks.spawn(storage_monitor);
                 tasks.set.spawn(planner::run(planning, cancel.clone()));
             }
             tracing::info!(id = record.node_id, address = %server.address(), "hub started");

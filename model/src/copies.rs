@@ -24,7 +24,7 @@ const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 /// How long it may wait for its scan.
 const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
 
-/// Records its Storage's uid and server in every home, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
+/// Records its Storage's uid, server and cluster in every home, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
 /// A cutover follows the options and Secrets of its Storage.
 pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>, now: Timestamp) {
     cutover::reconcile(status, storages);
@@ -32,7 +32,10 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
     status.homes.retain_mut(|home| {
         let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
         match storage {
-            Some(storage) => (home.storage_uid, home.server) = (storage.metadata.uid.clone(), storage.server()),
+            Some(storage) => {
+                (home.storage_uid, home.server) = (storage.metadata.uid.clone(), storage.server());
+                home.cluster.clone_from(&storage.spec.cluster);
+            }
             None => {
                 let area =
                     if home.kept_bytes > 0 { format!(", with files in {}", kept::DIRECTORY) } else { String::new() };
@@ -98,6 +101,10 @@ pub enum Refusal {
         "{0} is the last copy that keeps {1}: migrate that version to another Storage, or untag it and stop using it"
     )]
     KeepsVersion(String, String),
+    #[error(
+        "rule {1} keeps its copy in {0}: drain that Storage, or change the rule or delete it (`fluvial delete copyrule {1}`)"
+    )]
+    Protected(String, String),
     #[error("{0}; or keep the copies")]
     NotOwner(String),
     #[error("the copy {0} is its source, which is never removed: cut over to another Storage, or keep the copies")]
@@ -286,6 +293,11 @@ fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) 
     if dataset.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
     }
+    for rule in status.protection.iter().flat_map(|it| &it.rules).filter(|state| !state.rule.is_empty()) {
+        if let Some(home) = leaving.iter().find(|home| home.mirror && rule.storages.contains(&home.storage)) {
+            return Err(Refusal::Protected(home.storage.clone(), rule.rule.clone()));
+        }
+    }
     if let Some((kind, names)) = status.operation_ref.iter().next() {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
@@ -332,7 +344,7 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
     let is_current = status.observed_generation == from.metadata.generation;
     let observed_generation = if is_current { to.metadata.generation } else { 0 };
     let engines = to.status.take().unwrap_or_default().engines;
-    let mut moved = DatasetStatus { observed_generation, engines, removal: None, ..status.clone() };
+    let mut moved = DatasetStatus { observed_generation, engines, removal: None, protection: None, ..status.clone() };
     for condition in &mut moved.conditions {
         condition.observed_generation = observed_generation;
     }

@@ -26,12 +26,13 @@ use crate::lending::{self, Access};
 use crate::meta::ConditionStatus;
 use crate::report::{CachePhase, Problem, Report, ScanReport};
 use crate::versions::{self, Found};
-use crate::{copies, folders, registration, route};
+use crate::{availability, copies, folders, registration, route};
 
 mod areas;
 mod caches;
 pub(crate) mod changes;
 mod context;
+pub mod descriptions;
 pub mod hold;
 mod identities;
 mod mountable;
@@ -71,10 +72,12 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     folders::reconcile(inputs.dataset, &mut next.status);
     scan(inputs, &mut next);
     copies::reconcile(&mut next.status, inputs.storages, inputs.now);
+    availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);
     ownership::plan(inputs, &mut next);
     removals::decide(inputs, &mut next);
     areas::plan(inputs, &mut next);
     removals::carry_out(inputs, &mut next);
+    descriptions::plan(inputs, &mut next);
     let pins = pins::resolve(inputs, &mut next);
     caches::plan(inputs, &pins, &mut next);
     mounts::plan(inputs, &pins, &mut next);

@@ -5,8 +5,8 @@
 //! | | `Home::new` | Incomplete |
 //! | any but Removing | [`completed`] | Ready |
 //! | Ready, Incomplete | [`left_unfinished`], [`may_have_changed`] | Incomplete |
-//! | Ready, Damaged | [`found_intact`] | Ready |
-//! | any but Removing | [`distrusted`] | Damaged |
+//! | any but Removing | [`found_intact`] | Ready |
+//! | any but Removing | [`distrusted`], [`refilling`] | Damaged |
 //! | any | [`retired`] | Removing |
 //!
 //! Invariants: only a verified pass or a check that read every file leads to Ready; only those lead out of Damaged; nothing leads
@@ -27,6 +27,7 @@ pub(crate) fn completed(home: &mut Home, version: &Version, now: Timestamp) {
     if home.state != HomeState::Removing {
         set_version(home, version);
         (home.state, home.verified_time) = (HomeState::Ready, now);
+        home.absence.take_if(|absence| absence.is_missing());
     }
 }
 
@@ -46,10 +47,11 @@ pub(crate) fn may_have_changed(home: &mut Home) {
     }
 }
 
-/// A check has read all its files.
+/// A check has read all files of its version.
 pub(crate) fn found_intact(home: &mut Home, now: Timestamp) {
-    if matches!(home.state, HomeState::Ready | HomeState::Damaged) {
+    if home.state != HomeState::Removing {
         (home.state, home.verified_time) = (HomeState::Ready, now);
+        home.absence.take_if(|absence| absence.is_missing());
     }
 }
 
@@ -57,6 +59,15 @@ pub(crate) fn found_intact(home: &mut Home, now: Timestamp) {
 pub(crate) fn distrusted(home: &mut Home) {
     if home.state != HomeState::Removing {
         home.state = HomeState::Damaged;
+    }
+}
+
+/// A pass begins to fill a copy that was found missing. Its kept versions have gone with it.
+pub(crate) fn refilling(home: &mut Home) {
+    if home.absence.take_if(|absence| absence.is_missing()).is_some() {
+        distrusted(home);
+        home.kept.clear();
+        home.keeping.damaged.clear();
     }
 }
 
@@ -88,7 +99,7 @@ mod tests {
             ),
             ("unchanged", |home| left_unfinished(home, &version("old"), NOW), [Ready, Incomplete, Damaged, Removing]),
             ("may have changed", may_have_changed, [Incomplete, Incomplete, Damaged, Removing]),
-            ("intact", |home| found_intact(home, NOW), [Ready, Incomplete, Ready, Removing]),
+            ("intact", |home| found_intact(home, NOW), [Ready, Ready, Ready, Removing]),
             ("distrusted", distrusted, [Damaged, Damaged, Damaged, Removing]),
             ("retired", retired, [Removing; 4]),
         ];

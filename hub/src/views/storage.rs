@@ -120,7 +120,12 @@ async fn ask_agent(
         return Err(ApiError::NotNow { message });
     }
     let secrets = secrets(&state.objects, &endpoints).await?;
-    let question = CheckStorage { endpoint: json!(endpoints[0]).to_string().into_bytes().into(), secrets, full };
+    let question = CheckStorage {
+        endpoint: json!(endpoints[0]).to_string().into_bytes().into(),
+        secrets,
+        full,
+        ..CheckStorage::default()
+    };
     let (mut report, mut cannot_delete) = (CheckReport::default(), false);
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {

@@ -1,6 +1,6 @@
 //! ⑧ Keeps the condition `Ready` of Storages: the leader has the agent of each write and delete a file there.
 //!
-//! A Storage that passed is checked again only when its spec changes or a user asks, because requests cost money. One
+//! A Storage that passed is checked again only when its spec changes, an outage ends or a user asks, because requests cost money. One
 //! that did not is retried with a back-off, unless each attempt would leave a file behind.
 
 use std::collections::HashMap;
@@ -80,8 +80,9 @@ pub fn keep_storages_checked(state: ViewsState) -> BoxFuture<'static, ()> {
 fn lacks_check(storage: &Storage) -> bool {
     let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
     let generation = storage.meta().generation;
-    !conditions.any(|it| {
-        let is_final = it.status == ConditionStatus::True || it.reason == storage::CANNOT_DELETE;
-        it.kind == READY && it.observed_generation == generation && is_final
-    })
+    storage.outage().is_none()
+        && !conditions.any(|it| {
+            let is_final = it.status == ConditionStatus::True || it.reason == storage::CANNOT_DELETE;
+            it.kind == READY && it.observed_generation == generation && is_final
+        })
 }

@@ -11,6 +11,16 @@ pub struct CheckReport {
     pub left_behind: Vec<String>,
 }
 
+/// A copy in the question whether a Storage still has it, and in the answer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LookedAt {
+    /// Its path in the Storage.
+    pub path: String,
+    /// One of its files: in the question, the one to try first.
+    pub file: Option<String>,
+}
+
 /// One call, or one ability of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedCall {

@@ -6,6 +6,7 @@
 //!
 //! Deliberately absent: Secrets, storage options, and logins in URIs.
 
+pub mod attention;
 mod caches;
 mod copies;
 mod datasets;
@@ -13,6 +14,7 @@ mod declare;
 pub mod files;
 mod fleet;
 mod history;
+pub mod hub_snapshots;
 mod logs;
 mod operations;
 mod usage;
@@ -35,6 +37,7 @@ pub const TABLES: &[Table] = &[
     usage::READERS,
     copies::COPIES,
     copies::HOMES,
+    copies::COPY_RULES,
     operations::SYNCS,
     fleet::STORAGES,
     fleet::LINKS,
@@ -44,6 +47,7 @@ pub const TABLES: &[Table] = &[
     datasets::ENGINES,
     caches::CACHE_NODES,
     operations::OPERATIONS,
+    hub_snapshots::HUB_SNAPSHOTS,
     logs::EVENTS,
     logs::AUDIT,
 ];
@@ -61,6 +65,7 @@ pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
         "BackupRepository" => of(value, copies::of_repository),
         "CacheLocation" => of(value, caches::of_location),
         "Cluster" => of(value, fleet::of_cluster),
+        "CopyRule" => of(value, copies::of_rule),
         "DataBackup" => of(value, operations::of_backup),
         "DataFlow" => of(value, operations::of_flow),
         "DataLoad" => of(value, operations::of_load),
@@ -74,6 +79,7 @@ pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
         "Placement" => of(value, caches::of_placement),
         "Storage" => of(value, fleet::of_storage),
         _ if key.starts_with(crate::usage::PREFIX) => usage::of_record(value),
+        _ if key == hub_snapshots::KEY => hub_snapshots::of_record(value),
         _ => Vec::new(),
     }
 }

@@ -1,5 +1,6 @@
 //! ① The table of kinds. To add one, see `docs/extending/add-a-kind.md`.
 
+mod absence;
 pub mod backuprepository;
 pub mod cachelocation;
 pub mod cacheruntime;
@@ -7,6 +8,7 @@ pub mod cacheruntimeclass;
 pub mod cachetiers;
 pub mod cluster;
 pub mod clusterissuer;
+pub mod copyrule;
 pub mod core;
 pub mod databackup;
 pub mod dataflow;
@@ -39,6 +41,7 @@ pub mod trigger;
 pub mod user;
 pub mod window;
 
+pub use self::absence::Absence;
 pub use self::backuprepository::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, CheckResult, Retention, SnapshotInfo,
 };
@@ -48,6 +51,7 @@ pub use self::cacheruntimeclass::CacheRuntimeClass;
 pub use self::cachetiers::LoadTier;
 pub use self::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
 pub use self::clusterissuer::ClusterIssuer;
+pub use self::copyrule::{CopyRule, CopyRuleSpec, CopyRuleStatus, StorageChoice};
 pub use self::core::{Event, Namespace, Secret};
 pub use self::databackup::{DataBackup, DataBackupSpec, DataBackupStatus};
 pub use self::dataflow::{DataFlow, DataFlowSpec, DataFlowStatus, StepKind, StepPhase};
@@ -72,7 +76,8 @@ pub use self::jointoken::{JoinToken, JoinTokenSpec, JoinTokenStatus};
 pub use self::link::{Link, LinkSpec, LinkStatus};
 pub use self::nodecacheruntime::NodeCacheRuntime;
 pub use self::operation::{
-    Operation, OperationKind, OperationPhase, OperationStatus, Progress, Recurring, RunAfter, RunsStatus, WaitingFor,
+    Operation, OperationKind, OperationPhase, OperationProblem, OperationStatus, Progress, Recurring, RunAfter,
+    RunsStatus, WaitingFor,
 };
 pub use self::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec, PlacementStatus};
 pub use self::quota::{Quota, QuotaSpec, QuotaStatus};
@@ -120,6 +125,7 @@ pub static KINDS: &[Kind] = &[
     Kind::of::<Link>(),
     Kind::of::<BackupRepository>(),
     Kind::of::<Placement>(),
+    Kind::of::<CopyRule>(),
     Kind::of::<CacheLocation>(),
     Kind::of::<DatasetMount>(),
     Kind::of::<SourceHook>(),

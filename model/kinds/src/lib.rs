@@ -22,6 +22,7 @@ pub mod loans;
 pub mod meta;
 pub mod names;
 pub mod readiness;
+pub mod redundancy;
 pub mod registration;
 pub mod resource;
 pub mod schema;

@@ -63,7 +63,9 @@ fn full_scan_due(dataset: &Dataset) -> Option<Timestamp> {
     let last = status.full_scan_time.or(status.scanned_time)?;
     let intervals =
         [every(&dataset.metadata), poll_interval(status), status.full_scan_time.map(|_| FULL_SCAN_INTERVAL)];
-    last.checked_add(intervals.into_iter().flatten().min()?).ok()
+    let periodic = intervals.into_iter().flatten().min().and_then(|interval| last.checked_add(interval).ok());
+    let by_rule = status.protection.as_ref().and_then(|protection| protection.scan_time).filter(|time| *time > last);
+    periodic.into_iter().chain(by_rule).min()
 }
 
 /// For a scan that has begun in `status` and is due only to notifications: the root of the last one, and the prefixes of the

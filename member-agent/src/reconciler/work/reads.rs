@@ -6,7 +6,7 @@ use fluvial_engine::Engine;
 use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, RemoveWork, Work};
 use fluvial_model::reads::DatasetVersion;
 use fluvial_model::report::Problem;
-use fluvial_model::storage_check::CheckReport;
+use fluvial_model::storage_check::{CheckReport, LookedAt};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Access, TransferError};
 
@@ -86,6 +86,18 @@ impl WorkContext {
             }
             other => Ok(other?),
         }
+    }
+
+    /// Finds a file of each of these copies in a Storage.
+    pub(crate) async fn look(
+        &self,
+        storage: &Endpoint,
+        mut secrets: Secrets,
+        copies: Vec<LookedAt>,
+    ) -> Result<Vec<LookedAt>, WorkError> {
+        self.admit_target(DatasetKey::default(), storage, &mut secrets).await?;
+        let location = locate::location_for(fluvial_model::lending::Access::Read, storage, &secrets)?;
+        Ok(fluvial_transfer::look::look(&location, copies).await?)
     }
 
     /// Tries every call at a location.

@@ -4,8 +4,12 @@ use fluvial_base::table::{Row, Rows};
 use jiff::Timestamp;
 
 use super::declare::{non_empty, table};
-use crate::kinds::{BackupRepository, Dataset, DatasetStatus, Home, HomeState, SnapshotInfo};
-use crate::meta::ObjectMeta;
+use crate::kinds::{
+    Absence, BackupRepository, CopyRule, CopyRuleStatus, Dataset, DatasetStatus, FLUVIAL_GROUP, Home, HomeState,
+    SnapshotInfo,
+};
+use crate::meta::{Condition, ObjectMeta};
+use crate::readiness::READY;
 use crate::uri::redacted;
 
 #[derive(Clone, Copy, Default)]
@@ -26,6 +30,9 @@ struct StoredCopy<'a> {
     bytes: Option<u64>,
     stored_bytes: Option<u64>,
     time: Option<Timestamp>,
+    seen: Option<Timestamp>,
+    absence: Option<&'a Absence>,
+    rule: &'a str,
 }
 
 table! {
@@ -33,7 +40,7 @@ table! {
     "Every place that holds a version: a dataset's sources (together one copy), its homes and mirrors, the earlier \
      versions that these keep, and the newest 200 snapshots of each repository. Caches do not count.",
     rows: [Rows::DATASET],
-    indexes: [[namespace, dataset]],
+    indexes: [[namespace, dataset], [kind], [state]],
     fn copy_row(copy: &StoredCopy<'_>) {
         namespace: Text "The dataset's namespace." = copy.namespace;
         dataset: Text "The dataset's name." = copy.dataset;
@@ -44,7 +51,8 @@ table! {
         current: Integer "1 if that is the current version." = copy.is_current,
             or "SELECT count(*) FROM versions v WHERE v.namespace = t.namespace AND v.dataset = t.dataset \
                 AND v.current AND (v.root = t.root OR instr(v.aliases, t.root))";
-        state: Text "`Ready`, `Incomplete`, `Damaged`, `Removing` or, after a failed scan, `Unreadable`." = copy.state;
+        state: Text "`Ready`, `Incomplete`, `Damaged`, `Removing`, `Unreachable`, `Missing` or, after a failed scan, \
+            `Unreadable`. Only `Ready` counts." = copy.state;
         storage: Text "The Storage that it is in." = non_empty(copy.storage);
         repository: Text "A snapshot's BackupRepository." = non_empty(copy.repository);
         snapshot: Text "A snapshot's id." = non_empty(copy.snapshot);
@@ -59,13 +67,17 @@ table! {
             = None::<f64>,
             or "SELECT t.stored_bytes / 1e9 * s.price_per_gb_month FROM storages s WHERE s.name = t.storage";
         verified_at: Time "When it was last scanned or verified, or when the snapshot was made." = copy.time;
+        seen_at: Time "When it was last known to be there." = copy.seen.max(copy.time);
+        absent_since: Time "Since when it is `Unreachable` or `Missing`." = copy.absence.map(|absence| absence.since);
+        problem: Text "Why it is." = copy.absence.map(|absence| &absence.message);
+        rule: Text "The CopyRule that made it." = non_empty(copy.rule);
     }
 }
 
 table! {
     HOMES = "homes", "The copies that migrations, syncs and restores made in Storages.",
     rows: [Rows::DATASET],
-    indexes: [[namespace, dataset], [storage], [cluster]],
+    indexes: [[namespace, dataset], [storage, namespace, dataset, uri], [cluster]],
     fn home_row(meta: &ObjectMeta, home: &Home) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;
@@ -74,10 +86,33 @@ table! {
         uri: Text "Its location." = redacted(&home.uri);
         root: Text "The root that was verified there." = &home.root;
         bytes: Integer "Its size." = home.bytes;
-        state: Text "`Ready`, `Incomplete`, `Damaged` or `Removing`." = home.state.as_str();
+        state: Text "As in `copies`." = home.state_name();
         verified_at: Time "When it was last verified." = home.verified_time;
         kind: Text "`mirror` if it is updated in place, otherwise `copy`." = if home.mirror { "mirror" } else { "copy" };
+        seen_at: Time "When it was last known to be there." = home.seen_time.max(Some(home.verified_time));
     }
+}
+
+table! {
+    COPY_RULES = "copy_rules", "Requests to keep copies of datasets.",
+    rows: [Rows::namespaced(FLUVIAL_GROUP, "copyrules").named("name")],
+    indexes: [[namespace, name]],
+    fn rule_row(rule: &CopyRule, status: &CopyRuleStatus, ready: Option<&Condition>) {
+        namespace: Text "The CopyRule's namespace." = &rule.metadata.namespace;
+        name: Text "Its name." = &rule.metadata.name;
+        copies: Integer "How many copies it asks for, beside the source." = rule.spec.copies;
+        spread_by: Text "What they are spread over." = non_empty(&rule.spec.spread_by);
+        datasets: Integer "How many datasets it selects." = status.datasets;
+        protected: Integer "How many of them have all their copies." = status.protected;
+        reason: Text "`Protected`, `Copying`, or why it cannot be met." = ready.map(|it| &it.reason);
+        message: Text "The details for the first datasets." = ready.map(|it| &it.message);
+        creator: Text "The user who created it." = rule.metadata.creator();
+    }
+}
+
+pub(super) fn of_rule(rule: &CopyRule) -> Vec<Row> {
+    let status = rule.status.clone().unwrap_or_default();
+    vec![rule_row(rule, &status, status.conditions.iter().find(|condition| condition.kind == READY))]
 }
 
 /// What the history says about any copy with this root.
@@ -95,21 +130,29 @@ fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> S
     }
 }
 
+fn source_state(status: &DatasetStatus) -> &str {
+    let scanned = if status.is_scanned() { HomeState::Ready.as_str() } else { "Unreadable" };
+    status.source_absence.as_ref().map_or(scanned, |absence| &absence.reason)
+}
+
 fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     let (first, root) = (dataset.sources().first()?, status.scanned_root.as_ref()?);
     // After a sync, that is the root of its listing, which no version has as its own.
     let listed = status.version_at_sources().filter(|version| !version.has_root(root));
     let copy = holding(&dataset.metadata, status, listed.map_or(root, |version| &version.root));
-    // After a cutover the source is a mirror, and must not count twice.
+    // A source that is a copy must not count twice.
     let is_same = |home: &Home| {
-        home.uri == first.mount_point && status.version_of(&home.root).map(|it| it.number) == copy.version
+        home.state == HomeState::Ready
+            && status.version_of(&home.root).map(|it| it.number) == copy.version
+            && dataset.has_source_in(home)
     };
-    if dataset.cutover().is_some() && status.homes.iter().any(is_same) {
+    if status.homes.iter().any(is_same) {
         return None;
     }
     Some(copy_row(&StoredCopy {
         kind: "source",
-        state: if status.is_scanned() { HomeState::Ready.as_str() } else { "Unreadable" },
+        state: source_state(status),
+        absence: status.source_absence.as_deref(),
         cluster: status.source_cluster.as_deref().unwrap_or_default(),
         uri: &first.mount_point,
         stored_bytes: copy.bytes,
@@ -120,10 +163,20 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
 
 pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> {
     let mut rows = Vec::from_iter(of_sources(dataset, status));
+    let distinct = dataset.distinct_copies();
     for home in &status.homes {
+        rows.push(home_row(&dataset.metadata, home));
+        let is_source = dataset.has_source_in(home);
+        if !is_source && home.state != HomeState::Removing && !distinct.contains(&home) {
+            continue;
+        }
+        let is_unreadable = is_source && home.state_name() == "Ready" && status.source_problem().is_some();
         let in_home = |kind, root, stored_bytes| StoredCopy {
             kind,
-            state: home.state.as_str(),
+            state: if is_unreadable { source_state(status) } else { home.state_name() },
+            seen: home.seen_time,
+            absence: home.absence.as_deref(),
+            rule: &home.rule,
             storage: &home.storage,
             cluster: &home.cluster,
             uri: &home.uri,
@@ -133,14 +186,14 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         let kind = if home.mirror { "mirror" } else { "home" };
         let own = in_home(kind, home.root.as_str(), home.bytes.saturating_add(home.kept_bytes));
         let (files, bytes, time) = (Some(home.files), Some(home.bytes), Some(home.verified_time));
-        rows.extend([home_row(&dataset.metadata, home), copy_row(&StoredCopy { files, bytes, time, ..own })]);
+        rows.push(copy_row(&StoredCopy { files, bytes, time, ..own }));
         for root in home.kept.iter().filter(|root| **root != home.root) {
             let state = match home.state {
-                HomeState::Removing => HomeState::Removing,
-                _ if home.holds_whole(root) => HomeState::Ready,
-                _ => HomeState::Damaged,
+                _ if home.absence.is_some() || home.state == HomeState::Removing => home.state_name(),
+                _ if home.holds_whole(root) => HomeState::Ready.as_str(),
+                _ => HomeState::Damaged.as_str(),
             };
-            rows.push(copy_row(&StoredCopy { state: state.as_str(), ..in_home("kept", root.as_str(), 0) }));
+            rows.push(copy_row(&StoredCopy { state, ..in_home("kept", root.as_str(), 0) }));
         }
     }
     rows

@@ -7,13 +7,14 @@ use super::{copies, history};
 use crate::kinds::dataset::EngineStatus;
 use crate::kinds::{Dataset, DatasetStatus, Mount, Site};
 use crate::meta::{DESCRIPTION, ObjectMeta};
+use crate::redundancy::Redundancy;
 use crate::uri::redacted;
 
 table! {
     DATASETS = "datasets", "The datasets, with the totals of their current versions.",
     rows: [Rows::DATASET.named("name")],
-    indexes: [[namespace, name], [name], [phase, total_bytes]],
-    fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus) {
+    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at]],
+    fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus, redundancy: &Redundancy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;
         phase: Text "Such as `NotBound`, `Bound` or `Failed`." = status.phase.as_str();
@@ -27,6 +28,21 @@ table! {
         description: Text "The annotation `fluvial.io/description`." = meta.annotations.get(DESCRIPTION);
         annotations: Text "Its annotations, as a JSON object, without copies of its manifest." = annotations(meta);
         creator: Text "The user who created it." = meta.creator();
+        places: Integer "From how many places its current version can be read: its source and `copies`." = redundancy.places;
+        copies: Integer "How many of them are copies in Storages." = redundancy.copies;
+        wanted_copies: Integer "How many copies a CopyRule asks for; null without one." = redundancy.wanted;
+        at_risk: Integer "1 if a CopyRule is not met, or a loss has left one place or none for it or a tagged version."
+            = redundancy.risk.is_some();
+        risk: Text "Why it is at risk." = redundancy.risk.as_ref();
+        tags_at_risk: Text "Its tags with too few copies, as a JSON array." = json(&redundancy.tags_at_risk);
+        checked_at: Time "When a copy was last read in full and found intact."
+            = status.homes.iter().filter_map(|home| home.keeping.verified_time).max();
+        backed_up_at: Time "When its latest snapshot in `copies` was made." = None::<jiff::Timestamp>,
+            or "SELECT max(c.verified_at) FROM copies c WHERE c.namespace = t.namespace AND c.dataset = t.name \
+                AND c.kind = 'snapshot'";
+        drain_problem: Text "Why its copy has not left a Storage that is being drained."
+            = status.protection.as_ref().and_then(|it| it.drain_problem.as_ref());
+        drain_stalled: Integer "1 if that needs a user." = status.protection.as_ref().is_some_and(|it| it.drain_stalled);
     }
 }
 
@@ -73,7 +89,7 @@ fn engine(dataset: &Dataset, status: &DatasetStatus) -> String {
 pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row> {
     let none = DatasetStatus::default();
     let (meta, status) = (&dataset.metadata, dataset.status.as_ref().unwrap_or(&none));
-    let mut rows = vec![dataset_row(dataset, meta, status)];
+    let mut rows = vec![dataset_row(dataset, meta, status, &dataset.redundancy())];
     let site = |source: &Mount| status.source_sites.get(&format!("/{}", source.tree_path()));
     rows.extend(dataset.sources().iter().map(|source| source_row(meta, status, source, site(source))));
     rows.extend(status.engines.iter().map(|engine| engine_row(meta, engine)));

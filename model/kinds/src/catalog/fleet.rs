@@ -46,6 +46,11 @@ table! {
             or "SELECT c.region FROM clusters c WHERE c.name = t.cluster AND (t.cloud IS NULL OR t.cloud = c.cloud)";
         price_per_thousand_reads: Real "The price of 1,000 reads." = storage.spec.price_per_thousand_reads;
         price_per_thousand_writes: Real "The price of 1,000 writes." = storage.spec.price_per_thousand_writes;
+        state: Text "`Unreachable` while no agent can read it, otherwise `Ready`."
+            = if status.outage.is_some() { "Unreachable" } else { "Ready" };
+        problem: Text "Why it is unreachable." = status.outage.as_ref().map(|outage| &outage.message);
+        unreachable_since: Time "Since when it is." = status.outage.as_ref().map(|outage| outage.since);
+        draining: Integer "1 if it is being drained." = storage.spec.draining;
     }
 }
 

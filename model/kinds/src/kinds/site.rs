@@ -85,6 +85,12 @@ impl Site {
         !cloud.is_empty() && (self.cloud == cloud || PROVIDERS.iter().any(|it| has(it, &self.cloud) && has(it, cloud)))
     }
 
+    /// Its cloud, by one name for all that a provider has.
+    #[must_use]
+    pub fn provider(&self) -> &str {
+        PROVIDERS.iter().map(|provider| provider.names[0]).find(|name| self.is_in(name)).unwrap_or(&self.cloud)
+    }
+
     /// Whether both are in one cloud and name the same region, or none.
     #[must_use]
     pub fn is_beside(&self, other: &Self) -> bool {

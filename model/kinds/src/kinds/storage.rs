@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::backends::{self, Backend};
+use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::absence::Absence;
+use super::copyrule::{duration, validate_duration};
 use super::site::{self, Site};
 use super::source::{EncryptOption, server, validate_options, validate_uri};
 use super::{FLUVIAL_GROUP, VERSION};
@@ -14,6 +17,9 @@ use crate::meta::Condition;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::Uri;
+
+/// The condition of a Storage that is being drained. It is true once no copy is left.
+pub const DRAINED: &str = "Drained";
 
 object!(
     /// A location that can hold homes, the replicas of record of datasets.
@@ -29,8 +35,7 @@ pub struct StorageSpec {
     /// The location; a home of dataset `NS/NAME` is made at `URI/NS/NAME/VERSION`.
     #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
     pub uri: String,
-    /// The cluster that the storage belongs to. For `file://`, no other cluster can reach it.
-    #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
+    /// The cluster that the storage belongs to. For `file://`, no other cluster can reach it, and it cannot be changed.
     pub cluster: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
@@ -55,6 +60,19 @@ pub struct StorageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::embedded::bytes")]
     #[schemars(with = "Option<super::embedded::Quantity>")]
     pub capacity_bytes: Option<u64>,
+    /// It takes no more copies. Those that it has are moved to other Storages, with the versions that they keep.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub draining: bool,
+    /// The pause between two checks that it answers and has its copies. Defaults to `10s`, or `5s` for a folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check_every: Option<String>,
+}
+
+impl StorageSpec {
+    #[must_use]
+    pub fn check_every(&self) -> Option<std::time::Duration> {
+        duration(self.check_every.as_ref()).map(|pause| pause.unsigned_abs())
+    }
 }
 
 /// The observed state of the storage.
@@ -68,10 +86,28 @@ pub struct StorageStatus {
     /// Where it is, if its spec or its address says so. Otherwise it is where its cluster is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<Site>,
+    /// Why no agent can read it at present.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Absence>,
+    /// When its last outage ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub recovered_time: Option<Timestamp>,
     pub conditions: Vec<Condition>,
 }
 
 impl Storage {
+    /// Whether only its own cluster can reach it.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local())
+    }
+
+    #[must_use]
+    pub fn outage(&self) -> Option<&Absence> {
+        self.status.as_ref()?.outage.as_ref()
+    }
+
     /// The server of its bucket, as far as the hub can tell.
     #[must_use]
     pub fn server(&self) -> String {
@@ -98,6 +134,7 @@ impl Resource for Storage {
             PrinterColumn { name: "Homes", kind: "integer", pointer: "/status/homes", priority: 0 },
             PrinterColumn { name: "Used", kind: "integer", pointer: "/status/usedBytes", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            PrinterColumn { name: "Outage", kind: "string", pointer: "/status/outage/message", priority: 1 },
         ],
         secret: false,
     };
@@ -123,6 +160,7 @@ impl Resource for Storage {
             Some(problem) => errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem),
             None => {}
         }
+        validate_duration(self.spec.check_every.as_ref(), &spec.key("checkEvery"), errors);
         site::validate(&self.spec.cloud, &self.spec.region, &spec, errors);
         for (field, price) in [
             ("pricePerGbMonth", self.spec.price_per_gb_month),
@@ -134,9 +172,10 @@ impl Resource for Storage {
             }
         }
         if let Some(old) = old {
-            for (field, changed) in
-                [("uri", old.spec.uri != self.spec.uri), ("cluster", old.spec.cluster != self.spec.cluster)]
-            {
+            for (field, changed) in [
+                ("uri", old.spec.uri != self.spec.uri),
+                ("cluster", old.spec.cluster != self.spec.cluster && old.is_local()),
+            ] {
                 if changed {
                     errors.immutable(&spec.key(field));
                 }

@@ -8,6 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+use super::description::DescriptionStatus;
+use crate::kinds::absence::Absence;
 use crate::kinds::storage::Storage;
 use crate::uri::Uri;
 
@@ -61,6 +63,16 @@ pub struct Home {
     pub state: HomeState,
     #[schemars(with = "crate::schema::Time")]
     pub verified_time: Timestamp,
+    /// When an agent last found that it is there, if that was after `verifiedTime`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub seen_time: Option<Timestamp>,
+    /// Why it cannot be read at present. It does not count then, whatever its state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub absence: Option<Box<Absence>>,
+    /// The CopyRule that made it, and may remove it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub rule: String,
     /// The uid of the operation that made it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub operation: String,
@@ -94,6 +106,9 @@ impl Home {
             files: 0,
             state: HomeState::Incomplete,
             verified_time: now,
+            seen_time: None,
+            absence: None,
+            rule: String::new(),
             operation: operation.to_owned(),
             mirror,
             kept: Vec::new(),
@@ -107,6 +122,13 @@ impl Home {
     #[must_use]
     pub fn place(&self) -> Option<Place> {
         Place::new(&self.uri, if self.uri.starts_with("file://") { &self.cluster } else { &self.server })
+    }
+
+    /// Its state as people are shown it: the reason of its absence comes first.
+    #[must_use]
+    pub fn state_name(&self) -> &str {
+        let absence = self.absence.as_ref().filter(|_| self.state != HomeState::Removing);
+        absence.map_or(self.state.as_str(), |absence| &absence.reason)
     }
 
     /// Whether the version with this root can be read from it.
@@ -136,11 +158,12 @@ impl Home {
     }
 
     /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
+    /// Only the cluster of a folder says where it is.
     #[must_use]
     pub fn is_in(&self, storage: &Storage) -> bool {
         self.storage == storage.metadata.name
             && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
-            && self.cluster == storage.spec.cluster
+            && (self.cluster == storage.spec.cluster || (!self.storage_uid.is_empty() && !storage.is_local()))
             && crate::uri::contains(&storage.spec.uri, &self.uri)
     }
 }
@@ -150,6 +173,9 @@ impl Home {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KeepStatus {
+    /// For an adopted copy: the name of the directory that has the files which are set aside.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub area: String,
     /// The roots for which files may have been set aside.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written_for: Vec<String>,
@@ -168,6 +194,9 @@ pub struct KeepStatus {
     /// Set for a mirror that has been the source: the paths that were not the dataset's then. The files that Fluvial did not
     /// write at other paths are the dataset's again after the next cutover.
     pub excluded_as_source: Option<Vec<String>>,
+    /// When it first had all that a CopyRule asks for. Its first verification is counted from then.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub protected_time: Option<Timestamp>,
     /// When its files and those of its kept versions were last read.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub verified_time: Option<Timestamp>,
@@ -193,6 +222,9 @@ pub struct ClaimStatus {
     /// A user has taken it over, which the record does not say yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub taken_over: bool,
+    /// The counter of the last pass that is known to have had files to write or to compare.
+    pub changed_at: u64,
+    pub description: Option<Box<DescriptionStatus>>,
 }
 
 impl ClaimStatus {

@@ -1,0 +1,203 @@
+//! ⑧ Which of a dataset's copies count, and whether it is at risk. SQL, and through it `status`, the page and the metrics, go by
+//! this.
+//!
+//! Invariants: one place is one copy, whatever it is called; a place counts only while it is neither absent nor damaged.
+
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::scanned;
+use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+
+/// How many tags a reason names.
+const NAMED_TAGS: usize = 5;
+
+/// The places that have a dataset.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Redundancy {
+    /// Those from which the current version can be read: the source, if it can, and `copies`.
+    pub places: u32,
+    pub copies: u32,
+    /// The copies that a rule asks for.
+    pub wanted: Option<u32>,
+    /// Why it is at risk: a rule is not met, or a loss has left one place or none for it or for a tagged version.
+    pub risk: Option<String>,
+    pub tags_at_risk: Vec<String>,
+}
+
+impl DatasetStatus {
+    /// Why the sources cannot be read, if that is known.
+    #[must_use]
+    pub fn source_problem(&self) -> Option<&str> {
+        let failed = || {
+            self.conditions.iter().find(|it| it.kind == scanned::CONDITION && it.reason == scanned::SOURCE_UNREADABLE)
+        };
+        self.source_absence.as_ref().map(|it| it.message.as_str()).or_else(|| Some(&failed()?.message))
+    }
+
+    /// Whether a copy has the files of the current version as its own, and can be read.
+    #[must_use]
+    pub fn has_current(&self, home: &Home) -> bool {
+        let is_current =
+            self.current_version().map_or(self.root.as_ref() == Some(&home.root), |it| it.has_root(&home.root));
+        is_current && home.state == HomeState::Ready && home.absence.is_none()
+    }
+}
+
+impl Dataset {
+    /// The homes that are not its source, each place once.
+    #[must_use]
+    pub fn distinct_copies(&self) -> Vec<&Home> {
+        let mut homes: Vec<&Home> = self.status.iter().flat_map(|status| &status.homes).collect();
+        homes.retain(|home| home.state != HomeState::Removing && !self.has_source_in(home));
+        let places: Vec<_> = homes.iter().map(|home| home.place()).collect();
+        let is_first = |at: usize| places[at].is_none() || !places[..at].contains(&places[at]);
+        homes.into_iter().enumerate().filter(|(at, _)| is_first(*at)).map(|(_, home)| home).collect()
+    }
+
+    /// The copies that could replace a lost source, each with its version: the latest first, and of equal ones the sound ones and
+    /// those that keep the most. One whose pass was interrupted may still have all files, or get them from another.
+    #[must_use]
+    pub fn successors(&self) -> Vec<(&Home, &Version)> {
+        let Some(status) = &self.status else { return Vec::new() };
+        let present =
+            self.distinct_copies().into_iter().filter(|home| home.absence.is_none() && home.claim.conflict.is_none());
+        let mut found: Vec<_> = present.filter_map(|home| Some((home, status.version_of(&home.root)?))).collect();
+        found.sort_by_key(|(home, version)| {
+            let is_sound = home.state == HomeState::Ready && home.keeping.pass.is_none();
+            let recency = (version.number == status.version, version.replaced_time.max(Some(version.time)));
+            std::cmp::Reverse((recency, is_sound, home.kept.len()))
+        });
+        found
+    }
+
+    /// Counts the places of the current version and of the tagged ones.
+    #[must_use]
+    pub fn redundancy(&self) -> Redundancy {
+        let Some(status) = self.status.as_ref().filter(|status| status.root.is_some()) else {
+            let wanted = self.status.as_ref().and_then(|status| status.protection.as_ref()?.wanted());
+            return Redundancy { wanted, risk: self.status.as_ref().and_then(unmet_rule), ..Redundancy::default() };
+        };
+        let homes = self.distinct_copies();
+        let is_source_sound = !self.sources().is_empty() && status.source_problem().is_none();
+        let at_source = status.version_at_sources().map_or(status.version, |version| version.number);
+        let has_current = |home: &&&Home| {
+            status.has_current(home) || status.current_version().is_some_and(|version| counts_for(home, version))
+        };
+        let copies = count(homes.iter().filter(has_current));
+        let places = copies + u32::from(is_source_sound && at_source == status.version);
+        let wanted = status.protection.as_ref().and_then(|protection| protection.wanted());
+
+        // The copy that has become the source still has the files that were set aside in it.
+        let in_source = |version: &Version| {
+            let keeps =
+                |home: &Home| home.root != version.root && counts_for(home, version) && self.has_source_in(home);
+            (is_source_sound && at_source == version.number) || status.homes.iter().any(keeps)
+        };
+        let is_at_risk = |version: &&Version| {
+            let keepers = count(homes.iter().filter(|home| counts_for(home, version)));
+            let had = count(homes.iter().filter(|home| home.root == version.root || home.kept.contains(&version.root)));
+            let places = keepers + u32::from(in_source(version));
+            places == 0 || (keepers < had && places == 1 && wanted.is_none()) || wanted.is_some_and(|it| keepers < it)
+        };
+        let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
+        let tags_at_risk: Vec<String> = tagged.filter(is_at_risk).flat_map(|version| version.tags.clone()).collect();
+
+        let source_loss = status.source_problem().map(|why| format!("its source cannot be read ({why})"));
+        let losses =
+            || source_loss.iter().cloned().chain(homes.iter().filter_map(|home| loss(home))).collect::<Vec<_>>();
+        let mut reasons = match wanted {
+            Some(_) => source_loss.iter().cloned().chain(unmet_rule(status)).collect(),
+            None if places <= 1 => losses(),
+            None => Vec::new(),
+        };
+        if !reasons.is_empty() && places <= 1 {
+            let left = if places == 0 { "no copy" } else { "only one copy" };
+            reasons.insert(0, format!("{left} of version {} can be read", status.version));
+        }
+        if !tags_at_risk.is_empty() {
+            let more = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };
+            let named = tags_at_risk[..tags_at_risk.len().min(NAMED_TAGS)].join(", ");
+            reasons.push(format!("too few copies keep the tags {named}{more}"));
+        }
+        Redundancy { places, copies, wanted, risk: (!reasons.is_empty()).then(|| reasons.join("; ")), tags_at_risk }
+    }
+}
+
+fn count<T>(items: impl Iterator<Item = T>) -> u32 {
+    u32::try_from(items.count()).unwrap_or(u32::MAX)
+}
+
+fn counts_for(home: &Home, version: &Version) -> bool {
+    home.absence.is_none() && version.roots().any(|root| home.holds_whole(root))
+}
+
+fn unmet_rule(status: &DatasetStatus) -> Option<String> {
+    let mut rules = status.protection.iter().flat_map(|it| &it.rules).filter(|state| !state.rule.is_empty());
+    rules.find_map(|state| Some(format!("rule {} is not met: {}", state.rule, state.problem.as_ref()?)))
+}
+
+fn loss(home: &Home) -> Option<String> {
+    let state = home.state_name();
+    (home.absence.is_some() || home.state == HomeState::Damaged)
+        .then(|| format!("the copy in {} is {}", home.storage, state.to_lowercase()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::resource::Resource as _;
+
+    fn home(storage: &str, more: &Value) -> Value {
+        let mut home = json!({
+            "storage": storage, "cluster": "a", "uri": format!("s3://{storage}/d"), "root": "two", "bytes": 1, "files": 1,
+            "state": "Ready", "verifiedTime": "2026-01-01T00:00:00Z", "mirror": true,
+        });
+        more.as_object().unwrap().iter().for_each(|(key, value)| home[key] = value.clone());
+        home
+    }
+
+    fn judged(source: &str, source_absence: &Value, tags: &[&str], homes: &[Value]) -> Redundancy {
+        let versions =
+            json!([{ "number": 1, "root": "one", "tags": tags }, { "number": 2, "root": "two", "listing": "two" }]);
+        let status = json!({
+            "root": "two", "scannedRoot": "two", "version": 2, "versions": versions, "homes": homes, "sourceAbsence": source_absence,
+        });
+        let dataset = json!({ "spec": { "mounts": [{ "mountPoint": source, "path": "/" }] }, "status": status });
+        Dataset::from_value(&dataset).unwrap().redundancy()
+    }
+
+    #[test]
+    fn only_a_loss_that_leaves_one_place_or_none_is_a_risk() {
+        let gone = json!({ "reason": "Unreachable", "message": "no answer", "since": "2026-01-02T00:00:00Z" });
+        let (sound, absent) = (json!({}), json!({ "absence": gone }));
+        let shown = |found: Redundancy| (found.places, found.risk.unwrap_or_default());
+        let of = |source_absence: &Value, homes: &[Value]| shown(judged("s3://raw/d", source_absence, &[], homes));
+        assert_eq!(of(&Value::Null, &[]), (1, String::new()));
+        assert_eq!(of(&Value::Null, &[home("one", &absent), home("two", &sound)]), (2, String::new()));
+        let one_left = "only one copy of version 2 can be read; the copy in one is unreachable";
+        assert_eq!(of(&Value::Null, &[home("one", &absent)]), (1, one_left.to_owned()));
+        assert_eq!(
+            of(&gone, &[]),
+            (0, "no copy of version 2 can be read; its source cannot be read (no answer)".into())
+        );
+    }
+
+    #[test]
+    fn one_place_is_one_copy() {
+        let alias = home("other", &json!({ "uri": "s3://one/d" }));
+        assert_eq!(judged("s3://raw/d", &Value::Null, &[], &[home("one", &json!({})), alias]).places, 2);
+        assert_eq!(judged("s3://one/d", &Value::Null, &[], &[home("one", &json!({}))]).places, 1);
+    }
+
+    #[test]
+    fn a_tag_is_at_risk_when_its_keepers_are_lost() {
+        let gone = json!({ "reason": "Missing", "message": "", "since": "2026-01-02T00:00:00Z" });
+        let (keeps, lost) = (json!({ "kept": ["one"] }), json!({ "kept": ["one"], "absence": gone }));
+        let at_risk = |homes: &[Value]| judged("s3://raw/d", &Value::Null, &["v1"], homes).tags_at_risk;
+        assert_eq!(at_risk(&[home("one", &keeps)]), [""; 0]);
+        assert_eq!(at_risk(&[home("one", &lost), home("two", &json!({}))]), ["v1"]);
+        assert_eq!(at_risk(&[home("one", &lost), home("two", &keeps)]), ["v1"]);
+        assert_eq!(at_risk(&[home("one", &lost), home("two", &keeps), home("six", &keeps)]), [""; 0]);
+    }
+}
