@@ -15,6 +15,7 @@ pub(crate) use self::running::{not_cleaned_up, phase_reason};
 use crate::desired::{MigrateWork, Task};
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
+use crate::report::MigrateReport;
 use crate::{chosen_version, dependency};
 
 mod cheapest;
@@ -30,9 +31,11 @@ mod location;
 mod mirror;
 mod old_sources;
 pub mod order;
+mod outage;
 mod protection;
 mod rules;
 mod running;
+mod source_lost;
 mod space;
 mod start;
 
@@ -88,6 +91,11 @@ fn begin(state: &mut State<'_>) -> Next {
         MigrateMode::Verify if operation.spec.old_source => old_sources::begin(state, &dataset),
         MigrateMode::Verify => check::verify(state, &dataset),
         MigrateMode::Cutover if operation.spec.undo => cutover::undo(state, &dataset),
+        MigrateMode::Cutover if operation.spec.source_lost => source_lost::begin(state, &dataset),
+        _ if let Some(storage) = state.storage().filter(|storage| storage.spec.draining) => {
+            let message = format!("Storage {} is being drained, and takes no copies", storage.metadata.name);
+            follow::end_pass(state, OperationPhase::Failed, "Draining", &message)
+        }
         _ if let Err(why) = external::place(operation, &dataset) => state.fail("NotWritable", &why),
         _ if needs_sources && let Some(rollback) = &known.rollback => {
             state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
@@ -131,6 +139,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     match work.task() {
         _ if spec.undo || spec.old_source => old_sources::ended(state, &report),
         Task::Check => check::ended(state, &work, &report),
+        _ if outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
         Task::Mirror { .. } if mirror::falls_back(state, &work, &report) => Next::Continue,
         _ if work.is_dry_run() => start::estimated(state, &report),
         Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
@@ -141,9 +150,22 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
                 let reason = if mirror::is_stale(state, &work) { mirror::SYNCED_FROM_COPY } else { rules::SYNCED };
                 follow::end_pass(state, OperationPhase::Complete, reason, &message)
             }
-            Err((reason, message)) => follow::end_pass(state, OperationPhase::Failed, &reason, &message),
+            Err((reason, message)) => {
+                outage::doubt_source(state, &reason);
+                follow::end_pass(state, OperationPhase::Failed, &reason, &message)
+            }
         },
     }
+}
+
+/// Keeps what a pass has written before its source failed, for the next.
+fn fail_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    if matches!(work.task(), Task::Mirror { .. }) {
+        running::interrupt_mirror(state, work, report.kept);
+    } else if report.kept {
+        home::keep_incomplete(state, work, report);
+    }
+    Next::Continue
 }
 
 #[cfg(test)]

@@ -34,6 +34,8 @@ pub struct Source {
     pub maybe_shared: bool,
     /// The home is updated in place, so its files may move on from `root`.
     pub is_mirror: bool,
+    /// It is known to be unreachable or missing, so it is read only if nothing else can be.
+    pub is_absent: bool,
     /// A description for messages: `home in STORAGE` or `the dataset's mounts`.
     pub what: String,
 }
@@ -102,6 +104,7 @@ pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<
         root: Some(home.root.clone()),
         maybe_shared: false,
         is_mirror: home.mirror,
+        is_absent: home.absence.is_some(),
         what: format!("{} in {}", if home.mirror { "mirror" } else { "home" }, home.storage),
     })
 }
@@ -113,7 +116,7 @@ pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) 
     let mut found = sources(dataset, storages);
     if let Some(status) = dataset.status.as_ref().filter(|status| status.is_scanned()) {
         found.retain(|source| source.root.is_none() || !status.has_unreadable_files());
-        found.sort_by_key(|source| source.is_mirror);
+        found.sort_by_key(|source| (source.is_absent, source.is_mirror));
     }
     found
 }
@@ -135,6 +138,7 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
     if status.rollback.is_none() || status.version_at_sources().is_some_and(|it| it.number == status.version) {
         found.extend(own_sources(dataset, storages));
     }
+    found.sort_by_key(|source| source.is_absent);
     found
 }
 
@@ -147,7 +151,9 @@ pub(crate) fn copies(
     outlasts_passes: bool,
 ) -> Vec<Source> {
     let mut homes: Vec<&Home> = status.homes.iter().filter(|home| home.holds(root)).collect();
-    homes.sort_by_key(|home| (!home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror));
+    homes.sort_by_key(|home| {
+        (home.absence.is_some(), !home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror)
+    });
     let source = |home: &Home| {
         let plain = || home_source(home, storages).filter(|_| home.is_ready_with(root));
         let kept = || version_source(home, storages, root);
@@ -175,6 +181,7 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
         root: None,
         maybe_shared: false,
         is_mirror: false,
+        is_absent: false,
         what: format!("the mount of {}", engine.name),
     }));
     let endpoints = mount_endpoints(dataset);
@@ -189,6 +196,7 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
             root: None,
             maybe_shared,
             is_mirror: false,
+            is_absent: status.is_some_and(|status| status.source_absence.is_some()),
             what: "the dataset's mounts".to_owned(),
         });
     }
@@ -248,12 +256,12 @@ pub fn owners(endpoints: &[Endpoint], storages: &BTreeMap<String, Storage>) -> B
 }
 
 /// The best source for `cluster`: its own, then any reachable one (homes before mounts), then a possibly shared file
-/// system.
+/// system. Absent ones come last.
 #[must_use]
 pub fn nearest<'a>(sources: &'a [Source], cluster: &str) -> Option<&'a Source> {
-    let reachable = || sources.iter().filter(|s| s.reached_by(cluster));
-    let own = reachable().find(|s| s.cluster.as_deref() == Some(cluster));
-    own.or_else(|| reachable().next()).or_else(|| sources.iter().find(|s| s.maybe_shared))
+    let reachable = sources.iter().filter(|s| s.reached_by(cluster));
+    let best = reachable.min_by_key(|s| (s.is_absent, s.cluster.as_deref() != Some(cluster)));
+    best.or_else(|| sources.iter().find(|s| s.maybe_shared))
 }
 
 /// The route of a transfer.
@@ -358,6 +366,15 @@ pub fn choose(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, 
         let (executor, source) = (target_cluster.to_owned(), source.clone());
         return Ok(Route { name: "pull", executor, source, relay: None, reasons });
     }
+    for owner in sources.iter().filter_map(|source| source.cluster.as_deref()).filter(|owner| *owner != target_cluster)
+    {
+        let listens = [owner, target_cluster].iter().any(|name| !address(name, clusters).is_empty());
+        let is_away = |name: &&str| clusters.get(*name).is_some_and(|it| it.state() == ClusterState::Unreachable);
+        if let Some(away) = [owner, target_cluster].into_iter().find(is_away).filter(|_| listens) {
+            may_change = true;
+            refused.insert(0, format!("relay by {target_cluster} through {owner}: cluster {away} is Unreachable"));
+        }
+    }
     if refused.is_empty() {
         refused.push("the dataset has no source that this release can read".to_owned());
     }
@@ -404,7 +421,9 @@ pub fn via_nearest_agent(
     Err(refused)
 }
 
-pub(crate) fn is_available(cluster: &Cluster) -> bool {
+/// Whether a cluster can be given work.
+#[must_use]
+pub fn is_available(cluster: &Cluster) -> bool {
     let leaving = cluster.metadata.deletion_timestamp.is_some();
     !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
 }
@@ -478,6 +497,7 @@ mod tests {
             root: None,
             maybe_shared: false,
             is_mirror: false,
+            is_absent: false,
             what: "mounts".to_owned(),
         }
     }

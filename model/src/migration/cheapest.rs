@@ -120,6 +120,7 @@ pub(super) fn onward(
         root: state.known.root.clone(),
         maybe_shared: false,
         is_mirror: false,
+        is_absent: false,
         what: format!("the copy in {}", from.metadata.name),
     };
     let route =

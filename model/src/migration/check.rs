@@ -1,15 +1,15 @@
 //! ③ Checks copies against their manifests, and repairs them from one source after another.
 
 use super::context::{Inputs, Next, State, failure};
+use super::outage::name;
 use super::start::{self, Request};
 use super::{cheapest, guards};
 use crate::budget::{self, OVER_BUDGET};
 use crate::claims::{self, Hold};
-use crate::desired::{Endpoint, Keep, MigrateWork, Task};
+use crate::desired::{Keep, MigrateWork, Task};
 use crate::file_report::Reason;
 use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
 use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
-use crate::manifest::short_hash;
 use crate::report::MigrateReport;
 use crate::route::{self, Route, Source};
 use crate::transfer::{Payload, Traffic};
@@ -52,7 +52,9 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
     }
     let copies = &state.status.copies;
-    let mut message = copies.iter().map(describe).collect::<Vec<_>>().join("; ");
+    let mut faults_first: Vec<&CheckedCopy> = copies.iter().collect();
+    faults_first.sort_by_key(|copy| (copy.result == CheckResult::Intact, copy.result == CheckResult::NotChecked));
+    let mut message = faults_first.into_iter().map(describe).collect::<Vec<_>>().join("; ");
     let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
     let has = |result| copies.iter().any(|copy| copy.result == result);
@@ -149,7 +151,7 @@ pub(super) fn check(
 
 /// The agent that reads a home: its Storage's, or for a bucket any other.
 fn reader(inputs: &Inputs<'_>, home: &Home) -> Result<Route, String> {
-    if home.state == HomeState::Incomplete {
+    if home.state == HomeState::Incomplete && !inputs.operation.spec.source_lost {
         return Err(format!("it is incomplete; {} to its Storage again", if home.mirror { "sync" } else { "migrate" }));
     }
     let source = route::home_source(home, inputs.storages).ok_or("its Storage is gone")?;
@@ -191,19 +193,19 @@ fn repair_route(
     if let Ok(uri) = Uri::parse(&home.uri) {
         route::prefer_objects(&mut sources, &uri);
     }
-    sources.retain(|source| !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default())));
+    sources.retain(|source| {
+        !source.is_absent && !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default()))
+    });
     let route = sources.chunks(1).find_map(|source| route::choose(source, target, inputs.clusters).ok());
     route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())
 }
 
-/// Tells sources apart: one URI may name places on different servers and machines.
-fn name(endpoints: &[Endpoint], cluster: &str) -> String {
-    let first = endpoints.first().map(|first| format!("{} {}", first.uri, short_hash(first.server(), 4)));
-    format!("{} ({cluster})", first.unwrap_or_default())
-}
-
 /// Takes the result of a check or a repair.
 pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let source_lost = state.inputs.operation.spec.source_lost;
+    if let Some(result) = report.result.as_ref().filter(|_| source_lost) {
+        state.status.excluded = Some(result.foreign.clone());
+    }
     let Some(copy) = state.status.copies.last_mut() else { return Next::Continue };
     if let Some(plan) = state.status.plan.as_ref().filter(|_| !work.sources.is_empty()) {
         copy.repaired_from.push(name(&work.sources, &plan.from_cluster));
@@ -223,7 +225,7 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     };
     let is_checked = |home: &&mut Home| {
         (&home.uri, &home.storage, Some(&home.root)) == (&copy.uri, &copy.storage, work.root.as_ref())
-            && matches!(home.state, HomeState::Ready | HomeState::Damaged)
+            && (matches!(home.state, HomeState::Ready | HomeState::Damaged) || source_lost)
     };
     if let Some(home) = state.known.homes.iter_mut().find(is_checked) {
         let checked = report.result.iter().flat_map(|result| &result.inventory).flat_map(|it| &it.versions);

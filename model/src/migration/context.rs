@@ -10,6 +10,7 @@ use crate::dataset_controller::derive_size_texts;
 use crate::dependency::DependencyState;
 use crate::desired::{Follows, MigrateWork, Pass, ServeWork, Task};
 use crate::file_report::Reason;
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
     Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link,
@@ -159,7 +160,8 @@ impl<'a> State<'a> {
     pub(super) fn new_home(&self, storage: &Storage, work: &MigrateWork) -> Home {
         let operation = self.inputs.operation;
         let is_mirror = !operation.spec.mode.makes_new_copy();
-        Home::new(storage, &work.target.uri, &operation.metadata.uid, is_mirror, self.inputs.now)
+        let rule = operation.metadata.annotations.get(FOR_RULE).cloned().unwrap_or_default();
+        Home { rule, ..Home::new(storage, &work.target.uri, &operation.metadata.uid, is_mirror, self.inputs.now) }
     }
 
     /// Whether the dataset has moved on from the version that a pass has copied.

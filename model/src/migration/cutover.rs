@@ -49,7 +49,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 }
 
 /// Fails if a running mount would not work with this status.
-fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &DatasetStatus) -> Result<(), Next> {
+pub(super) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &DatasetStatus) -> Result<(), Next> {
     let (inputs, after) = (state.inputs, Dataset { status: Some(status.clone()), ..dataset.clone() });
     for mount in inputs.mounts {
         if let Some(why) = hold::breakage(mount, dataset, &after, inputs.clusters, inputs.storages) {
@@ -202,7 +202,13 @@ fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<(Vec<String
 }
 
 /// The dataset's status with the mirror as its source.
-fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, foreign: &[String]) -> DatasetStatus {
+pub(super) fn switched(
+    state: &State<'_>,
+    dataset: &Dataset,
+    storage: &Storage,
+    uri: &Uri,
+    foreign: &[String],
+) -> DatasetStatus {
     let excluded: BTreeSet<&str> = foreign.iter().map(String::as_str).collect();
     let mut status = state.known.clone();
     let mut source = Mount {
@@ -218,7 +224,11 @@ fn switched(state: &State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri, 
     let patterns = |mount: &Mount| Patterns { include: mount.include.clone(), exclude: mount.exclude.clone() };
     let old_sources = OldSources {
         root: state.status.root.clone().unwrap_or_default(),
-        files: state.known.files,
+        files: state
+            .status
+            .version
+            .and_then(|it| state.known.version_numbered(it))
+            .map_or(state.known.files, |it| it.files),
         executor: state.status.plan.as_ref().map(|plan| plan.executor.clone()).unwrap_or_default(),
         patterns: dataset.spec.mounts.iter().map(patterns).collect(),
     };

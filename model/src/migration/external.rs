@@ -59,6 +59,7 @@ pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
         root: None,
         maybe_shared: false,
         is_mirror: false,
+        is_absent: false,
         what: "the location".to_owned(),
     })
 }

@@ -48,6 +48,15 @@ pub(super) fn changes(state: &State<'_>) -> Option<Follows> {
     Some(Follows { listed_changes, prefixes })
 }
 
+/// Fails the operation, unless it has been following: the cause may go away again.
+pub(super) fn fail_unless_begun(state: &mut State<'_>, reason: &str, message: &str) -> Next {
+    if state.status.follow.as_ref().is_some_and(|follow| follow.passes > 0) {
+        end_pass(state, OperationPhase::Failed, reason, message)
+    } else {
+        state.fail(reason, message)
+    }
+}
+
 /// Ends the operation with the result of a pass, unless it follows its source.
 pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &str, message: &str) -> Next {
     let Some(settings) = state.inputs.operation.spec.follow else { return state.finish(phase, reason, message) };
@@ -65,6 +74,8 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: &st
         rules::record(follow, storage, reason, status.changes, now);
     }
     status.operation.wait(message.to_owned());
+    status.operation.set_problem((phase != OperationPhase::Complete).then_some((reason, message)), now);
+    status.passes.unreadable.clear();
     if phase == OperationPhase::Complete {
         (follow.failures, follow.synced_time) = (0, Some(began));
         FOLLOWING.clone_into(&mut status.operation.reason);

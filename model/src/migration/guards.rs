@@ -9,7 +9,7 @@ use crate::desired::{Endpoint, MigrateWork, Task};
 use crate::guard::Guard;
 use crate::kinds::{Dataset, Home, MigrateMode, OperationPhase, Storage};
 use crate::neighbours::{self, Occupant, Target};
-use crate::report::{MigrateReport, Problem};
+use crate::report::{MigrateReport, PassResult, Problem};
 use crate::uri::Uri;
 use crate::{folders, route};
 
@@ -23,9 +23,10 @@ fn guard(state: &State<'_>, dataset: &Dataset, endpoint: &Endpoint, cluster: &st
         MigrateMode::Copy | MigrateMode::Move => "choose another Storage",
         MigrateMode::Verify => "it is not repaired while that is so",
     };
-    let storage = if spec.mode == MigrateMode::Verify { checked_storage(state) } else { state.storage() };
+    let only_checks = spec.mode == MigrateMode::Verify || spec.source_lost;
+    let storage = if only_checks { checked_storage(state) } else { state.storage() };
     let is_itself = |home: &&Home| {
-        let is_same_kind = spec.mode == MigrateMode::Verify || home.mirror != spec.mode.makes_new_copy();
+        let is_same_kind = only_checks || home.mirror != spec.mode.makes_new_copy();
         is_same_kind && home.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| home.is_in(storage))
     };
     let itself = state.known.homes.iter().find(is_itself).map(Home::id);
@@ -41,12 +42,12 @@ fn checked_storage<'a>(state: &State<'a>) -> Option<&'a Storage> {
     state.inputs.storages.get(&state.status.copies.last()?.storage)
 }
 
-/// Ends the operation, unless it has been following: the cause may go away again.
+/// A follower outlasts a claim that is not its own, even in its first pass.
 fn refuse(state: &mut State<'_>, reason: &str, message: &str) -> Next {
-    if state.status.follow.as_ref().is_some_and(|follow| follow.passes > 0) || reason == Problem::NOT_OWNER {
+    if reason == Problem::NOT_OWNER {
         follow::end_pass(state, OperationPhase::Failed, reason, message)
     } else {
-        state.fail(reason, message)
+        follow::fail_unless_begun(state, reason, message)
     }
 }
 
@@ -146,6 +147,13 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         && let Some(home) = state.home_of(work).filter(|home| !home.root.is_empty() || !home.mirror)
     {
         claims::lose(home, &problem.message, false);
+    }
+    // The claim has such a pass even if the version is the same, and so must the description.
+    let had_work = |it: &PassResult| it.stopped_by.is_none() && (!it.changes.is_empty() || it.changes.compared > 0);
+    if let Some(home) =
+        state.home_of(work).filter(|_| work.updates_mirror() && report.result.as_deref().is_some_and(had_work))
+    {
+        home.claim.changed_at = home.claim.counter;
     }
     let found = report.result.as_ref().map_or(&[][..], |result| &result.folders);
     if let Some(dataset) = state.inputs.dataset.filter(|_| !found.is_empty() && !work.folders.is_elsewhere)

@@ -148,15 +148,25 @@ fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&
     Ok(state.known.homes.last_mut())
 }
 
+fn add_incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<(), Rejection> {
+    if let Some(home) = add_home(state, work)? {
+        (home.bytes, home.files) = (report.progress.bytes_done, report.progress.files_done);
+    }
+    Ok(())
+}
+
+/// Makes what a pass has copied an incomplete home, which the next continues. If the Storage is gone, that pass says so.
+pub(super) fn keep_incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
+    let _ = add_incomplete(state, work, report);
+}
+
 /// Fails the operation. What was copied becomes an incomplete home; unassigning makes the agent remove anything else.
 fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
     let (reason, message) = failure(report);
     let mut message = format!("{message}{}", state.record_result(work, report));
     if report.kept {
         dataset_of(state)?;
-        if let Some(home) = add_home(state, work)? {
-            (home.bytes, home.files) = (report.progress.bytes_done, report.progress.files_done);
-        }
+        add_incomplete(state, work, report)?;
         message += "; what was copied is kept, and the next run copies only the rest";
     }
     message += &state.blame_source(work, reason);

@@ -41,6 +41,9 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if !follow::is_due(state) {
         return Next::Idle;
     }
+    if let Some((peer, _)) = inputs.peers.iter().find(|(peer, _)| peer.spec.source_lost && !peer.spec.dry_run) {
+        return state.wait(format!("waits for {}, which replaces the dataset's source", peer.metadata.name));
+    }
     let home = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
     if let Err(next) = guards::check_place(state, dataset, target, &uri)
         .and_then(|()| home.as_ref().map_or(Ok(()), |home| guards::check_claim(state, home)))
@@ -72,6 +75,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             // From now on the catalog knows whose the files at this path are.
             state.known.homes.push(state.new_home(target, work));
         }
+        state.home_of(work).into_iter().for_each(home_state::refilling);
         protection::begin(state, work);
     }
     next

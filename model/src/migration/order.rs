@@ -9,6 +9,8 @@ fn conflict(one: &DataMigrate, other: &DataMigrate) -> bool {
     let same_storage = one.target().zip(other.target()).is_none_or(|(one, other)| one == other);
     match (one.spec.mode, other.spec.mode) {
         _ if one.fans_out() || other.fans_out() || one.copies_beside(other) => false,
+        // The pass of a sync stops for it, and it waits for the one over the copy that it chooses.
+        (Cutover, Sync) if one.spec.source_lost => false,
         (Sync, Copy | Move) | (Copy | Move, Sync) => false,
         (Sync, Sync | Verify | Cutover) | (Verify | Cutover, Sync) | (Verify, Verify) => same_storage,
         _ => true,

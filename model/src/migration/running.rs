@@ -3,11 +3,11 @@
 use jiff::SignedDuration;
 
 use super::context::{Inputs, Next, State};
-use super::{external, space};
+use super::{external, follow, outage, space};
 use crate::desired::{MigrateWork, Relay, Task};
 use crate::kinds::{OperationPhase, Progress};
 use crate::report::{MigratePhase, MigrateReport, Problem};
-use crate::{home_state, route};
+use crate::{hold_up, home_state, route};
 
 /// How long a pass that only looks may fail to begin. A relay needs a moment, but a store may be gone for good.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
@@ -42,11 +42,30 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         // Unassigning unfinished work makes its agent remove a new copy.
         interrupt_mirror(state, work, !work.is_dry_run());
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
-        return Err(state.finish(phase, "ClusterRemoved", &message));
+        (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+        return Err(if stop {
+            state.finish(phase, "ClusterRemoved", &message)
+        } else {
+            follow::end_pass(state, phase, "ClusterRemoved", &message)
+        });
     }
     let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
-    let Some(report) = inputs.report.filter(is_current) else {
+    let report = inputs.report.filter(is_current);
+    let has_ended = report.is_some_and(|it| matches!(it.phase, MigratePhase::Done | MigratePhase::Failed));
+    if outage::is_abandoned(state, cluster, work) && (stop || !has_ended) {
+        // Nobody knows how far it got.
+        interrupt_mirror(state, work, true);
+        (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+        let message = format!("its pass was given up, because cluster {cluster} is Unreachable");
+        return Err(if stop {
+            state.cancel(&message)
+        } else {
+            follow::end_pass(state, OperationPhase::Failed, hold_up::AGENT_UNREACHABLE, &message)
+        });
+    }
+    let Some(report) = report else {
         state.status.operation.message = format!("waiting for the agent of {cluster}");
+        outage::note_problem(state, cluster, work, None);
         return Err(keep(stop || (work.cancel && work.updates_mirror())));
     };
     if report.progress != Progress::default() && !work.is_dry_run() {
@@ -77,7 +96,8 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
             let problem = inputs.not_served.filter(|_| !stop).or(problem);
             state.status.operation.message =
                 problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
-            keep(stop || space::should_restart(state, work, report))
+            outage::note_problem(state, cluster, work, problem);
+            keep(stop || space::should_restart(state, work, report) || outage::is_obsolete(state, work))
         }
     })
 }

@@ -1,7 +1,7 @@
 //! ③ Starts a pass: routes it, has the agent estimate it where that matters, prices it, and checks the limits.
 
 use super::context::{Next, State, failure};
-use super::{cheapest, external, follow, rules};
+use super::{cheapest, external, follow, outage, rules};
 use crate::budget::{self, OVER_BUDGET};
 use crate::dataset_controller::rescan;
 use crate::desired::{DatasetKey, MigrateWork, Pass, Task};
@@ -14,7 +14,7 @@ use crate::report::MigrateReport;
 use crate::route::{self, NoRoute, Route, Source};
 use crate::transfer::{Changes, Payload, Traffic};
 use crate::uri::Uri;
-use crate::{bandwidth, chosen_version, features, folders};
+use crate::{bandwidth, chosen_version, features, folders, hold_up};
 
 /// What a plan says if it counts every file, though the target has some.
 pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
@@ -37,16 +37,25 @@ pub(super) fn knows_passes(state: &State<'_>, cluster: &str) -> bool {
 pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Source]) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
     let prices = cheapest::prices(state, request.dataset, request.verify);
-    let route = match cheapest::route(state, &prices, sources, request.target) {
+    let readable = outage::readable(state, sources);
+    let best = |sources: &[Source]| cheapest::route(state, &prices, sources, request.target);
+    let routed = best(&readable).or_else(|_| best(sources));
+    let has_fallback = routed.as_ref().is_ok_and(|route| {
+        let others: Vec<Source> =
+            readable.iter().filter(|it| it.endpoints != route.source.endpoints).cloned().collect();
+        route.source.root.is_some() && route.relay.is_none() && best(&others).is_ok()
+    });
+    let route = match routed {
         Ok(route) => route,
         Err(NoRoute { reasons, may_change: true }) => {
-            return state.wait(format!("waiting for an agent: {}", reasons.join("; ")));
+            hold_up::wait_for_agent(&mut state.status.operation, &reasons, inputs.now);
+            return Next::Idle;
         }
         Err(none) => {
             // The Storage may have been created before its cluster.
             let reason =
                 if inputs.clusters.contains_key(&request.target.spec.cluster) { "NoRoute" } else { "ClusterNotFound" };
-            return state.fail(reason, &none.reasons.join("; "));
+            return follow::fail_unless_begun(state, reason, &none.reasons.join("; "));
         }
     };
     if let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters).filter(|_| state.chosen.is_some()) {
@@ -93,6 +102,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     let mut work = work(state, request, &route);
     if let Some(pass) = &mut work.pass {
         pass.max_bytes = max_bytes.filter(|_| state.status.passes.estimated);
+        pass.has_fallback = has_fallback;
         pass.dry_run = !state.status.passes.estimated && (spec.dry_run || is_priced);
         if pass.dry_run {
             state.wait(format!("waiting until {} has compared source and target", route.executor));
@@ -194,6 +204,8 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         follows: follow::changes(state).filter(|_| route.source.root.is_none()),
         // The later passes of a cutover only look for writers, and must fit its deadline.
         reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
+        has_fallback: false,
+        replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
         comparison: None,
     };
     MigrateWork {

@@ -9,6 +9,7 @@ use clap::{Args, Id};
 use fluvial_api::kinds::datamigrate::Follow;
 use fluvial_api::kinds::{DataMigrateSpec, MigrateMode};
 
+use super::lost_sources::{self, Place};
 use super::migrate::{self, CopyArgs};
 use super::operation::{ScheduleArgs, StartArgs};
 use crate::args::duration;
@@ -78,10 +79,16 @@ pub struct Verify {
 
 #[derive(Debug, Args)]
 pub struct Cutover {
-    dataset: String,
-    /// The Storage of the copy.
-    #[arg(long, value_name = "STORAGE", required_unless_present = "undo")]
+    #[arg(required_unless_present_any = ["cluster", "cloud"])]
+    dataset: Option<String>,
+    /// The Storage of the copy. With --source-lost the default is the one with the latest version.
+    #[arg(long, value_name = "STORAGE", required_unless_present_any = ["undo", "source_lost"])]
     to: Option<String>,
+    /// The source is gone: verify a copy, and make it the source with the version that it has.
+    #[arg(long, conflicts_with_all = ["undo", "read_source", "allow_left_out", "deadline"])]
+    source_lost: bool,
+    #[command(flatten)]
+    place: Place,
     /// The directory in the Storage, as for `sync`.
     #[arg(long, value_name = "DIR", requires = "to")]
     path: Option<String>,
@@ -156,11 +163,30 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
 }
 
 pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> Result<()> {
-    let Cutover { dataset, to, path, undo, read_source, allow_left_out, deadline, no_wait, mirror, copy, start } =
-        arguments;
+    let Cutover {
+        dataset,
+        to,
+        source_lost,
+        place,
+        path,
+        undo,
+        read_source,
+        allow_left_out,
+        deadline,
+        no_wait,
+        mirror,
+        copy,
+        start,
+    } = arguments;
+    let Some(dataset) = dataset else {
+        let (client, dry_run) =
+            (crate::client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).dry_run);
+        return lost_sources::run(&client, &place, to.as_deref(), dry_run, &start).await;
+    };
     let spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
     let spec = DataMigrateSpec {
         undo,
+        source_lost,
         read_source,
         allow_left_out,
         deadline_seconds: deadline.map(seconds),

@@ -8,7 +8,7 @@ use fluvial_model::desired::{DatasetKey, Endpoint, MigrateWork, RemoveWork, Task
 use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{self, MigrateVerify};
 use fluvial_model::manifest::{RelativePath, Root, lookup};
-use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
+use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport};
 use fluvial_model::{cutover, transfer};
 use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
 use fluvial_transfer::copy::{Mode, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget};
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::report::{self, WorkError};
 use super::context::{WorkContext, ticker};
+use super::failover;
 use crate::copies::CopyClient;
 use crate::ledger::Secrets;
 use crate::{blocks, locate};
@@ -59,6 +60,20 @@ fn way_to_space(work: &MigrateWork) -> &'static str {
     }
 }
 
+/// The copy status in a migrate or restore report.
+pub(super) fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
+    match &stored.report {
+        Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }) => Some(copy),
+        _ => None,
+    }
+}
+
+/// Whether an attempt has got further than the one that failed.
+fn has_passed(failed: &kinds::Progress, phase: MigratePhase, now: &kinds::Progress) -> bool {
+    let has_listed = failed.files_total == 0 && phase != MigratePhase::Planning;
+    has_listed || now.bytes_done > failed.bytes_done || now.files_done > failed.files_done
+}
+
 impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation. A relay counts its own bytes, after compression.
     async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
@@ -87,6 +102,7 @@ impl WorkContext {
             let compared = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
             return Box::pin(compared).await.ok_or(WorkError::Cancelled)?;
         }
+        Box::pin(self.check_replacements(work)).await?;
         let target = locate::location(&work.target, secrets)?;
         let (mounts, sources) = self.sources(work, secrets)?;
         let mut job = CopyJob::new(job_id(work), mounts, target);
@@ -124,7 +140,10 @@ impl WorkContext {
         }
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
-        let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
+        let stop = cancel.child_token();
+        let watched =
+            if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
+        let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, stop.clone());
         context.gate = Some(self.gate_of_pass(work, secrets)?);
         let copy = async {
             // An estimate is a listing, and must not wait for copies to end.
@@ -141,6 +160,7 @@ impl WorkContext {
             let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
             copy_between(job, context, sources, to).await.map_err(|error| self.copy_error(work, error))
         };
+        let copy = Box::pin(failover::unless_unreadable(copy, &watched, changes.clone(), &stop));
         let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
         let copied = self.follow_copy(id, generation, changes.clone(), copy, numbered).await?;
         blocks::push(&self.link, &self.blocks, copied.root).await?;
@@ -245,6 +265,13 @@ impl WorkContext {
     ) -> Result<T, WorkError> {
         tokio::pin!(copy);
         let mut tick = ticker();
+        // The failure of the last attempt is still the news until this one gets further.
+        let last = self.ledger.last_report(id).filter(|last| last.generation == generation);
+        let last = last
+            .as_ref()
+            .and_then(copy_of)
+            .filter(|it| it.problem.as_ref().is_some_and(|it| it.reason != Problem::SKIPPING));
+        let mut failed = last.cloned();
         loop {
             tokio::select! {
                 copied = &mut copy => return copied,
@@ -252,10 +279,13 @@ impl WorkContext {
                     let report = {
                         let now = changes.borrow_and_update();
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
-                        let skipped = Problem { reason: "Skipping".to_owned(), message: now.skipped.clone(), retrying: true };
+                        let skipped = Problem { reason: Problem::SKIPPING.to_owned(), message: now.skipped.clone(), retrying: true };
                         let unreachable = |message| Problem { reason: Problem::UNREACHABLE.to_owned(), message, retrying: true };
                         let problem = now.outage.clone().map_or(skipped, unreachable);
-                        MigrateReport::unfinished(phase, progress, Some(problem).filter(|it| !it.message.is_empty()))
+                        failed.take_if(|last| has_passed(&last.progress, phase, &progress));
+                        let problem = Some(problem).filter(|it| !it.message.is_empty());
+                        let earlier = failed.as_ref().and_then(|last| last.problem.clone()).filter(|_| now.outage.is_none());
+                        MigrateReport::unfinished(phase, progress, earlier.or(problem))
                     };
                     self.publish(id, generation, reported(report)).await?;
                 }

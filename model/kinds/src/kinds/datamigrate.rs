@@ -91,7 +91,7 @@ impl MigrateVerify {
 
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
-/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`.
+/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -112,6 +112,9 @@ pub struct DataMigrateSpec {
     /// previous copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_delete: Option<u64>,
+    /// With mode `sync`: how many of the mirror's files the version of the last scan may replace or remove; by default any number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_replace: Option<u64>,
     /// With mode `sync` or `cutover`: a source without files may empty the mirror.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_empty: bool,
@@ -133,6 +136,10 @@ pub struct DataMigrateSpec {
     /// With mode `cutover`: read from the sources in the dataset's spec again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
+    /// With mode `cutover`: the source is gone, so a copy is verified and becomes the source as it is. Without `to.storage`, that is
+    /// the copy with the latest version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub source_lost: bool,
     /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
@@ -373,7 +380,7 @@ impl DataMigrate {
             return self.check_targets(&to.key("storages"), errors);
         }
         let Some(outside) = &self.spec.to.external_storage else {
-            let is_optional = self.spec.mode == MigrateMode::Verify || self.spec.undo;
+            let is_optional = self.spec.mode == MigrateMode::Verify || self.spec.undo || self.spec.source_lost;
             if self.target().map_or(!is_optional, str::is_empty) {
                 errors.required(&to.key("storage").key("name"), "the Storage to migrate to");
             }
@@ -422,6 +429,8 @@ impl DataMigrate {
             ("allowStale", spec.allow_stale, MigrateMode::Sync, "sync"),
             ("repair", spec.repair, MigrateMode::Verify, "verify"),
             ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
+            ("sourceLost", spec.source_lost, MigrateMode::Cutover, "cutover"),
+            ("maxReplace", spec.max_replace.is_some(), MigrateMode::Sync, "sync"),
             ("allowLeftOut", spec.allow_left_out, MigrateMode::Cutover, "cutover"),
             ("oldSource", spec.old_source, MigrateMode::Verify, "verify"),
             ("deadlineSeconds", spec.deadline_seconds.is_some(), MigrateMode::Cutover, "cutover"),
@@ -436,6 +445,9 @@ impl DataMigrate {
             if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
                 errors.push(&at.key(field), "needs mode sync or cutover");
             }
+        }
+        if spec.source_lost && (spec.undo || spec.read_source || self.repetition().is_some()) {
+            errors.push(&at.key("sourceLost"), "must not be set with undo, readSource or a schedule");
         }
         if spec.allow_stale && spec.follow.is_some() {
             errors.push(&at.key("allowStale"), "must not be set with follow: a follower waits for its source");
@@ -544,6 +556,7 @@ impl Resource for DataMigrate {
             PrinterColumn { name: "To", kind: "string", pointer: "/spec/to/storage/name", priority: 0 },
             PrinterColumn { name: "Bytes", kind: "integer", pointer: "/status/progress/bytesDone", priority: 0 },
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/progress/bytesTotal", priority: 0 },
+            PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
         ],
         secret: false,
     };
@@ -597,6 +610,7 @@ impl Resource for DataMigrate {
                 ("allowStale", old.spec.allow_stale != self.spec.allow_stale),
                 ("keepForeign", old.spec.keep_foreign != self.spec.keep_foreign),
                 ("undo", old.spec.undo != self.spec.undo),
+                ("sourceLost", old.spec.source_lost != self.spec.source_lost),
                 ("allowLeftOut", old.spec.allow_left_out != self.spec.allow_left_out),
                 ("oldSource", old.spec.old_source != self.spec.old_source),
                 ("readSource", old.spec.read_source != self.spec.read_source),

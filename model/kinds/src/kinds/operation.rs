@@ -264,6 +264,9 @@ pub struct OperationStatus {
     pub reason: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// What holds it up, until it gets further.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Box<OperationProblem>>,
     pub observed_generation: i64,
     /// The cluster whose agent does it.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -304,6 +307,17 @@ pub struct OperationStatus {
     pub dataset_uids: BTreeMap<String, String>,
 }
 
+/// A fault that an operation is waiting out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct OperationProblem {
+    pub reason: String,
+    pub message: String,
+    /// When it last got further.
+    #[schemars(with = "crate::schema::Time")]
+    pub since: Timestamp,
+}
+
 /// A scan that an operation waits for before it chooses a version.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -341,6 +355,17 @@ pub struct RunsStatus {
 }
 
 impl OperationStatus {
+    /// Records the reason and message of what holds it up, or that nothing does. One fault after another is one hold-up.
+    pub fn set_problem(&mut self, problem: Option<(&str, &str)>, now: Timestamp) {
+        let since = self.problem.as_ref().map_or(now, |earlier| earlier.since);
+        let new = |(reason, message): (&str, &str)| OperationProblem {
+            reason: reason.into(),
+            message: message.into(),
+            since,
+        };
+        self.problem = problem.map(new).map(Box::new);
+    }
+
     /// Marks the operation as started by `executor`.
     pub fn begin(&mut self, executor: &str, message: String, now: Timestamp) {
         self.phase = OperationPhase::Executing;
@@ -355,6 +380,7 @@ impl OperationStatus {
     pub fn pause(&mut self, why: &str) {
         self.phase = OperationPhase::Paused;
         self.message = format!("paused: {why}");
+        self.problem = None;
         self.progress.bytes_per_second = 0.0;
         self.progress.eta_seconds = None;
         self.progress.bottleneck = None;
@@ -416,6 +442,7 @@ impl OperationStatus {
         self.phase = phase;
         reason.clone_into(&mut self.reason);
         message.clone_into(&mut self.message);
+        self.problem = None;
         let started = *self.started_time.get_or_insert(now);
         self.finished_time = Some(now);
         self.duration = duration_text(now.duration_since(started));

@@ -20,6 +20,15 @@ pub(super) async fn show(
     status: &DataMigrateStatus,
     form: output::Form,
 ) -> Result<()> {
+    if request.spec.source_lost {
+        if status.operation.phase != OperationPhase::Complete {
+            bail!("the dataset cannot be cut over: {}: {}", status.operation.reason, status.operation.message);
+        }
+        return match form {
+            output::Form::Table => output::print(&output::plain(&status.operation.message)),
+            form => output::value(&json!({ "version": status.version, "message": status.operation.message }), form),
+        };
+    }
     let Some(plan) = status.plan.as_ref().filter(|_| status.operation.phase == OperationPhase::Complete) else {
         let verb = if request.spec.mode.makes_new_copy() { "migrated" } else { "synced" };
         bail!("the dataset cannot be {verb}: {}: {}", status.operation.reason, status.operation.message);

@@ -105,6 +105,9 @@ pub struct PassStatus {
     pub round_time: Option<Timestamp>,
     /// Why the sources could not be listed, so that the next pass reads a copy.
     pub source_problem: Option<String>,
+    /// The places that a pass has given up reading. The next reads another, if there is one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreadable: Vec<String>,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub next_time: Option<Timestamp>,
     /// `takeOver` has been used, so it does not hold for later passes.
