@@ -8,8 +8,8 @@ use futures::future::LocalBoxFuture;
 
 use crate::commands::{
     apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, doctor, edit, flow, get, grant,
-    hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, query, repository, search, status,
-    storage, sync, token, ui, user, watch,
+    hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, protect, query, repository, search,
+    status, storage, sync, token, ui, user, watch,
 };
 use crate::nouns;
 
@@ -59,6 +59,8 @@ pub enum Command {
     Verify(sync::Verify),
     /// Sync until both ends are equal, then make the copy the dataset's source.
     Cutover(sync::Cutover),
+    /// Keep verified, current copies of datasets, and replace those that are lost.
+    Protect(protect::Arguments),
     /// Prefetch a dataset into its caches.
     Load(load::Arguments),
     /// Back up a dataset into a repository.
@@ -157,6 +159,7 @@ impl Command {
                 Self::Sync(arguments) => Box::pin(sync::sync(kubeconfig, arguments)).await,
                 Self::Verify(arguments) => sync::verify(kubeconfig, arguments).await,
                 Self::Cutover(arguments) => Box::pin(sync::cutover(kubeconfig, arguments)).await,
+                Self::Protect(arguments) => Box::pin(protect::run(kubeconfig, arguments)).await,
                 Self::Load(arguments) => load::run(kubeconfig, arguments).await,
                 Self::Backup(arguments) => backup::run(kubeconfig, arguments).await,
                 Self::Restore(arguments) => backup::restore(kubeconfig, arguments).await,

@@ -26,7 +26,7 @@ use super::context::PlannerContext;
 use super::event::{self, Notice};
 use super::failures::Failures;
 use super::informer::{DatasetName, InformerCache, NamespacedName, QueueItem, Revisioned};
-use super::{gather, registry};
+use super::{gather, protection, registry};
 
 /// Maximum CacheLocations written before yielding to other changes.
 const LOCATION_BATCH: usize = 1000;
@@ -85,9 +85,10 @@ async fn reconcile_one<'a>(
 /// Cleans up after a deleted dataset.
 async fn forget(context: &PlannerContext, informer: &InformerCache, name: &DatasetName) -> Result<bool, ObjectError> {
     let mut change = Change::default();
+    protection::forget(informer, name);
     retire_work(&mut change, informer, name, HashSet::new())?;
     retire_locations(&mut change, informer, name, &BTreeSet::new());
-    for at in mounts_of(informer, name) {
+    for at in informer.mounts_of(name) {
         let message = format!("{NO_DATASET} \"{}\" in namespace \"{}\"", name.name(), name.namespace());
         let observed_generation = at.value.metadata.generation;
         let status = DatasetMountStatus { observed_generation, message, ..Default::default() };
@@ -112,6 +113,7 @@ async fn plan(
         next = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
     }
     let mut change = Change::default();
+    protection::apply(context, informer, (name, &dataset), &mut next.status, &mut change).await?;
     record_engine_exit(context, &mut change, &dataset, &next.status)?;
     if next.status != dataset.status.clone().unwrap_or_default() {
         dataset.status = Some(next.status.clone());
@@ -128,8 +130,9 @@ async fn plan(
         }
         desired.insert((cluster, id));
     }
+    desired.extend(dataset_controller::descriptions::being_written(&next.status));
     retire_work(&mut change, informer, name, desired)?;
-    for at in mounts_of(informer, name) {
+    for at in informer.mounts_of(name) {
         if let Some(status) = next.mounts.get(&at.value.metadata.name) {
             put_mount(context, &mut change, at, status.clone())?;
         }
@@ -233,7 +236,7 @@ fn decide(
     });
     let active = running.iter().filter(|m| dataset_controller::hold::is_active(m));
     let active: Vec<&str> = active.map(|m| m.metadata.uid.as_str()).collect();
-    let mounts: Vec<&DatasetMount> = mounts_of(informer, name).map(|at| &at.value).collect();
+    let mounts: Vec<&DatasetMount> = informer.mounts_of(name).map(|at| &at.value).collect();
     dataset_controller::plan(&Inputs {
         dataset,
         storages: &informer.storages,
@@ -261,15 +264,6 @@ fn job_inputs<'a>(informer: &'a InformerCache, name: &DatasetName, dataset: &Dat
         found.extend(inputs.map(|input| JobInput { version: input.version, pods_in }));
     }
     found
-}
-
-pub(super) fn mounts_of<'a>(
-    informer: &'a InformerCache,
-    name: &'a DatasetName,
-) -> impl Iterator<Item = &'a Revisioned<DatasetMount>> {
-    let from = informer.mounts.range((name.namespace().to_owned(), String::new())..);
-    let existing = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
-    existing.filter(|at| at.value.spec.dataset == name.name())
 }
 
 /// Writes the status of the dataset's runtimes if it changed.
@@ -319,7 +313,7 @@ fn retire_work<'a>(
     name: &'a DatasetName,
     mut keep: HashSet<(&'a str, String)>,
 ) -> Result<(), ObjectError> {
-    for at in mounts_of(informer, name) {
+    for at in informer.mounts_of(name) {
         let cluster = at.value.spec.cluster.as_str();
         if let Some(known) = informer.clusters.get(cluster)
             && let Some(work) = dataset_controller::paused_mount(&at.value, known)

@@ -14,19 +14,22 @@ mod locations;
 mod names;
 mod operations;
 mod places;
+mod protection;
+mod rule_queue;
+mod rules;
 mod runtimes;
 mod work;
 mod work_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_model::desired::{Work, split_assignment_key};
 use fluvial_model::kinds::{
-    BackupRepository, CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, IdentityGrant, Link, Namespace,
-    Operation as _, Placement, Storage,
+    BackupRepository, CacheLocation, Cluster, CopyRule, DataMigrate, Dataset, DatasetMount, IdentityGrant, Link,
+    Namespace, Operation as _, Placement, Storage,
 };
 use fluvial_model::lending::{self, Loans};
 use fluvial_model::neighbours::Registry;
@@ -42,6 +45,8 @@ pub(super) use self::entry::{NamespacedName, Revisioned};
 pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
 pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
+use self::rule_queue::RuleQueue;
+use self::rules::Rules;
 use self::runtimes::Runtimes;
 pub(super) use self::work::DatasetWorkIndex;
 pub(super) use self::work_queue::{QueueItem, WorkQueue};
@@ -106,6 +111,13 @@ pub(super) struct InformerCache {
     pub(super) operations: Operations,
     pub(super) repositories: BTreeMap<String, Revisioned<BackupRepository>>,
     pub(super) placements: BTreeMap<NamespacedName, Revisioned<Placement>>,
+    pub(super) rules: Rules,
+    /// Datasets are reconciled side by side, and each takes its slots in one step.
+    pub(super) rule_queue: Mutex<RuleQueue>,
+    /// Since when this hub has led and seen most Storages.
+    pub(super) steady_since: Option<jiff::Timestamp>,
+    /// The clusters whose state or labels have changed since the last tick.
+    pub(super) changed_clusters: BTreeSet<String>,
     pub(super) locations: Locations,
     pub(super) mounts: BTreeMap<NamespacedName, Revisioned<DatasetMount>>,
     pub(super) runtimes: Runtimes,
@@ -147,7 +159,7 @@ impl InformerCache {
             let (next, ()) =
                 tokio::join!(next_page(objects, &request, page.more), informer.ingest(objects, &page.items));
             // Everything is enqueued after the list anyway.
-            informer.work_queue = WorkQueue::default();
+            (informer.work_queue, informer.changed_clusters) = Default::default();
             match next.map_err(failed)? {
                 Some(next) => page = next,
                 None => break,
@@ -205,6 +217,12 @@ impl InformerCache {
             let report = self.reports.get(key).map(|stored| &stored.report);
             Some(Assignment { cluster: &key.0, work: &self.assignments.get(key)?.value, report })
         })
+    }
+
+    pub(super) fn mounts_of<'a>(&'a self, name: &'a DatasetName) -> impl Iterator<Item = &'a Revisioned<DatasetMount>> {
+        let from = self.mounts.range((name.namespace().to_owned(), String::new())..);
+        let existing = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
+        existing.filter(|at| at.value.spec.dataset == name.name())
     }
 
     /// The unfinished migrations of a dataset, the oldest first.
@@ -275,6 +293,10 @@ impl InformerCache {
                 let old = self.placements.insert(named.clone(), at);
                 self.enqueue_placement(&named, old.map(|old| old.value.spec));
             }
+        } else if key.starts_with(&CopyRule::INFO.prefix()) {
+            if let Some(at) = read::<CopyRule>(objects, kv) {
+                self.put_rule(named(&at.value), at);
+            }
         } else if key.starts_with(&Cluster::INFO.prefix()) {
             if let Some(at) = read::<Cluster>(objects, kv) {
                 self.put_cluster(at);
@@ -284,6 +306,8 @@ impl InformerCache {
                 let name = at.value.metadata.name.clone();
                 if self.storages.get(&name).is_none_or(|old| old.spec != at.value.spec) {
                     self.enqueue_for_storage();
+                } else {
+                    self.enqueue_for_storage_status(&at.value);
                 }
                 self.work_queue.storage(&name);
                 self.storage_revisions.insert(name.clone(), at.revision);
@@ -324,6 +348,7 @@ impl InformerCache {
         self.work_queue.operations.extend(waiting);
         self.work_queue.dataset(name.clone());
         let changes = self.datasets.put(name.clone(), dataset);
+        self.count_for_rules(&name, Some(dataset), changes.labels);
         for storage in changes.storages {
             self.work_queue.storage(&storage);
         }
@@ -380,6 +405,7 @@ impl InformerCache {
                 self.work_queue.storage(&storage);
             }
             self.note_cache_change(name.clone());
+            self.count_for_rules(&name, None, true);
             self.work_queue.dataset(name);
         } else if let Some((operation, _)) = self.operations.parse_key(key) {
             if let Some(deleted) = self.operations.remove(&operation) {
@@ -403,6 +429,8 @@ impl InformerCache {
             if let Some(gone) = self.placements.remove(&named) {
                 self.enqueue_selected(&named.0, [&gone.value.spec]);
             }
+        } else if let Some(named) = in_namespace(CopyRule::INFO.prefix()) {
+            self.remove_rule(&named);
         } else if let Some(key) = key.strip_prefix(&CacheLocation::INFO.prefix()) {
             if let Some(dataset) = self.locations.remove(key) {
                 self.work_queue.dataset(dataset);

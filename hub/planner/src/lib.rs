@@ -22,6 +22,7 @@ mod operations;
 mod parts;
 mod placement;
 mod placement_health;
+mod protection;
 mod registry;
 mod repository;
 mod runtime_check;
@@ -132,6 +133,7 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 failures.enqueue_due(&mut informer.work_queue);
                 informer.enqueue_due(context.clock.now());
                 informer.enqueue_cache_checks();
+                informer.enqueue_for_changed_clusters();
                 operations::expire(context, &informer).await?;
                 // Count the interval from the end of this tick, so that slow ticks cannot starve events.
                 tick.reset();
@@ -184,6 +186,7 @@ async fn reconcile(
         let outcome = repository::reconcile(context, informer, &name).await;
         failures.isolate(context, QueueItem::Repository(name), outcome).await?;
     }
+    informer.enqueue_for_rules(context.clock.now());
     let (started, mut requeue, mut on_backlog) = (Instant::now(), Vec::new(), Duration::ZERO);
     while started.elapsed() < TIME_SLICE {
         let (batch_started, backlog) = (Instant::now(), informer.work_queue.backlog_len());
@@ -198,6 +201,10 @@ async fn reconcile(
     }
     for name in requeue {
         informer.work_queue.dataset(name);
+    }
+    for key in informer.work_queue.take_rules() {
+        let outcome = protection::reconcile(context, informer, &key).await;
+        failures.isolate(context, QueueItem::Rule(key), outcome).await?;
     }
     for name in informer.work_queue.take_storages() {
         let outcome = storage::reconcile(context, informer, &name).await;

@@ -4,7 +4,7 @@
 
 mod backup;
 mod binding;
-mod child;
+pub(super) mod child;
 mod controller;
 mod cost;
 mod dependencies;

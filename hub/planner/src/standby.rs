@@ -42,6 +42,7 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
         }
     }
     informer.leading_since = Some(Instant::now());
+    informer.changed_clusters.clear();
     Ok((term, informer, watch))
 }
 

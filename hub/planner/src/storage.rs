@@ -1,7 +1,9 @@
-//! ⑧ Reconciles a Storage: how many homes and bytes it holds.
+//! ⑧ Reconciles a Storage: how many homes and bytes it holds, and whether a drain has ended.
 
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::StorageStatus;
+use fluvial_model::kinds::storage::DRAINED;
+use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 
 use super::apply::Change;
 use super::context::PlannerContext;
@@ -17,13 +19,30 @@ pub(super) async fn reconcile(
     };
     let previous = storage.status.clone().unwrap_or_default();
     let (homes, used_bytes) = informer.datasets.usage(name);
-    let status = StorageStatus {
+    let mut status = StorageStatus {
         observed_generation: storage.metadata.generation,
         used_bytes,
         homes,
         site: fluvial_model::sites::of_storage(storage),
         ..previous.clone()
     };
+    if storage.spec.draining {
+        let (is, reason, message) = match homes {
+            0 => (ConditionStatus::True, "Empty", "it has no copies, and can be deleted".to_owned()),
+            _ => (ConditionStatus::False, "Draining", format!("{homes} copies are left")),
+        };
+        let condition = Condition {
+            kind: DRAINED.to_owned(),
+            status: is,
+            observed_generation: storage.metadata.generation,
+            reason: reason.to_owned(),
+            message,
+            last_transition_time: context.clock.now(),
+        };
+        set_condition(&mut status.conditions, condition);
+    } else {
+        status.conditions.retain(|condition| condition.kind != DRAINED);
+    }
     if status != previous {
         let mut object = storage.clone();
         object.status = Some(status);

@@ -1,6 +1,9 @@
 //! `fluvial storage`: locations for homes, the replicas of record of datasets.
 
+mod adopt;
 mod check;
+mod drain;
+mod set;
 
 use std::path::PathBuf;
 
@@ -12,12 +15,9 @@ use fluvial_base::backends::{self, Backend};
 use kube::Client;
 
 use super::dataset::location_uri;
-use super::options::{self, Options, OptionsSecret, SplitOptions};
+use super::options::{self, Options, SplitOptions};
 use crate::args::bytes;
 use crate::{client, objects, output};
-
-/// Storages are cluster-scoped, so their Secrets are kept in this namespace.
-const SECRETS_IN: &str = "default";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -25,6 +25,12 @@ pub enum Command {
     Create(Box<Create>),
     /// Try every call that Fluvial needs, and name missing permissions and what the store can do.
     Check(check::Check),
+    /// Give a bucket's Storage another cluster, or any Storage other options and keys.
+    Set(set::Set),
+    /// Move all copies and kept versions to other Storages, so that this one can be deleted.
+    Drain(drain::Drain),
+    /// Take the copies in a Storage into this fleet, with their datasets, versions and tags. No file is copied.
+    Adopt(adopt::Adopt),
 }
 
 #[derive(Debug, Args)]
@@ -55,6 +61,9 @@ pub struct Create {
     /// The price of keeping a GB for a month.
     #[arg(long)]
     price_per_gb_month: Option<f64>,
+    /// The pause between two checks that it answers and has its copies; each costs a few requests. Default: 10s, or 5s for a folder.
+    #[arg(long, value_name = "DURATION")]
+    check_every: Option<String>,
     /// Do not check the location and the credentials.
     #[arg(long)]
     no_check: bool,
@@ -65,6 +74,9 @@ pub struct Create {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let arguments = match command {
         Command::Create(arguments) => *arguments,
+        Command::Adopt(arguments) => return adopt::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Set(arguments) => return set::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Drain(arguments) => return drain::run(&client::connect(kubeconfig).await?, arguments).await,
         Command::Check(arguments) => return check::run(&client::connect(kubeconfig).await?, arguments).await,
     };
     let spec = StorageSpec {
@@ -76,6 +88,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         price_per_thousand_reads: arguments.price_per_thousand_reads,
         price_per_thousand_writes: arguments.price_per_thousand_writes,
         price_per_gb_month: arguments.price_per_gb_month,
+        check_every: arguments.check_every,
         ..StorageSpec::default()
     };
     let options = arguments.options.sorted()?;
@@ -118,8 +131,7 @@ async fn check(client: &Client, name: &str) -> Result<Option<String>> {
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: SplitOptions) -> Result<Storage> {
-    let secret =
-        OptionsSecret::new(SECRETS_IN, format!("{name}-storage-options"), format!("storage.{name}"), options.secret);
+    let secret = set::secret_of(name, options.secret);
     let spec = StorageSpec { options: options.plain, encrypt_options: secret.references(true), ..spec };
     let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);

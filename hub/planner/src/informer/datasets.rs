@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use fluvial_model::dataset_controller::rescan;
+use fluvial_model::dataset_controller::{descriptions, rescan};
 use fluvial_model::kinds::{Dataset, DatasetChoice};
+use fluvial_model::protection;
 use fluvial_model::selector::Labels;
 use fluvial_model::versions::retention;
 use jiff::{SignedDuration, Timestamp};
@@ -15,6 +16,8 @@ use super::places::{Entries, Places};
 
 /// Requeue delay for a dataset whose scan is due but has not happened.
 const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
+/// The same while its sources are gone, which may be so for all datasets of a cloud, and for days.
+const OUTAGE_REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(60);
 
 /// One dataset's usage of one Storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +31,9 @@ struct DatasetEntry {
     labels: Arc<Labels>,
     /// When its next scan is due or a version expires: its key in the scan queue.
     due: Option<Timestamp>,
+    has_source_problem: bool,
+    /// The cluster that lists its sources.
+    cluster: Option<Arc<str>>,
     homes: Box<[Home]>,
     places: Entries,
 }
@@ -45,6 +51,8 @@ pub(crate) struct Datasets {
     /// Homes and bytes in each Storage.
     usage: BTreeMap<Arc<str>, (u64, u64)>,
     places: Places,
+    /// The names of the clusters that list sources, each allocated once.
+    clusters: BTreeSet<Arc<str>>,
 }
 
 /// The datasets that a Placement selects.
@@ -86,6 +94,16 @@ impl Datasets {
         self.usage.get(storage).copied().unwrap_or_default()
     }
 
+    /// The datasets whose sources one of these clusters lists.
+    pub(super) fn listed_by(&self, clusters: &BTreeSet<String>) -> Vec<DatasetName> {
+        if !clusters.iter().any(|name| self.clusters.contains(name.as_str())) {
+            return Vec::new();
+        }
+        let listed =
+            self.known.iter().filter(|(_, known)| known.cluster.as_ref().is_some_and(|it| clusters.contains(&**it)));
+        listed.map(|(name, _)| name.clone()).collect()
+    }
+
     pub(crate) const fn places(&self) -> &Places {
         &self.places
     }
@@ -108,7 +126,24 @@ impl Datasets {
             .map(|home| Home { storage: self.storage(&home.storage), bytes: home.bytes + home.kept_bytes })
             .collect();
         let expiry = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
-        let due = rescan::due(dataset).into_iter().chain(expiry).min();
+        let description = dataset.status.as_ref().and_then(descriptions::due);
+        let due = rescan::due(dataset)
+            .into_iter()
+            .chain(expiry)
+            .chain(description)
+            .chain(dataset.status.as_ref().and_then(protection::due))
+            .min();
+        let has_source_problem = dataset.status.as_ref().is_some_and(|status| {
+            // The delays of a rule that is not met must not be missed.
+            let is_met =
+                status.protection.as_ref().is_some_and(|it| it.rules.iter().all(|rule| rule.problem.is_none()));
+            is_met && status.source_problem().is_some()
+        });
+        let cluster = dataset.status.as_ref().and_then(|status| status.source_cluster.as_deref()).map(|cluster| {
+            let interned = self.clusters.get(cluster).cloned().unwrap_or_else(|| cluster.into());
+            self.clusters.insert(interned.clone());
+            interned
+        });
         let old = self.known.remove_entry(&name);
         let places = match &old {
             Some((name, old)) => self.places.put(name, &old.places, dataset),
@@ -136,7 +171,7 @@ impl Datasets {
             }
         };
         self.due.extend(due.map(|due| (due, name.clone())));
-        self.known.insert(name, DatasetEntry { labels, due, homes, places });
+        self.known.insert(name, DatasetEntry { labels, due, has_source_problem, cluster, homes, places });
         changes
     }
 
@@ -155,11 +190,12 @@ impl Datasets {
     pub(super) fn take_due(&mut self, now: Timestamp, max: usize) -> Vec<DatasetName> {
         let due = self.due.iter().take_while(|(due, _)| *due <= now).take(max);
         let due: Vec<(Timestamp, DatasetName)> = due.cloned().collect();
-        let again = now.checked_add(REQUEUE_DELAY).unwrap_or(now);
         for place in &due {
             self.due.remove(place);
-            self.due.insert((again, place.1.clone()));
             if let Some(known) = self.known.get_mut(&place.1) {
+                let delay = if known.has_source_problem { OUTAGE_REQUEUE_DELAY } else { REQUEUE_DELAY };
+                let again = now.checked_add(delay).unwrap_or(now);
+                self.due.insert((again, place.1.clone()));
                 known.due = Some(again);
             }
         }
@@ -237,6 +273,9 @@ mod tests {
             files: 1,
             state: HomeState::Ready,
             verified_time: NOW,
+            seen_time: None,
+            absence: None,
+            rule: String::new(),
             operation: String::new(),
             mirror: false,
             kept: Vec::new(),

@@ -17,6 +17,7 @@ impl InformerCache {
         self.work_queue.placements.extend(self.placements.keys().cloned());
         self.enqueue_operations(|_| true);
         self.work_queue.repositories.extend(self.repositories.keys().cloned());
+        self.work_queue.rules.extend(self.rules.keys().cloned());
         self.work_queue.storages.extend(self.storages.keys().cloned());
         self.work_queue.clusters.extend(self.clusters.keys().cloned());
         // Leftovers of objects deleted while there was no leader.
@@ -82,6 +83,7 @@ impl InformerCache {
     /// Handles a cluster change: enqueues all Placements and the cluster's own work. Other datasets follow if a
     /// placement decision changes; those waiting for a cluster to scan them are enqueued on the next tick.
     pub(super) fn enqueue_for_cluster(&mut self, cluster: &str) {
+        self.changed_clusters.insert(cluster.to_owned());
         self.work_queue.placements.extend(self.placements.keys().cloned());
         let existing = self.dataset_work.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
         let datasets: BTreeSet<DatasetName> = existing.chain(self.mounted()).chain(self.runtimes.datasets()).collect();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use fluvial_model::kinds::{BackupRepository, Cluster, Dataset, Placement, Storage};
+use fluvial_model::kinds::{BackupRepository, Cluster, CopyRule, Dataset, Placement, Storage};
 use fluvial_model::resource::Resource as _;
 
 use super::entry::NamespacedName;
@@ -46,6 +46,7 @@ pub(crate) enum QueueItem {
     Operation(OperationKey),
     Repository(String),
     Dataset(DatasetName),
+    Rule(NamespacedName),
     Storage(String),
     Cluster(String),
 }
@@ -58,6 +59,7 @@ impl QueueItem {
             Self::Operation((kind, (namespace, name))) => (kind, namespace, name),
             Self::Repository(name) => (BackupRepository::INFO.kind, "", name),
             Self::Dataset(dataset) => (Dataset::INFO.kind, dataset.namespace(), dataset.name()),
+            Self::Rule((namespace, name)) => (CopyRule::INFO.kind, namespace, name),
             Self::Storage(name) => (Storage::INFO.kind, "", name),
             Self::Cluster(name) => (Cluster::INFO.kind, "", name),
         }
@@ -75,6 +77,7 @@ pub(crate) struct WorkQueue {
     later: RoundRobinQueue,
     /// Every dataset is queued, and none has been taken since.
     has_all_datasets: bool,
+    pub(super) rules: BTreeSet<NamespacedName>,
     pub(super) storages: BTreeSet<String>,
     pub(super) clusters: BTreeSet<String>,
     pub(super) repositories: BTreeSet<String>,
@@ -87,6 +90,7 @@ impl WorkQueue {
             QueueItem::Operation(key) => self.operations.insert(key),
             QueueItem::Repository(name) => self.repositories.insert(name),
             QueueItem::Dataset(name) => self.first.waiting.insert(name),
+            QueueItem::Rule(name) => self.rules.insert(name),
             QueueItem::Storage(name) => self.storages.insert(name),
             QueueItem::Cluster(name) => self.clusters.insert(name),
         };
@@ -127,6 +131,7 @@ impl WorkQueue {
         let others = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
         datasets
             || !self.placements.is_empty()
+            || !self.rules.is_empty()
             || !self.operations.is_empty()
             || others.iter().any(|set| !set.is_empty())
     }
@@ -148,6 +153,9 @@ impl WorkQueue {
         self.has_all_datasets = false;
         let turns = if self.first.waiting.is_empty() { &mut self.later } else { &mut self.first };
         turns.take(max)
+    }
+    pub(crate) fn take_rules(&mut self) -> BTreeSet<NamespacedName> {
+        std::mem::take(&mut self.rules)
     }
     pub(crate) fn take_storages(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.storages)

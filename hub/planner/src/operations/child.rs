@@ -10,14 +10,14 @@ use crate::apply::Change;
 use crate::context::PlannerContext;
 
 /// Why an operation cannot be created.
-pub(super) struct Refused {
+pub(crate) struct Refused {
     pub why: String,
     /// Whether waiting does not help.
     pub is_final: bool,
 }
 
 /// Adds the creation of an operation to `change`, if admission lets it in.
-pub(super) async fn create(
+pub(crate) async fn create(
     context: &PlannerContext,
     change: &mut Change,
     kind: &Kind,
@@ -46,6 +46,6 @@ pub(super) async fn create(
 }
 
 /// An operation as admission takes it.
-pub(super) fn to_value(operation: &impl Resource) -> Result<Value, ObjectError> {
+pub(crate) fn to_value(operation: &impl Resource) -> Result<Value, ObjectError> {
     operation.to_value().map_err(|source| ObjectError::Encode { key: operation.key(), source })
 }

@@ -14,7 +14,6 @@ use super::handler::{Handler, Plan, dataset_of};
 use super::{dependencies, fan_out};
 use crate::apply::Change;
 use crate::context::PlannerContext;
-use crate::dataset::mounts_of;
 use crate::informer::{DatasetName, Dependent, InformerCache, Slots, assignments};
 use crate::registry;
 
@@ -27,7 +26,7 @@ impl Handler for DataMigrate {
         let (namespace, name) = self.dataset().unwrap_or_default();
         let dataset_name = DatasetName::new(namespace, name);
         let (mounts, volumes) = if self.spec.mode == MigrateMode::Cutover {
-            (mounts_of(informer, &dataset_name).map(|at| &at.value).collect(), volume_clusters(informer, &dataset_name))
+            (informer.mounts_of(&dataset_name).map(|at| &at.value).collect(), volume_clusters(informer, &dataset_name))
         } else {
             (Vec::new(), Vec::new())
         };

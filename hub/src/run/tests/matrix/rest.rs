@@ -128,7 +128,7 @@ const LINES: &[Line] = &[
         "/apis/fluvial.io/v1alpha1/namespaces/default/copyrules/none/plan",
         "{fleet}/namespaces/{namespace}/copyrules/{name}/plan",
         Open::Authorized,
-        400,
+        422,
     ),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/check", "{fleet}/storages/{name}/check", Open::Authorized, 404),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/export", "{fleet}/storages/{name}/export", Open::Authorized, 404),

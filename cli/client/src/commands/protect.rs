@@ -1,0 +1,231 @@
+//! `fluvial protect`: creates or changes a CopyRule, or shows what it would do.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use fluvial_api::display::amount;
+use fluvial_api::kinds::copyrule::RulePlan;
+use fluvial_api::kinds::{CopyRule, CopyRuleSpec, Dataset, DatasetChoice, Storage, StorageChoice};
+use fluvial_api::meta::ConditionStatus;
+use fluvial_api::readiness::{READY, STALLED};
+use fluvial_api::resource::Resource as _;
+use fluvial_api::selector::LabelSelector;
+use http::Method;
+use kube::Client;
+use serde_json::Value;
+
+use super::operation::DAY;
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON};
+use crate::kinds::in_path;
+use crate::wait::{WaitReason, interruptible};
+use crate::{objects, output};
+
+/// How long a wait goes on while the rule needs a user. A Storage that has just been created needs a moment too.
+const STALLED_FOR: Duration = Duration::from_secs(5);
+/// The datasets whose reasons a plan shows.
+const EXPLAINED: usize = 3;
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// The datasets to protect.
+    #[arg(value_name = "DATASET", required_unless_present = "dataset_selector")]
+    datasets: Vec<String>,
+    /// Also the datasets with these labels, such as tier=gold, now and later.
+    #[arg(short = 'l', long, visible_alias = "selector", value_name = "LABELS", value_parser = LabelSelector::parse)]
+    dataset_selector: Option<LabelSelector>,
+    /// How many copies to keep beside the source, each in another Storage.
+    #[arg(long, value_name = "N")]
+    copies: u32,
+    /// Keep no two copies in the same cloud, region, zone or cluster, or with the same value of this label.
+    #[arg(long, value_name = "KEY")]
+    spread_by: Option<String>,
+    /// A Storage to choose from; repeat it for more. Default: all.
+    #[arg(long, visible_alias = "storage", value_name = "STORAGE")]
+    to: Vec<String>,
+    /// Choose from the Storages with these labels.
+    #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
+    storage_selector: Option<LabelSelector>,
+    /// Replace a copy that has been unreachable for this long. Default: 1h.
+    #[arg(long, value_name = "DURATION")]
+    replace_after: Option<String>,
+    /// Read, check and repair each copy this often. Default: 7d.
+    #[arg(long, value_name = "DURATION")]
+    verify_every: Option<String>,
+    /// The pause between two listings of a source. Default: from 10s to 10m, longer while nothing changes.
+    #[arg(long, value_name = "DURATION")]
+    interval: Option<String>,
+    /// The rule's name; one that exists is replaced. Default: that of the dataset, or of the labels.
+    #[arg(long)]
+    name: Option<String>,
+    /// Only show which Storages would be chosen, and the cost.
+    #[arg(long, conflicts_with = "wait")]
+    dry_run: bool,
+    /// Wait until all copies are complete; exit with 1 if the rule cannot be met.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait; the rule stays afterwards. Default: 24h.
+    #[arg(long, value_parser = duration)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: output::Form,
+}
+
+/// The name of a rule for these datasets. The same command leads to the same rule.
+fn default_name(datasets: &DatasetChoice) -> String {
+    match (&datasets.names[..], &datasets.selector) {
+        ([only], None) => only.clone(),
+        (names, selector) => {
+            let labels = selector.iter().flat_map(|it| &it.match_labels).flat_map(|(key, value)| [key, value]);
+            let words =
+                names.iter().take(1).chain(labels).map(|word| word.replace(|c: char| !c.is_ascii_alphanumeric(), ""));
+            let words: String = words.filter(|word| !word.is_empty()).map(|word| word.to_lowercase() + "-").collect();
+            let hash = fluvial_base::manifest::short_hash(&serde_json::json!(datasets).to_string(), 5);
+            format!("{words:.50}{hash}")
+        }
+    }
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(&client))?;
+    let spec = CopyRuleSpec {
+        datasets: DatasetChoice { names: arguments.datasets, selector: arguments.dataset_selector },
+        copies: arguments.copies,
+        storages: StorageChoice { names: arguments.to, selector: arguments.storage_selector },
+        spread_by: arguments.spread_by.unwrap_or_default(),
+        replace_after: arguments.replace_after,
+        verify_every: arguments.verify_every,
+        interval: arguments.interval,
+    };
+    for dataset in spec.datasets.names.iter().filter(|name| !name.contains('@')) {
+        objects::check_exists::<Dataset>(&client, namespace, dataset).await?;
+    }
+    for storage in &spec.storages.names {
+        objects::check_exists::<Storage>(&client, "", storage).await?;
+    }
+    let name = arguments.name.unwrap_or_else(|| default_name(&spec.datasets));
+    let mut rule = CopyRule::new(namespace, &name, spec);
+    let path =
+        objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", name.split('@').next().unwrap_or_default())?));
+    if arguments.dry_run {
+        let plan =
+            client::write(&client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?;
+        return match arguments.output {
+            output::Form::Table => show_plan(&objects::decode_answer(&plan)?),
+            form => output::value(&plan, form),
+        };
+    }
+    let (stored, outcome) = store(&client, &path, &mut rule).await?;
+    let is_table = arguments.output == output::Form::Table;
+    if is_table {
+        output::print(&format!("copyrule.fluvial.io/{name} {outcome}"))?;
+    }
+    if !arguments.wait {
+        return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
+    }
+    let waiting = wait(&client, namespace, &name, arguments.timeout.unwrap_or(DAY));
+    let met = interruptible(&format!("copyrule {name}"), waiting).await?;
+    if is_table {
+        output::print(&summary(&client, &met).await)
+    } else {
+        output::value(&met.to_value()?, arguments.output)
+    }
+}
+
+/// Creates the rule, or replaces the spec of the one that exists.
+async fn store(client: &Client, path: &str, rule: &mut CopyRule) -> Result<(Value, &'static str)> {
+    const ATTEMPTS: usize = 8;
+    let (namespace, name) = (rule.metadata.namespace.clone(), rule.metadata.name.clone());
+    for attempt in 1.. {
+        let known = if name.contains('@') { None } else { objects::get::<CopyRule>(client, &namespace, &name).await? };
+        let (method, path, outcome) = match &known {
+            Some(known) if known.spec == rule.spec => return Ok((known.to_value()?, "unchanged")),
+            Some(_) => (Method::PUT, path.to_owned(), "configured"),
+            None => (Method::POST, objects::path(&CopyRule::INFO, &namespace, None), "created"),
+        };
+        known.into_iter().for_each(|known| rule.metadata = known.metadata);
+        match client::write(client, method, &path, Some((JSON, &rule.to_value()?))).await {
+            // The hub has written its status meanwhile.
+            Err(failure) if failure.code() == Some(409) && attempt < ATTEMPTS => {}
+            written => return Ok((written?, outcome)),
+        }
+    }
+    bail!("rule \"{name}\" keeps changing")
+}
+
+async fn wait(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<CopyRule> {
+    let mut reason = WaitReason::new();
+    let judge = |rule: Option<CopyRule>| {
+        let rule = rule.with_context(|| format!("rule \"{name}\" was deleted meanwhile"))?;
+        let status = rule.status.clone().filter(|status| status.observed_generation == rule.metadata.generation);
+        let conditions = status.map(|status| status.conditions).unwrap_or_default();
+        let holds = |kind: &str| conditions.iter().any(|it| it.kind == kind && it.status == ConditionStatus::True);
+        let Some(ready) = conditions.first().filter(|_| !holds(READY)) else { return Ok(holds(READY).then_some(rule)) };
+        if reason.update(&ready.message) > STALLED_FOR && (holds(STALLED) || ready.reason != "Copying") {
+            bail!("rule \"{name}\" is not met, and stays in force: {}", output::plain(&ready.message));
+        }
+        Ok(None)
+    };
+    objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), judge).await
+}
+
+/// Says what a rule that is met keeps.
+async fn summary(client: &Client, rule: &CopyRule) -> String {
+    let (datasets, copies) =
+        (rule.status.as_ref().map_or(0, |it| it.protected), output::count(rule.spec.copies.into(), "copy", "copies"));
+    let only = rule.spec.datasets.names.first().filter(|_| datasets == 1);
+    if let Some(name) = only
+        && let Ok(Some(Dataset { status: Some(status), .. })) =
+            objects::get(client, &rule.metadata.namespace, name).await
+        && let Some(state) = status.protection.iter().flat_map(|it| &it.rules).find(|it| it.rule == rule.metadata.name)
+    {
+        return format!(
+            "{name}: {copies} of version {}, in {}",
+            status.version,
+            output::plain(&state.storages.join(", "))
+        );
+    }
+    format!("{}: {copies} each", output::count(datasets, "dataset", "datasets"))
+}
+
+fn show_plan(plan: &RulePlan) -> Result<()> {
+    let cost = |cost: Option<f64>| cost.map_or_else(|| "unknown".to_owned(), amount);
+    let rows =
+        plan.items.iter().flat_map(|item| item.copies.iter().map(move |copy| (item, copy))).map(|(item, copy)| {
+            let (names, state) =
+                ([&item.dataset, &copy.storage, &copy.cloud], if copy.exists { "exists" } else { "new" });
+            let figures = [state.to_owned(), output::bytes(copy.bytes), cost(copy.cost), cost(copy.cost_per_month)];
+            names.map(|name| output::plain(name)).into_iter().chain(figures).collect()
+        });
+    let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "COST", "A MONTH"].map(str::to_owned);
+    let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6]).trim_end().to_owned(), String::new()];
+    let unmet = plan
+        .items
+        .iter()
+        .filter_map(|item| Some(format!("{}: the rule cannot be met: {}", item.dataset, item.problem.as_ref()?)));
+    lines.extend(unmet.take(EXPLAINED).map(|line| output::plain(&line)));
+    if let [only] = &plan.items[..] {
+        lines.extend(only.reasons.iter().map(|(storage, why)| output::plain(&format!("not chosen: {storage}: {why}"))));
+    }
+    let shown = if plan.items.len() as u64 == plan.datasets {
+        String::new()
+    } else {
+        format!("the first {} of ", plan.items.len())
+    };
+    let costs = match (plan.cost, plan.cost_per_month) {
+        (None, None) => "; without prices, the cost is unknown".to_owned(),
+        (once, monthly) => format!("; cost: {} once, {} a month", cost(once), cost(monthly)),
+    };
+    lines.push(format!(
+        "planned only: for {shown}{}, at most {} to copy{costs}",
+        output::count(plan.datasets, "dataset", "datasets"),
+        output::bytes(plan.bytes),
+    ));
+    lines.extend((plan.unmet > 1).then(|| format!("the rule cannot be met for {} of them", plan.unmet)));
+    output::print(&lines.join("\n"))
+}

@@ -1,0 +1,97 @@
+//! `fluvial storage drain`: has the copies in a Storage moved to others, and says when it can go.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use fluvial_api::kinds::Storage;
+use fluvial_api::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::args::duration;
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::operation::DAY;
+use crate::commands::query::{self, Form};
+use crate::wait::{WaitReason, interruptible};
+use crate::{objects, output};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a wait goes on when all that is left needs a user.
+const STALLED_FOR: Duration = Duration::from_secs(5);
+/// The datasets that a message names.
+const NAMED: usize = 5;
+
+#[derive(Debug, Args)]
+pub struct Drain {
+    name: String,
+    /// Let it take copies again. Those that have moved stay where they are.
+    #[arg(long, conflicts_with = "wait")]
+    undo: bool,
+    /// Return at once. By default it waits until the Storage is empty, and exits with 1 if some copies cannot leave.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// How long to wait; the drain continues afterwards. Default: 24h.
+    #[arg(long, value_parser = duration)]
+    timeout: Option<Duration>,
+}
+
+/// A copy that has not left yet.
+#[derive(Deserialize)]
+struct Left {
+    namespace: String,
+    dataset: String,
+    problem: Option<String>,
+    stalled: Option<u8>,
+}
+
+pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .. }: Drain) -> Result<()> {
+    objects::require::<Storage>(client, "", &name).await?;
+    let patch = json!({ "spec": { "draining": !undo } });
+    let path = objects::path(&Storage::INFO, "", Some(&name));
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    output::print(&format!("storage.fluvial.io/{name} {}", if undo { "takes copies again" } else { "draining" }))?;
+    if undo || no_wait {
+        return Ok(());
+    }
+    interruptible(&format!("storage {name}"), wait(client, &name, timeout.unwrap_or(DAY))).await?;
+    output::print(&format!("Storage {name} has no copies, and can go: fluvial storage delete {name}"))
+}
+
+async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
+    let (deadline, mut reason) = (Instant::now() + limit, WaitReason::new());
+    // Those that are getting on come first, so the first row tells whether any is.
+    let sql = format!(
+        "select h.namespace, h.dataset, d.drain_problem as problem, d.drain_stalled as stalled from homes h \
+         join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = '{name}' \
+         order by d.drain_stalled, h.namespace, h.dataset limit {NAMED}"
+    );
+    loop {
+        let storage = objects::require::<Storage>(client, "", name).await?;
+        let status = storage.status.unwrap_or_default();
+        let left: Vec<Left> = serde_json::from_slice(&query::ask(client, &sql, Form::Json, "linearizable").await?)?;
+        if !storage.spec.draining {
+            bail!("the drain of Storage {name} was undone meanwhile");
+        } else if status.homes == 0 && left.is_empty() && status.observed_generation == storage.metadata.generation {
+            return Ok(());
+        }
+        let describe =
+            |it: &Left| format!("; {}/{}: {}", it.namespace, it.dataset, it.problem.as_deref().unwrap_or("moving"));
+        let is_stalled = left.first().is_some_and(|first| first.stalled == Some(1));
+        let details: String = left.iter().take(if is_stalled { NAMED } else { 1 }).map(describe).collect();
+        let progress = format!(
+            "{} left, {}{details}",
+            output::count(status.homes, "copy", "copies"),
+            output::bytes(status.used_bytes)
+        );
+        if (reason.update(&progress) > STALLED_FOR && is_stalled) || Instant::now() >= deadline {
+            bail!("Storage {name} cannot go yet, and is still being drained: {}", output::plain(&progress));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,78 @@
+//! `fluvial storage set`: gives a Storage another cluster, or other options and keys.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use fluvial_api::kinds::{Cluster, Storage};
+use fluvial_api::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use secrecy::SecretString;
+use serde_json::json;
+
+use super::check;
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::options::{Options, OptionsSecret, SplitOptions};
+use crate::{objects, output};
+
+/// Storages are cluster-scoped, so their Secrets are kept in this namespace.
+const SECRETS_IN: &str = "default";
+
+#[derive(Debug, Args)]
+pub struct Set {
+    name: String,
+    /// The cluster that a bucket belongs to from now on. Its copies and their versions stay.
+    #[arg(long)]
+    cluster: Option<String>,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The Secret for a Storage's secret options.
+pub(super) fn secret_of(name: &str, values: BTreeMap<String, SecretString>) -> OptionsSecret {
+    OptionsSecret::new(SECRETS_IN, format!("{name}-storage-options"), format!("storage.{name}"), values)
+}
+
+pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) -> Result<()> {
+    let SplitOptions { plain, secret } = options.sorted()?;
+    if cluster.is_none() && plain.is_empty() && secret.is_empty() {
+        bail!("nothing to set: give --cluster, --option or --secret-option");
+    }
+    let storage = objects::require::<Storage>(client, "", &name).await?;
+    if let Some(cluster) = &cluster {
+        objects::require::<Cluster>(client, "", cluster).await?;
+        if storage.is_local() && *cluster != storage.spec.cluster {
+            bail!(
+                "a folder stays with its cluster: create a Storage in {cluster}, and run `fluvial storage drain {name}`"
+            );
+        }
+    }
+    let mut references = storage.spec.encrypt_options;
+    references.retain(|option| !secret.contains_key(&option.name) && !plain.contains_key(&option.name));
+    references.extend(secret_of(&name, secret.clone()).references(true));
+    let mut patch = json!({ "spec": { "options": plain, "encryptOptions": references } });
+    secret.keys().for_each(|key| patch["spec"]["options"][key] = serde_json::Value::Null);
+    cluster.into_iter().for_each(|cluster| patch["spec"]["cluster"] = cluster.into());
+    let path = objects::path(&Storage::INFO, "", Some(&name));
+    if !secret.is_empty() {
+        let trial = client::with_query(&path, [("dryRun", "All")]);
+        let owner = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
+        let mut values = secret_of(&name, BTreeMap::new()).stored(client).await?;
+        values.extend(secret);
+        let stored = secret_of(&name, values);
+        stored.store(client).await?;
+        stored.set_owner(client, &owner).await?;
+    }
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    output::print(&format!("storage.fluvial.io/{name} configured"))?;
+    let check::Answer { writable, message, .. } = check::ask(client, &name, &[]).await?;
+    match writable {
+        Some(true) => {}
+        Some(false) => bail!("storage \"{name}\" is changed, and cannot be written now: {}", output::plain(&message)),
+        None => {
+            eprintln!("warning: not checked: {}; to try again: fluvial storage check {name}", output::plain(&message))
+        }
+    }
+    Ok(())
+}

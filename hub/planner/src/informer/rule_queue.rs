@@ -1,0 +1,121 @@
+//! The leader's queue for the operations of rules and drains, and the room that it has promised them.
+//!
+//! Each Storage has its own slots, so one that is slow or gone holds up no other, and a dataset takes one of them at most. Within an
+//! urgency it is first come, first served. A new leader fills it again as it reconciles the datasets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_model::protection::Urgency;
+
+use super::names::DatasetName;
+
+/// The operations of rules at a time in one Storage.
+const SLOTS: usize = 16;
+
+/// The order of a request in its Storage's queue.
+type Ticket = (Urgency, u64);
+
+#[derive(Debug, Default)]
+struct StorageQueue {
+    running: usize,
+    promised: u64,
+    waiting: BTreeSet<(Ticket, DatasetName)>,
+}
+
+/// What one dataset has in the queues, by Storage.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Held {
+    running: Vec<String>,
+    promised: Vec<(String, u64)>,
+    waiting: Vec<(String, Ticket)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct RuleQueue {
+    storages: BTreeMap<String, StorageQueue>,
+    datasets: BTreeMap<DatasetName, Held>,
+    tickets: u64,
+}
+
+impl RuleQueue {
+    /// Takes a dataset out of all queues.
+    pub(crate) fn release(&mut self, dataset: &DatasetName) -> Held {
+        let held = self.datasets.remove(dataset).unwrap_or_default();
+        held.running.iter().for_each(|storage| self.of(storage).running -= 1);
+        held.promised.iter().for_each(|(storage, bytes)| self.of(storage).promised -= bytes);
+        held.waiting
+            .iter()
+            .for_each(|(storage, ticket)| _ = self.of(storage).waiting.remove(&(*ticket, dataset.clone())));
+        held
+    }
+
+    fn of(&mut self, storage: &str) -> &mut StorageQueue {
+        self.storages.entry(storage.to_owned()).or_default()
+    }
+
+    pub(crate) fn promised(&self, storage: &str) -> u64 {
+        self.storages.get(storage).map_or(0, |queue| queue.promised)
+    }
+
+    /// Enters a dataset again after [`Self::release`], and returns for each request whether it has got a slot.
+    pub(crate) fn enter<'a>(
+        &mut self,
+        dataset: &DatasetName,
+        before: &Held,
+        (running, promised): (Vec<String>, Vec<(String, u64)>),
+        requests: impl Iterator<Item = (&'a str, Urgency)>,
+    ) -> Vec<bool> {
+        let (mut held, mut granted) = (Held { running, promised, waiting: Vec::new() }, Vec::new());
+        for (storage, urgency) in requests {
+            self.tickets += 1;
+            let earlier = before.waiting.iter().find(|(waited_for, _)| waited_for == storage);
+            let ticket = (urgency, earlier.map_or(self.tickets, |(_, (_, number))| *number));
+            let (queue, entry) = (self.of(storage), (ticket, dataset.clone()));
+            let has_slot = queue.running + queue.waiting.range(..&entry).take(SLOTS).count() < SLOTS;
+            if has_slot {
+                held.running.push(storage.to_owned());
+            } else {
+                queue.waiting.insert(entry);
+                held.waiting.push((storage.to_owned(), ticket));
+            }
+            granted.push(has_slot);
+        }
+        held.running.iter().for_each(|storage| self.of(storage).running += 1);
+        held.promised.iter().for_each(|(storage, bytes)| self.of(storage).promised += bytes);
+        if held != Held::default() {
+            self.datasets.insert(dataset.clone(), held);
+        }
+        granted
+    }
+
+    /// The datasets whose turn has come.
+    pub(crate) fn next(&self) -> Vec<DatasetName> {
+        let first =
+            self.storages.values().flat_map(|queue| queue.waiting.iter().take(SLOTS.saturating_sub(queue.running)));
+        first.map(|(_, dataset)| dataset.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ask(queue: &mut RuleQueue, dataset: &str, storage: &str, urgency: Urgency) -> bool {
+        let name = DatasetName::new("ns", dataset);
+        let before = queue.release(&name);
+        queue.enter(&name, &before, Default::default(), [(storage, urgency)].into_iter())[0]
+    }
+
+    #[test]
+    fn a_busy_dataset_or_storage_starves_no_other() {
+        let mut queue = RuleQueue::default();
+        assert!((0..SLOTS).all(|number| ask(&mut queue, &format!("busy{number}"), "one", Urgency::Copy)));
+        assert!(!ask(&mut queue, "checked", "one", Urgency::Verification));
+        assert!(!ask(&mut queue, "quiet", "one", Urgency::Copy));
+        assert!(ask(&mut queue, "elsewhere", "two", Urgency::Copy));
+        assert!(queue.next().is_empty());
+        assert!(!ask(&mut queue, "busy0", "one", Urgency::Copy), "its next operation waits behind the others");
+        assert_eq!(queue.next(), [DatasetName::new("ns", "quiet")]);
+        assert!(ask(&mut queue, "quiet", "one", Urgency::Copy));
+    }
+}

@@ -1,0 +1,123 @@
+//! The CopyRules, and an index of how their datasets stand, so that a rule's status costs nothing for each of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use fluvial_model::kinds::{CopyRule, Dataset};
+use fluvial_model::meta::ObjectMeta;
+
+use super::entry::{NamespacedName, Revisioned};
+use super::names::DatasetName;
+
+/// The datasets that have been reconciled for one generation of a rule.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) met: u64,
+    /// Why it is not met for the others: first those that need a user, which have `false`.
+    pub(crate) unmet: BTreeMap<(bool, DatasetName), Box<str>>,
+}
+
+/// One dataset's part in a tally: the rule's `observed`, and unless it is met, whether it may be without a user.
+type Share = (Arc<str>, Option<bool>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Rules {
+    all: BTreeMap<NamespacedName, Revisioned<CopyRule>>,
+    /// The rules with a selector, and those that name each dataset.
+    selecting: BTreeSet<NamespacedName>,
+    naming: BTreeSet<(DatasetName, String)>,
+    tallies: BTreeMap<Arc<str>, Tally>,
+    shares: BTreeMap<DatasetName, Box<[Share]>>,
+}
+
+impl Rules {
+    pub(crate) fn get(&self, key: &NamespacedName) -> Option<&Revisioned<CopyRule>> {
+        self.all.get(key)
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &NamespacedName> {
+        self.all.keys()
+    }
+
+    /// Returns the rule that it replaces.
+    pub(super) fn put(&mut self, key: NamespacedName, rule: Revisioned<CopyRule>) -> Option<CopyRule> {
+        let (old, choice) = (self.remove(&key), &rule.value.spec.datasets);
+        self.selecting.extend(choice.selector.as_ref().map(|_| key.clone()));
+        self.naming.extend(choice.names.iter().map(|name| (DatasetName::new(&key.0, name), key.1.clone())));
+        self.all.insert(key, rule);
+        old
+    }
+
+    pub(super) fn remove(&mut self, key: &NamespacedName) -> Option<CopyRule> {
+        let old = self.all.remove(key)?.value;
+        self.selecting.remove(key);
+        for name in &old.spec.datasets.names {
+            self.naming.remove(&(DatasetName::new(&key.0, name), key.1.clone()));
+        }
+        Some(old)
+    }
+
+    /// The rules that name a dataset or may select it, in the order of their names.
+    pub(super) fn concerned(&self, dataset: &DatasetName) -> BTreeSet<NamespacedName> {
+        let namespace = dataset.namespace();
+        let selecting =
+            self.selecting.range((namespace.to_owned(), String::new())..).take_while(|key| key.0 == namespace);
+        let naming = self.naming.range((dataset.clone(), String::new())..).take_while(|(named, _)| named == dataset);
+        selecting.cloned().chain(naming.map(|(_, rule)| (namespace.to_owned(), rule.clone()))).collect()
+    }
+
+    /// The rules that select a dataset.
+    pub(crate) fn of(&self, name: &DatasetName, dataset: &ObjectMeta) -> Vec<&CopyRule> {
+        if self.all.is_empty() {
+            return Vec::new();
+        }
+        let concerned = self.concerned(name).into_iter().filter_map(|key| Some(&self.all.get(&key)?.value));
+        concerned
+            .filter(|rule| rule.metadata.deletion_timestamp.is_none() && rule.spec.datasets.includes(dataset))
+            .collect()
+    }
+
+    pub(crate) fn tally(&self, rule: &CopyRule) -> Option<&Tally> {
+        self.tallies.get(rule.observed().as_str())
+    }
+
+    /// How many datasets are under rules or being drained.
+    pub(crate) fn protected(&self) -> usize {
+        self.shares.len()
+    }
+
+    /// The datasets for which a rule or a drain is not met.
+    pub(super) fn unmet(&self) -> Vec<DatasetName> {
+        self.tallies.values().flat_map(|tally| tally.unmet.keys()).map(|(_, name)| name.clone()).collect()
+    }
+
+    /// Counts a dataset as it is now, or as deleted. Returns whether it is or was under a rule.
+    pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> bool {
+        let old = self.shares.remove(name).unwrap_or_default();
+        let protection = dataset.and_then(|dataset| dataset.status.as_ref()?.protection.as_ref());
+        for (observed, unmet) in &old {
+            let Some(tally) = self.tallies.get_mut(observed) else { continue };
+            match unmet {
+                None => tally.met = tally.met.saturating_sub(1),
+                Some(is_passing) => _ = tally.unmet.remove(&(*is_passing, name.clone())),
+            }
+            if tally.met == 0 && tally.unmet.is_empty() {
+                self.tallies.remove(observed);
+            }
+        }
+        let Some(protection) = protection else { return !old.is_empty() };
+        let shares = protection.rules.iter().map(|state| {
+            let known = self.tallies.get_key_value(state.observed.as_str()).map(|(known, _)| known.clone());
+            let observed = known.unwrap_or_else(|| state.observed.as_str().into());
+            let tally = self.tallies.entry(observed.clone()).or_default();
+            match &state.problem {
+                None => tally.met += 1,
+                Some(why) => _ = tally.unmet.insert((!state.stalled, name.clone()), why.as_str().into()),
+            }
+            (observed, state.problem.as_ref().map(|_| !state.stalled))
+        });
+        let shares = shares.collect();
+        self.shares.insert(name.clone(), shares);
+        true
+    }
+}

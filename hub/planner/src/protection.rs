@@ -1,0 +1,127 @@
+//! ③⑧ Copy rules and drains: starts and cancels the operations that a dataset's protection asks for, and sums up each rule.
+
+use std::sync::PoisonError;
+
+use fluvial_hub_core::admission::Origin;
+use fluvial_hub_core::clock::begin;
+use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::binding::DatasetUids;
+use fluvial_model::kinds::{CopyRule, CopyRuleStatus, DataMigrate, Dataset, DatasetStatus, Operation as _};
+use fluvial_model::protection::{self, Actions, Inputs};
+use fluvial_model::readiness::{Health, Readiness};
+use fluvial_model::resource::{Kind, Resource as _};
+
+use super::apply::Change;
+use super::context::PlannerContext;
+use super::informer::{DatasetName, InformerCache, NamespacedName};
+use super::operations::child;
+
+/// How many datasets the message of a rule names.
+const NAMED: usize = 3;
+
+/// Edits the dataset's next status, and adds the writes to operations that go with it.
+pub(super) async fn apply(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    (name, dataset): (&DatasetName, &Dataset),
+    status: &mut DatasetStatus,
+    change: &mut Change,
+) -> Result<(), ObjectError> {
+    let rules = informer.rules.of(name, &dataset.metadata);
+    let Actions { start, cancel, .. } = decide(context, informer, (name, dataset), &rules, status);
+    let find =
+        |operation: &str| informer.operations.get::<DataMigrate>(&(name.namespace().to_owned(), operation.to_owned()));
+    for running in cancel.iter().filter_map(|operation| find(operation)) {
+        change.cancel(context, running.value, running.revision)?;
+    }
+    for start in start {
+        let mut operation = start.operation.clone();
+        begin(&mut operation.metadata, context.clock.now());
+        rules.iter().take(1).for_each(|rule| operation.metadata.inherit_creator(&rule.metadata));
+        let parent = &DatasetUids::from([(dataset.metadata.name.clone(), dataset.metadata.uid.clone())]);
+        let (kind, value) = (Kind::of::<DataMigrate>(), child::to_value(&operation)?);
+        match Box::pin(child::create(context, change, &kind, value, Origin::Run { parent })).await? {
+            Ok(()) => {
+                let previous = find(&protection::started(status, &start)).filter(|at| at.value.phase().is_final());
+                previous.into_iter().for_each(|at| change.delete(at.value.key(), at.revision));
+            }
+            Err(refused) => protection::not_admitted(status, &start, &refused.why, context.clock.now()),
+        }
+    }
+    Ok(())
+}
+
+/// The model's actions, without the operations that have to wait for a slot.
+fn decide(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    (name, dataset): (&DatasetName, &Dataset),
+    rules: &[&CopyRule],
+    status: &mut DatasetStatus,
+) -> Actions {
+    let mut queue = informer.rule_queue.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = queue.release(name);
+    let tasks = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
+    let named = tasks.filter_map(|task| {
+        informer.operations.get::<DataMigrate>(&(name.namespace().to_owned(), task.operation.clone()))
+    });
+    let mut operations = informer.migrations_of(name);
+    operations.extend(named.map(|at| at.value).filter(|operation| operation.phase().is_final()));
+    let inputs = Inputs {
+        dataset,
+        rules,
+        storages: &informer.storages,
+        clusters: &informer.clusters,
+        operations: &operations,
+        used_bytes: &|storage| informer.datasets.usage(storage).1.saturating_add(queue.promised(storage)),
+        protected: informer.rules.protected(),
+        steady_since: informer.steady_since,
+        now: context.clock.now(),
+    };
+    let mut actions = protection::plan(&inputs, status);
+    let running = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
+    let held = (running.map(|task| task.storage.clone()).collect(), std::mem::take(&mut actions.promised));
+    let requests = actions.start.iter().map(|start| (start.storage.as_str(), start.urgency));
+    let mut granted = queue.enter(name, &before, held, requests).into_iter();
+    actions.start.retain(|_| granted.next() == Some(true));
+    actions
+}
+
+/// Takes a deleted dataset out of the queues.
+pub(super) fn forget(informer: &InformerCache, name: &DatasetName) {
+    informer.rule_queue.lock().unwrap_or_else(PoisonError::into_inner).release(name);
+}
+
+/// Writes the status of a rule.
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    key: &NamespacedName,
+) -> Result<(), ObjectError> {
+    let Some(at) = informer.rules.get(key) else { return Ok(()) };
+    let (rule, tally) = (&at.value, informer.rules.tally(&at.value));
+    let datasets = u64::try_from(informer.datasets.chosen(&key.0, &rule.spec.datasets).len()).unwrap_or(u64::MAX);
+    let protected = tally.map_or(0, |tally| tally.met).min(datasets);
+    let unmet: Vec<_> = tally.iter().flat_map(|tally| &tally.unmet).take(NAMED).collect();
+    let missing =
+        rule.spec.datasets.names.iter().find(|name| !informer.datasets.contains(&format!("{}/{name}", key.0)));
+    let details: String = unmet.iter().map(|((_, name), why)| format!("; {}: {why}", name.name())).collect();
+    let message = format!("{protected} of {datasets} datasets are protected{details}");
+    let readiness = match (missing, unmet.first()) {
+        (_, Some(((false, _), _))) => Readiness::new(Health::Stalled, "NotMet", message),
+        (Some(name), _) => Readiness::new(Health::Reconciling, "NotFound", format!("no dataset {name}")),
+        _ if datasets == 0 => Readiness::new(Health::Reconciling, "NoDatasets", "no dataset matches the selector"),
+        (None, None) if protected == datasets => Readiness::new(Health::Ready, "Protected", message),
+        _ => Readiness::new(Health::Reconciling, "Copying", message),
+    };
+    let (observed_generation, previous) = (rule.metadata.generation, rule.status.clone().unwrap_or_default());
+    let mut status =
+        CopyRuleStatus { observed_generation, datasets, protected, conditions: previous.conditions.clone() };
+    readiness.record(&mut status.conditions, observed_generation, context.clock.now());
+    if status != previous {
+        let mut change = Change::default();
+        change.put(context, &CopyRule { status: Some(status), ..rule.clone() }, Some(at.revision))?;
+        change.commit(context).await?;
+    }
+    Ok(())
+}

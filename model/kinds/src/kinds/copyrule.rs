@@ -1,0 +1,247 @@
+//! ① CopyRule: how many copies of which datasets are kept in which Storages.
+
+use std::collections::BTreeMap;
+
+use jiff::SignedDuration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::placement::DatasetChoice;
+use super::{FLUVIAL_GROUP, VERSION};
+use crate::display::parse_duration;
+use crate::field::{FieldErrors, Path};
+use crate::meta::{Condition, ObjectMeta};
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::selector::LabelSelector;
+
+/// The most copies that a rule keeps of a dataset.
+pub const MAX_COPIES: u32 = 16;
+/// The annotation of an operation of a rule or a drain: the name of the rule, which is empty for a drain.
+pub const FOR_RULE: &str = "fluvial.io/copy-rule";
+
+const DEFAULT_REPLACE_AFTER: SignedDuration = SignedDuration::from_hours(1);
+const DEFAULT_VERIFY_EVERY: SignedDuration = SignedDuration::from_hours(7 * 24);
+
+object!(
+    /// A request to keep verified, current copies of datasets, with their tagged versions.
+    CopyRule,
+    CopyRuleSpec,
+    CopyRuleStatus
+);
+
+/// Which datasets, how many copies, and where.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(extend("required" = ["datasets", "copies"]))]
+pub struct CopyRuleSpec {
+    pub datasets: DatasetChoice,
+    /// The copies of each dataset beside its source, each in another Storage.
+    pub copies: u32,
+    /// The Storages to choose from; by default all.
+    #[serde(skip_serializing_if = "StorageChoice::is_any")]
+    pub storages: StorageChoice,
+    /// `cloud`, `region`, `zone`, `cluster` or the key of a label: no two copies have the same value.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub spread_by: String,
+    /// How long a copy may be unreachable before another replaces it. Defaults to `1h`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace_after: Option<String>,
+    /// How often each copy is read, compared with its manifest and repaired. Defaults to `7d`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_every: Option<String>,
+    /// The pause between two listings of a source. By default it grows from 10 s to 10 min while nothing changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<String>,
+}
+
+/// Selects Storages by name or label. Selects all if empty.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StorageChoice {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector: Option<LabelSelector>,
+}
+
+impl StorageChoice {
+    fn is_any(&self) -> bool {
+        self.names.is_empty() && self.selector.is_none()
+    }
+
+    #[must_use]
+    pub fn includes(&self, storage: &ObjectMeta) -> bool {
+        self.is_any()
+            || self.names.contains(&storage.name)
+            || self.selector.as_ref().is_some_and(|selector| selector.matches(&storage.labels))
+    }
+}
+
+/// How far the rule is met. Each dataset's `status.protection` has the details.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CopyRuleStatus {
+    pub observed_generation: i64,
+    /// How many datasets it selects.
+    pub datasets: u64,
+    /// How many of them have all their copies.
+    pub protected: u64,
+    pub conditions: Vec<Condition>,
+}
+
+/// The answer of the route `plan`: what a rule would do now. A cost is absent if a price is not known.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RulePlan {
+    /// How many datasets it selects, and for how many of those in `items` it cannot be met.
+    pub datasets: u64,
+    pub unmet: u64,
+    /// The totals of `items`.
+    pub bytes: u64,
+    pub cost: Option<f64>,
+    pub cost_per_month: Option<f64>,
+    /// The first datasets.
+    pub items: Vec<DatasetPlan>,
+}
+
+/// Where a rule would keep one dataset.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatasetPlan {
+    pub dataset: String,
+    /// Why there are too few copies.
+    pub problem: Option<String>,
+    pub copies: Vec<PlannedCopy>,
+    /// Why each other Storage is not chosen.
+    pub reasons: BTreeMap<String, String>,
+}
+
+/// A copy that a rule would keep.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PlannedCopy {
+    pub storage: String,
+    pub cloud: String,
+    /// The Storage has a mirror of the dataset already.
+    pub exists: bool,
+    /// What is transferred at most, and its cost.
+    pub bytes: u64,
+    pub cost: Option<f64>,
+    pub cost_per_month: Option<f64>,
+}
+
+pub(super) fn duration(text: Option<&String>) -> Option<SignedDuration> {
+    let allowed = SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24);
+    parse_duration(text?).filter(|duration| allowed.contains(duration))
+}
+
+pub(super) fn validate_duration(text: Option<&String>, at: &Path, errors: &mut FieldErrors) {
+    if let Some(invalid) = text.filter(|_| duration(text).is_none()) {
+        errors.invalid(at, invalid, "must be a duration from 1s to 3660d, such as 30s, 1h or 7d");
+    }
+}
+
+impl CopyRuleSpec {
+    #[must_use]
+    pub fn replace_after(&self) -> SignedDuration {
+        duration(self.replace_after.as_ref()).unwrap_or(DEFAULT_REPLACE_AFTER)
+    }
+
+    #[must_use]
+    pub fn verify_every(&self) -> SignedDuration {
+        duration(self.verify_every.as_ref()).unwrap_or(DEFAULT_VERIFY_EVERY)
+    }
+
+    #[must_use]
+    pub fn interval(&self) -> Option<SignedDuration> {
+        duration(self.interval.as_ref())
+    }
+}
+
+impl CopyRule {
+    /// Identifies it and its spec in the status of a dataset.
+    #[must_use]
+    pub fn observed(&self) -> String {
+        format!("{}/{}", self.metadata.uid, self.metadata.generation)
+    }
+}
+
+impl Resource for CopyRule {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "CopyRule",
+        plural: "copyrules",
+        singular: "copyrule",
+        short_names: &["rule", "rules"],
+        categories: &["fluvial"],
+        scope: Scope::Namespaced,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Copies", kind: "integer", pointer: "/spec/copies", priority: 0 },
+            PrinterColumn { name: "Spread By", kind: "string", pointer: "/spec/spreadBy", priority: 0 },
+            PrinterColumn { name: "Datasets", kind: "integer", pointer: "/status/datasets", priority: 0 },
+            PrinterColumn { name: "Protected", kind: "integer", pointer: "/status/protected", priority: 0 },
+            PrinterColumn { name: "Reason", kind: "string", pointer: "/status/conditions/0/reason", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
+        let (spec, at) = (&self.spec, Path::root("spec"));
+        if spec.datasets.names.is_empty() && spec.datasets.selector.is_none() {
+            errors.required(&at.key("datasets"), "names or a selector");
+        }
+        for (index, name) in spec.datasets.names.iter().enumerate().filter(|(_, name)| name.contains('@')) {
+            let why = "must be a name alone: a rule keeps the current version and all tagged ones";
+            errors.invalid(&at.key("datasets").key("names").index(index), name, why);
+        }
+        for (field, selector) in [("datasets", &spec.datasets.selector), ("storages", &spec.storages.selector)] {
+            selector.iter().for_each(|selector| selector.validate(&at.key(field).key("selector"), errors));
+        }
+        if !(1..=MAX_COPIES).contains(&spec.copies) {
+            errors.push(&at.key("copies"), format!("is {}, and must be between 1 and {MAX_COPIES}", spec.copies));
+        }
+        let is_key =
+            |text: &str| text.len() <= 317 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
+        if !is_key(&spec.spread_by) {
+            errors.invalid(
+                &at.key("spreadBy"),
+                &spec.spread_by,
+                "must be cloud, region, zone, cluster or a label's key",
+            );
+        }
+        for (field, text) in
+            [("replaceAfter", &spec.replace_after), ("verifyEvery", &spec.verify_every), ("interval", &spec.interval)]
+        {
+            validate_duration(text.as_ref(), &at.key(field), errors);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_invalid_field_is_named() {
+        let problems = |spec| {
+            let mut errors = FieldErrors::default();
+            CopyRule::from_value(&json!({ "spec": spec })).unwrap().validate(None, &mut errors);
+            errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+        };
+        assert_eq!(problems(json!({ "datasets": { "names": ["d"] }, "copies": 2, "verifyEvery": "30d" })), "");
+        let found = problems(json!({ "spreadBy": "a b", "replaceAfter": "soon", "interval": "0s" }));
+        for field in ["datasets", "copies", "spreadBy", "replaceAfter", "interval"] {
+            assert!(found.contains(&format!("spec.{field}")), "{field}: {found}");
+        }
+    }
+}

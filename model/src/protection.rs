@@ -1,0 +1,155 @@
+//! ③ Copy rules and drains: which Storages keep a dataset's copies ([`choice`]), which operation each copy needs next ([`tasks`]),
+//! and when a copy that is no longer needed may go ([`surplus`]).
+//!
+//! A rule has no copy engine. It has the sources listed now and then, and starts ordinary syncs and verifications. One copy at a time
+//! reads the sources, within limits. The others copy the version that it got, so whatever happens to the source or to a pass, they
+//! stay whole. A drain is a rule that leaves one Storage out.
+//!
+//! Invariants: a plan depends on the time only through deadlines, so a dataset at rest costs no write; a rule removes only what it
+//! made, and a drain only what is in its Storage.
+
+mod choice;
+mod context;
+mod preview;
+mod surplus;
+mod tasks;
+
+use jiff::{SignedDuration, Timestamp};
+
+use self::choice::Choice;
+pub use self::context::{Actions, Inputs, Start, Urgency};
+use self::context::{Request, State, recency};
+pub use self::preview::preview;
+pub use self::tasks::{not_admitted, started};
+use crate::kinds::dataset::RuleState;
+use crate::kinds::{Dataset, DatasetStatus};
+use crate::manifest::Digest;
+
+/// The bounds of the default pause between two listings of a source.
+const MIN_PAUSE: SignedDuration = SignedDuration::from_secs(10);
+const MAX_PAUSE: SignedDuration = SignedDuration::from_mins(10);
+/// All rules together have about this many sources listed in a second, unless they name an interval.
+const SCANS_A_SECOND: usize = 5;
+/// With up to this many datasets under rules, a new or changed rule has their sources listed at once.
+const FEW_DATASETS: usize = 1000;
+
+/// Edits the status of a dataset, and says which operations to start and to cancel.
+#[must_use]
+pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
+    let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
+    if inputs.rules.is_empty() && status.protection.is_none() && !status.homes.iter().any(|it| is_draining(&it.storage))
+    {
+        return Actions::default();
+    }
+    let mut state = State::new(inputs, Dataset { status: Some(std::mem::take(status)), ..inputs.dataset.clone() });
+    let requests = Request::all(&state);
+    tasks::collect(&mut state);
+    let choices: Vec<Choice> = requests.iter().map(|request| choice::choose(&mut state, request)).collect();
+    let is_new = |request: &Request| !state.protection.rules.iter().any(|known| known.observed == request.observed);
+    let has_new_rule = requests.iter().any(|request| request.follows() && is_new(request));
+
+    let copies = tasks::plan(&mut state, &requests, &choices);
+    schedule_scan(&mut state, &requests, has_new_rule);
+    let is_complete = requests.iter().zip(&choices).all(|(request, choice)| choice.is_enough(request))
+        && copies.iter().all(|copy| copy.is_complete);
+    let judged = requests.iter().zip(choices).map(|(request, choice)| judge(&state, request, choice, &copies));
+    state.protection.rules = judged.collect();
+    surplus::plan(&mut state, is_complete);
+
+    let is_active = !requests.is_empty()
+        || state.protection.drain_problem.is_some()
+        || state.protection.tasks.iter().any(|task| task.running);
+    let State { dataset, protection, actions, .. } = state;
+    *status =
+        DatasetStatus { protection: is_active.then(|| Box::new(protection)), ..dataset.status.unwrap_or_default() };
+    actions
+}
+
+/// Says whether a rule is met, and why not.
+fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[tasks::CopyState]) -> RuleState {
+    let (status, own) = (state.status(), || copies.iter().filter(|copy| choice.storages.contains(&copy.storage)));
+    let mut problems: Vec<(String, bool)> = Vec::from_iter(choice.shortage(request).map(|why| (why, true)));
+    if status.root.is_none() {
+        problems.push(match status.source_problem() {
+            Some(why) => (format!("its sources cannot be listed: {why}"), true),
+            None => ("waiting until its sources are listed".to_owned(), false),
+        });
+    } else {
+        problems.extend(choice.absences.iter().cloned());
+        problems.extend(own().filter_map(|copy| copy.problem.clone()));
+    }
+    if problems.is_empty() && request.follows() {
+        let (kept, current) = (state.protection.version, status.version);
+        problems.extend(match status.source_problem() {
+            Some(_) if kept != current => {
+                Some((format!("version {current} was only at the source; the copies have {kept}"), true))
+            }
+            None if kept != current => Some((format!("copying version {current}"), false)),
+            None if status.scans_answered < state.protection.awaited_scan => {
+                Some(("listing its sources".to_owned(), false))
+            }
+            _ => None,
+        });
+    }
+    let stalled = problems.iter().any(|(_, is_stalled)| *is_stalled);
+    let mut texts: Vec<String> = problems.into_iter().map(|(why, _)| why).collect();
+    texts.dedup();
+    RuleState {
+        rule: request.name.clone(),
+        observed: request.observed.clone(),
+        wanted: request.spec.copies,
+        storages: choice.storages,
+        problem: (!texts.is_empty()).then(|| texts.join("; ")),
+        stalled,
+    }
+}
+
+/// Sets the time of the next listing, once the last has ended.
+fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool) {
+    let (inputs, status) = (state.inputs, state.status());
+    let last = status.full_scan_time.or(status.scanned_time);
+    let following = || requests.iter().filter(|request| request.follows());
+    let is_polled =
+        following().next().is_some() && !state.dataset.sources().is_empty() && status.source_absence.is_none();
+    let Some(last) = last.filter(|_| is_polled) else {
+        state.protection.scan_time = None;
+        return;
+    };
+    let due = state.protection.scan_time;
+    // A pass that reads the sources lists them itself.
+    let is_listing = state.protection.tasks.iter().any(|task| task.running && task.reads_source);
+    if has_new_rule || due.is_none_or(|due| due <= last) {
+        let quiet =
+            status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(recency(version)));
+        let took = due.map_or(SignedDuration::ZERO, |due| last.duration_since(due));
+        let adaptive = (quiet / 20).max(took.saturating_mul(5)).clamp(MIN_PAUSE, MAX_PAUSE).max(share(&inputs));
+        let pause = following().map(|request| request.spec.interval().unwrap_or(adaptive)).min().unwrap_or(adaptive);
+        // For a source that was last listed long ago, the turn of each dataset is counted from now.
+        let from = if inputs.protected > FEW_DATASETS && (has_new_rule || due.is_none()) { inputs.now } else { last };
+        state.protection.scan_time = from.checked_add(pause).ok();
+    }
+    if is_listing {
+        state.protection.scan_time = None;
+    } else if has_new_rule && inputs.protected <= FEW_DATASETS && state.protection.version > 0 {
+        let status = state.status_mut();
+        crate::availability::request_scan(status);
+        state.protection.awaited_scan = state.status().scans_requested;
+    }
+}
+
+/// The pause that keeps all rules within [`SCANS_A_SECOND`]. It differs between datasets, so that they are not listed together.
+fn share(inputs: &Inputs<'_>) -> SignedDuration {
+    let hash = Digest::of(inputs.dataset.metadata.uid.as_bytes());
+    let spread = i64::from(u16::from_le_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]));
+    let round = i64::try_from(inputs.protected / SCANS_A_SECOND).unwrap_or_default();
+    SignedDuration::from_secs(round / 2 + round * spread / i64::from(u16::MAX))
+}
+
+/// When a dataset has to be reconciled for its protection, if nothing happens until then.
+#[must_use]
+pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
+    status.protection.as_ref()?.next_time
+}
+
+#[cfg(test)]
+mod tests;

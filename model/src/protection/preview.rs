@@ -1,0 +1,54 @@
+//! ③ What a rule would do with a dataset now, and what that costs.
+
+use std::collections::BTreeMap;
+
+use super::choice;
+use super::context::{Inputs, Request, State};
+use crate::kinds::copyrule::{DatasetPlan, PlannedCopy};
+use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::{CopyRule, Link, MigrateVerify, Storage};
+use crate::pricing::Prices;
+use crate::route;
+use crate::sites::Sites;
+use crate::transfer::Payload;
+
+/// The Storages that `rule` would choose. A transfer is priced as if all files came from the best place that has them now.
+#[must_use]
+pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Link>) -> DatasetPlan {
+    let (mut state, request) = (State::new(inputs, inputs.dataset.clone()), Request::of(rule));
+    let choice = choice::choose(&mut state, &request);
+    let sites = Sites::new(&state.dataset, inputs.storages, inputs.clusters);
+    let prices = Prices { sites, links, verify: MigrateVerify::default() };
+    let storages = choice.storages.iter().filter_map(|name| inputs.storages.get(name));
+    DatasetPlan {
+        dataset: inputs.dataset.metadata.name.clone(),
+        problem: choice.shortage(&request),
+        copies: storages.map(|storage| planned(&state, &prices, storage)).collect(),
+        reasons: choice.reasons,
+    }
+}
+
+#[allow(clippy::cast_precision_loss, reason = "an estimate")]
+fn planned(state: &State<'_>, prices: &Prices<'_>, storage: &Storage) -> PlannedCopy {
+    let (status, mirror) = (state.status(), state.mirror(&storage.metadata.name));
+    let bytes = if mirror.is_some_and(|home| status.has_current(home)) { 0 } else { status.total_bytes };
+    let cost = || {
+        let sources = route::sources_to_copy(&state.dataset, state.inputs.storages);
+        let route = route::choose(&sources, storage, state.inputs.clusters).ok()?;
+        let (mut plan, payload) = (MigratePlan::default(), Payload::of_totals(bytes, status.files));
+        prices.fill(&mut plan, &route, storage, &prices.through_agent(&route, payload, payload), status.files);
+        plan.cost
+    };
+    let kept_bytes = status.homes.iter().map(|home| home.kept_bytes).max().unwrap_or_default();
+    PlannedCopy {
+        storage: storage.metadata.name.clone(),
+        cloud: prices.sites.of_target(storage, &storage.spec.cluster).cloud,
+        exists: mirror.is_some(),
+        bytes,
+        cost: if bytes == 0 { Some(0.0) } else { cost() },
+        cost_per_month: storage
+            .spec
+            .price_per_gb_month
+            .map(|price| price * (status.total_bytes + kept_bytes) as f64 / 1e9),
+    }
+}
