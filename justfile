@@ -117,4 +117,4 @@ simulate-bugs *ARGS:
 
 # Benchmark N members on one hub and on three: memory, change propagation, a full restart and flapping members.
 fleet N="10000" *ARGS:
-    cargo run --release -p fluvial-tests --bin bench -- fleet {{N}} {{ARGS}}
+    cargo run --release -p fluvial-tests --bin bench -- fleet {{N}} --only members {{ARGS}}

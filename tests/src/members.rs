@@ -1,7 +1,7 @@
 //! Thousands of simulated members in one process, with the agent's connection, protocol and backoff but no engine or
 //! disk.
 //!
-//! A [`Member`] holds an mTLS session, sends heartbeats, acknowledges assignments, and fakes scan and cache reports;
+//! A [`Member`] holds an mTLS session, sends heartbeats, acknowledges assignments, and fakes scan, cache and claim reports;
 //! its state is in memory only. Its certificate is issued directly from the CA in the hub's data directory, because
 //! hubs allow one join per second per address, or three hours for 10,000 members. The Cluster object is created through
 //! the API.
@@ -21,8 +21,12 @@ use fluvial_hub::data_dir::DataDirectory;
 use fluvial_member_agent::connect::connect;
 use fluvial_member_agent::uplink::backoff;
 use fluvial_model::desired::Work;
+use fluvial_model::features;
 use fluvial_model::liveness::HEARTBEAT;
-use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report, ScanReport, Totals, Version};
+use fluvial_model::report::{
+    AgentReport, CachePhase, CacheReport, ClaimReport, Problem, Report, ScanReport, Totals, Version,
+};
+use fluvial_model::storage_check::LookedAt;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
@@ -145,6 +149,34 @@ pub fn now_us() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
+/// A member's Storage, which has every copy that the hub asks about.
+#[derive(Debug, Default)]
+pub struct SimulatedStorage {
+    /// It does not answer.
+    pub is_down: AtomicBool,
+    /// How often the hub has had it looked at.
+    pub looks: AtomicUsize,
+    /// The scans that its member was assigned.
+    pub scans: AtomicUsize,
+}
+
+impl SimulatedStorage {
+    /// The answer to [`v1::CheckStorage`].
+    fn check(&self, question: &v1::CheckStorage) -> Result<v1::AskReply> {
+        self.looks.fetch_add(1, Ordering::Relaxed);
+        let mut reply = v1::AskReply::default();
+        if self.is_down.load(Ordering::Relaxed) {
+            let (reason, message) = (Problem::UNREACHABLE.to_owned(), "connection refused".to_owned());
+            reply.problem = serde_json::to_vec(&Problem { reason, message, retrying: true })?.into();
+        } else if !question.copies.is_empty() {
+            let mut copies: Vec<LookedAt> = serde_json::from_slice(&question.copies)?;
+            copies.iter_mut().for_each(|copy| copy.file = Some("file".to_owned()));
+            reply.data = serde_json::to_vec(&copies)?.into();
+        }
+        Ok(reply)
+    }
+}
+
 /// One member.
 pub struct Member {
     pub cluster: String,
@@ -154,6 +186,8 @@ pub struct Member {
     /// Whether this member repeatedly reconnects while flapping is enabled.
     pub flaps: bool,
     pub crowd: Arc<MemberStats>,
+    /// With a Storage, it also reports all features of this build.
+    pub storage: Option<Arc<SimulatedStorage>>,
 }
 
 /// A session that a hub has welcomed.
@@ -191,7 +225,14 @@ impl Member {
     /// Creates a non-flapping member for a cluster.
     pub fn of(cluster: &str, issuing: &CertificateIssuer, hubs: &[String], crowd: &Arc<MemberStats>) -> Result<Self> {
         let tls = issuing.tls(cluster)?;
-        Ok(Self { cluster: cluster.to_owned(), tls, hubs: hubs.to_vec(), flaps: false, crowd: crowd.clone() })
+        Ok(Self {
+            cluster: cluster.to_owned(),
+            tls,
+            hubs: hubs.to_vec(),
+            flaps: false,
+            crowd: crowd.clone(),
+            storage: None,
+        })
     }
 
     /// Reconnects forever, with the real uplink's backoff.
@@ -223,6 +264,7 @@ impl Member {
             process: format!("process-of-{}", self.cluster),
             machine: self.cluster.clone(),
             engines: vec!["nodecache".to_owned()],
+            features: if self.storage.is_some() { features::supported() } else { Vec::new() },
             ..AgentReport::default()
         }
     }
@@ -314,6 +356,9 @@ impl Member {
                 let marker = self.crowd.marker.borrow().clone();
                 let awaited = !marker.is_empty() && contains(&assign.work, marker.as_bytes());
                 let work: Work = serde_json::from_slice(&assign.work)?;
+                if let (Work::Scan(_), Some(storage)) = (&work, &self.storage) {
+                    storage.scans.fetch_add(1, Ordering::Relaxed);
+                }
                 if let Some(report) = done(&work) {
                     let at = Instant::now() + FILLS_WITHIN.mul_f64(rand::random());
                     known.reports.insert(assign.id.clone(), (assign.generation, serde_json::to_vec(&report)?, at));
@@ -337,12 +382,14 @@ impl Member {
                 self.crowd.stored.fetch_add(1, Ordering::Relaxed);
             }
             Some(FromHub::Ask(ask)) => {
-                let data = match ask.question {
-                    Some(v1::ask::Question::WhichProcess(_)) => self.profile().process.into(),
-                    _ => Vec::new(),
+                let reply = match (ask.question, &self.storage) {
+                    (Some(v1::ask::Question::WhichProcess(_)), _) => {
+                        v1::AskReply { data: self.profile().process.into(), ..Default::default() }
+                    }
+                    (Some(v1::ask::Question::CheckStorage(question)), Some(storage)) => storage.check(&question)?,
+                    _ => v1::AskReply::default(),
                 };
-                let reply = v1::AskReply { id: ask.id, data: data.into(), ..Default::default() };
-                send(out, FromAgent::Reply(reply)).await?;
+                send(out, FromAgent::Reply(v1::AskReply { id: ask.id, ..reply })).await?;
             }
             _ => {}
         }
@@ -373,13 +420,18 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 }
 
 /// The report that an agent would send after completing the work.
-fn done(work: &Work) -> Option<Report> {
+#[must_use]
+pub fn done(work: &Work) -> Option<Report> {
     let totals = Totals { files: 1000, directories: 10, bytes: 1 << 30 };
     match work {
         Work::Scan(scan) => Some(Report::Scan(ScanReport {
             generation: scan.generation,
             request: scan.request.clone(),
-            found: Some(Version { root: "ab".repeat(32), totals, digested: false }),
+            found: Some(Version {
+                root: scan.current_root.clone().unwrap_or_else(|| "ab".repeat(32)),
+                totals,
+                digested: scan.current_root.is_some(),
+            }),
             problem: None,
             ..ScanReport::default()
         })),
@@ -392,6 +444,7 @@ fn done(work: &Work) -> Option<Report> {
             total_files: totals.files,
             ..CacheReport::default()
         })),
+        Work::Claim(_) => Some(Report::Claim(ClaimReport::default())),
         _ => None,
     }
 }

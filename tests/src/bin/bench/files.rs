@@ -63,7 +63,7 @@ fn digest(file: usize, is_changed: bool) -> Digest {
 }
 
 /// Stores the manifest of `files`, of which every `stride`-th is changed.
-async fn manifest(blocks: &Blocks, files: std::ops::Range<usize>, stride: Option<usize>) -> Result<Version> {
+pub(crate) async fn manifest(blocks: &Blocks, files: std::ops::Range<usize>, stride: Option<usize>) -> Result<Version> {
     let mut made = Vec::new();
     let mut builder = TreeBuilder::new(|hash, block| {
         made.push((hash, block));

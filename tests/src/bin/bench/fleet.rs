@@ -16,8 +16,8 @@ use crate::crowds::MemberProcesses;
 use crate::figures::{Case, DESIGN, Report, Unit, milliseconds, percentile};
 use crate::footprint::{cores, resident_kib};
 use crate::hubs::Hubs;
-use crate::programs;
 use crate::size::Size;
+use crate::{programs, rules};
 
 const AREA: &str = "fleet";
 const JSON: &str = "application/json";
@@ -42,6 +42,18 @@ pub(crate) struct Arguments {
     /// Seconds for which 10% of members keep reconnecting; 60 in `small`, 600 in `full`.
     #[arg(long)]
     flap: Option<u64>,
+    /// How many datasets the CopyRule protects.
+    #[arg(long, default_value_t = 100_000)]
+    datasets: usize,
+    /// Run only one part.
+    #[arg(long, value_enum)]
+    only: Option<Part>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Members,
+    Rules,
 }
 
 struct Plan {
@@ -69,8 +81,14 @@ pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -
         flapping: arguments.flap.map_or(plan.flapping, Duration::from_secs),
         ..plan
     };
-    for hubs in [1, 3].into_iter().filter(|hubs| arguments.hubs.is_none_or(|asked| asked == *hubs)) {
-        Fleet::start(hubs, &plan, report).await?.measure().await?;
+    if arguments.only != Some(Part::Rules) {
+        for hubs in [1, 3].into_iter().filter(|hubs| arguments.hubs.is_none_or(|asked| asked == *hubs)) {
+            Fleet::start(hubs, &plan, report).await?.measure().await?;
+        }
+    }
+    if arguments.only != Some(Part::Members) {
+        let idle = Duration::from_secs(if size == Size::Small { 60 } else { 300 });
+        Box::pin(rules::run(arguments.datasets, idle, report)).await?;
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ mod etcd;
 mod figures;
 mod files;
 mod fill;
+mod fill_protected;
 mod fleet;
 mod footprint;
 mod hub;
@@ -36,6 +37,7 @@ mod place;
 mod programs;
 mod rclone;
 mod resync;
+mod rules;
 mod side;
 mod size;
 mod transfer;
@@ -80,13 +82,16 @@ enum Area {
     /// Prefetching a model to every node of a cluster, against independent downloads.
     Model,
     /// Thousands of members with one and three hubs: memory, change propagation, full restart, and 10% of members
-    /// flapping.
+    /// flapping. 100,000 datasets under a CopyRule: an idle hub, and the loss of a Storage.
     Fleet(fleet::Arguments),
     /// A hub with a million datasets, against PostgreSQL with the same tables; ten million files, against DuckDB.
     Catalog(catalog::Arguments),
     /// Fills a hub's store, in a process of its own.
     #[command(hide = true)]
     Fill(fill::Arguments),
+    /// The same with datasets under a CopyRule.
+    #[command(hide = true)]
+    FillProtected(fill_protected::Arguments),
     /// Runs a subset of the simulated members.
     #[command(hide = true)]
     Members(crowds::Arguments),
@@ -121,6 +126,7 @@ async fn run() -> Result<()> {
             Area::Fleet(arguments) => fleet::run(size, arguments, &mut report).await,
             Area::Catalog(arguments) => catalog::run(size, arguments, &mut report).await,
             Area::Fill(arguments) => return fill::run(arguments).await,
+            Area::FillProtected(arguments) => return fill_protected::run(arguments).await,
             Area::Members(arguments) => return crowds::serve(arguments).await,
             Area::BackupOnce(arguments) => return backup::once(arguments).await,
             Area::CopyOnce(arguments) => return copy_once::run(arguments).await,
