@@ -14,12 +14,14 @@ from ._async.flow import AsyncFlow
 from ._async.infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
 from ._async.objects import AsyncObjects
 from ._async.resource import AsyncResource
+from ._async.rules import AsyncCopyRule
 from ._async.run import AsyncRun
 from ._fleet import LocalFleet
 from ._fs.agent import S3Access
 from ._fs.filesystem import FluvialFileSystem
 from ._progress import Progress
 from ._query import QueryResult
+from ._rules import RuleOptions, RulePlan
 from ._steps import StepOptions
 from ._sync.client import Client, Event
 from ._sync.dataset import Dataset
@@ -27,6 +29,7 @@ from ._sync.flow import Flow
 from ._sync.infrastructure import Cluster, Mount, Placement, Repository, Storage
 from ._sync.objects import Objects
 from ._sync.resource import Resource
+from ._sync.rules import CopyRule
 from ._sync.run import Run
 from ._version import __version__
 from ._versions import Job, Lineage, Version
@@ -57,6 +60,7 @@ __all__ = [
     "ApiError",
     "AsyncClient",
     "AsyncCluster",
+    "AsyncCopyRule",
     "AsyncDataset",
     "AsyncEvent",
     "AsyncFlow",
@@ -71,6 +75,7 @@ __all__ = [
     "Cluster",
     "ConfigError",
     "Conflict",
+    "CopyRule",
     "Cron",
     "Dataset",
     "Event",
@@ -96,6 +101,8 @@ __all__ = [
     "QueryResult",
     "Repository",
     "Resource",
+    "RuleOptions",
+    "RulePlan",
     "Run",
     "S3Access",
     "SourceChanged",

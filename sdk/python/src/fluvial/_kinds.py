@@ -8,6 +8,7 @@ from ._util import Json, compact
 
 FLUID = "data.fluid.io/v1alpha1"
 FLUVIAL = "fluvial.io/v1alpha1"
+QUERY = f"/apis/{FLUVIAL}/query"
 
 
 @dataclass(frozen=True)
@@ -50,6 +51,7 @@ CLUSTER = Kind(FLUVIAL, "Cluster", "clusters", namespaced=False)
 STORAGE = Kind(FLUVIAL, "Storage", "storages", namespaced=False)
 REPOSITORY = Kind(FLUVIAL, "BackupRepository", "backuprepositories", namespaced=False)
 PLACEMENT = Kind(FLUVIAL, "Placement", "placements")
+COPY_RULE = Kind(FLUVIAL, "CopyRule", "copyrules")
 CACHE = Kind(FLUVIAL, "CacheLocation", "cachelocations")
 MOUNT = Kind(FLUVIAL, "DatasetMount", "datasetmounts")
 DATASET = Kind(FLUID, "Dataset", "datasets")

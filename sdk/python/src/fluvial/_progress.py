@@ -20,6 +20,8 @@ class Progress:
     eta_seconds: float | None
     bottleneck: str | None = None
     """What limits a running copy: source, line, target, disk or processor."""
+    problem: str | None = None
+    """What holds it up, such as a store that does not answer. It goes on by itself when that is over."""
 
 
 @contextmanager

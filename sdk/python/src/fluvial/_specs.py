@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Protocol, TypeAlias
 
 from ._util import Json, StrPath, compact
@@ -20,6 +20,10 @@ class Named(Protocol):
     def name(self) -> str: ...
 
 
+# Names, objects from the client, or labels to match.
+Choice: TypeAlias = str | Named | Iterable[str | Named] | Mapping[str, str]
+
+
 def name_of(value: str | Named) -> str:
     """Lets callers pass an object or its name."""
     if isinstance(value, str):
@@ -27,6 +31,13 @@ def name_of(value: str | Named) -> str:
     if isinstance(value, os.PathLike) or not hasattr(value, "name"):
         raise TypeError(f"expected a name or an object from the client, not {value!r}")
     return value.name
+
+
+def choice(given: Choice) -> Json:
+    if isinstance(given, Mapping):
+        return {"selector": {"matchLabels": dict(given)}}
+    many = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+    return {"names": [name_of(one) for one in many]}
 
 
 def dataset_reference(value: str | Named) -> str:

@@ -83,3 +83,12 @@ def merged(base: Mapping[str, Any], overrides: Mapping[str, Any]) -> Json:
         both = isinstance(value, Mapping) and isinstance(base.get(key), Mapping)
         result[key] = merged(base[key], value) if both else value
     return result
+
+
+def replacing(old: Mapping[str, Any], new: Mapping[str, Any]) -> Json:
+    """The JSON merge patch that turns `old` into `new`."""
+    patch: Json = dict.fromkeys(old)
+    for key, value in new.items():
+        both = isinstance(value, Mapping) and isinstance(old.get(key), Mapping)
+        patch[key] = replacing(old[key], value) if both else value
+    return patch

@@ -27,7 +27,7 @@ class Timeout(FluvialError, TimeoutError):
 
 
 class NotReady(FluvialError):
-    """A source, storage, repository, cache or mount cannot be used."""
+    """A source, storage, repository, cache or mount cannot be used, or a rule cannot be met."""
 
 
 class OperationFailed(FluvialError):

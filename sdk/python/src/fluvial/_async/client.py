@@ -7,7 +7,7 @@ import os
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from contextlib import aclosing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
 import yaml
 
@@ -15,11 +15,14 @@ from .. import _kinds as kinds
 from .._config import Options
 from .._passwords import repository_password
 from .._query import Parameter, QueryResult, bind
+from .._rules import RuleOptions, RulePlan, rule_spec
 from .._specs import (
     Backend,
     BackendOptions,
+    Choice,
     Named,
     Selector,
+    choice,
     dataset_reference,
     is_uri,
     location_uri,
@@ -27,23 +30,24 @@ from .._specs import (
     name_of,
     selector_text,
 )
-from .._util import Json, StrPath, as_list, compact, merged
+from .._util import StrPath, as_list, compact, merged
 from .._versions import split_reference
 from ..errors import Forbidden, NotFound
 from .dataset import DESCRIPTION, AsyncDataset
 from .flow import AsyncFlow
 from .infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
 from .resource import AsyncResource
+from .rules import AsyncCopyRule, apply_rule
 from .run import AsyncRun
 from .transport import AsyncTransport
 from .watch import EventType, changes
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
 
-_QUERY = f"/apis/{kinds.FLUVIAL}/query"
 _CLASSES: dict[kinds.Kind, type[AsyncResource]] = {
     kinds.CLUSTER: AsyncCluster,
+    kinds.COPY_RULE: AsyncCopyRule,
     kinds.DATASET: AsyncDataset,
     kinds.MOUNT: AsyncMount,
     kinds.PLACEMENT: AsyncPlacement,
@@ -337,12 +341,6 @@ class AsyncClient:
             exist_ok: Return the placement if it exists with these settings.
 
         """
-
-        def choice(given: str | Iterable[str | Named] | Mapping[str, str]) -> Json:
-            if isinstance(given, Mapping):
-                return {"selector": {"matchLabels": dict(given)}}
-            return {"names": [given] if isinstance(given, str) else [name_of(one) for one in given]}
-
         versions: set[str | None] = set()
         if not isinstance(datasets, Mapping):
             named = [
@@ -362,6 +360,64 @@ class AsyncClient:
         )
         manifest = kinds.PLACEMENT.manifest(namespace or self.namespace, name, spec)
         return await AsyncPlacement._create(self._hub, kinds.PLACEMENT, manifest, exist_ok=exist_ok)
+
+    async def get_copy_rule(self, name: str, namespace: str | None = None) -> AsyncCopyRule:
+        """Raises `NotFound` if there is none."""
+        return await AsyncCopyRule._get(self._hub, kinds.COPY_RULE, namespace or self.namespace, name)
+
+    async def list_copy_rules(
+        self, namespace: str | None = None, *, labels: Selector | None = None
+    ) -> list[AsyncCopyRule]:
+        """The rules for how many copies datasets have."""
+        return await AsyncCopyRule._list(self._hub, kinds.COPY_RULE, namespace or self.namespace, labels)
+
+    @overload
+    async def protect(
+        self,
+        name: str,
+        *,
+        datasets: Choice,
+        copies: int,
+        namespace: str | None = None,
+        dry_run: Literal[False] = False,
+        **options: Unpack[RuleOptions],
+    ) -> AsyncCopyRule: ...
+
+    @overload
+    async def protect(
+        self,
+        name: str,
+        *,
+        datasets: Choice,
+        copies: int,
+        namespace: str | None = None,
+        dry_run: Literal[True],
+        **options: Unpack[RuleOptions],
+    ) -> RulePlan: ...
+
+    async def protect(
+        self,
+        name: str,
+        *,
+        datasets: Choice,
+        copies: int,
+        namespace: str | None = None,
+        dry_run: bool = False,
+        **options: Unpack[RuleOptions],
+    ) -> AsyncCopyRule | RulePlan:
+        """Creates or replaces a rule that keeps copies of many datasets. `CopyRule.wait` waits for the copies.
+
+        Args:
+            name: Unique in the namespace.
+            datasets: Names, or a dict of labels to match, which also takes in later datasets.
+            copies: How many to keep of each, beside its source.
+            namespace: Default: the client's.
+            dry_run: Change nothing, and return the storages that it would choose and their cost.
+            options: See `RuleOptions`.
+
+        """
+        spec = rule_spec(datasets, copies, options)
+        return await apply_rule(self._hub, namespace or self.namespace, name, spec, dry_run=dry_run, may_reselect=True)
 
     def flow(self, dataset: str, namespace: str | None = None) -> AsyncFlow:
         """Begins a flow on a dataset that need not exist yet, such as one to restore."""
@@ -395,11 +451,11 @@ class AsyncClient:
 
         """
         body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
-        return QueryResult(await self._hub.request("POST", _QUERY, body))
+        return QueryResult(await self._hub.request("POST", kinds.QUERY, body))
 
     async def tables(self) -> dict[str, dict[str, str]]:
         """The catalog's tables, with the type of each column."""
-        tables = (await self._hub.request("GET", f"{_QUERY}/schema"))["tables"]
+        tables = (await self._hub.request("GET", f"{kinds.QUERY}/schema"))["tables"]
         return {table["name"]: {column["name"]: column["type"] for column in table["columns"]} for table in tables}
 
     async def get_resource(self, kind: str, name: str, namespace: str | None = None) -> AsyncResource:

@@ -10,7 +10,7 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import asdict
 from functools import cached_property
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, Literal, overload
 
 from .. import _host
 from .. import _kinds as kinds
@@ -18,6 +18,7 @@ from .._fs.agent import S3Access
 from .._fs.changes import flush, wait_for_scan
 from .._fs.filesystem import FluvialFileSystem
 from .._fs.session import expire_views
+from .._rules import RuleOptions, RulePlan, rule_spec
 from .._specs import Named, dataset_reference, name_of
 from .._util import Json, StrPath, as_list, async_call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
@@ -26,10 +27,11 @@ from .flow import AsyncFlow, AsyncSteps
 from .infrastructure import AsyncMount, AsyncPlacement
 from .objects import AsyncObjects
 from .resource import AsyncResource
+from .rules import AsyncCopyRule, apply_rule
 from .shares import change_shares, subjects
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
 
 # Other clusters get this long to try a source that one could not read.
 UNREADABLE_SECONDS = 5.0
@@ -79,7 +81,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     @property
     def copies(self) -> list[Json]:
-        """Its verified copies, each with `storage`, `cluster`, `uri` and `root`."""
+        """Its verified copies, each with `storage`, `cluster`, `uri` and `root`, and `absence` while it is away."""
         return list(self.status.get("homes", []))
 
     @property
@@ -242,6 +244,32 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             return await placement.patch({"spec": spec})
         manifest = kinds.PLACEMENT.manifest(self.namespace, name, spec, ownerReferences=self._as_owner)
         return await AsyncPlacement._create(self._hub, kinds.PLACEMENT, manifest)
+
+    @overload
+    async def protect(
+        self, copies: int, *, dry_run: Literal[False] = False, **options: Unpack[RuleOptions]
+    ) -> AsyncCopyRule: ...
+
+    @overload
+    async def protect(self, copies: int, *, dry_run: Literal[True], **options: Unpack[RuleOptions]) -> RulePlan: ...
+
+    async def protect(
+        self, copies: int, *, dry_run: bool = False, **options: Unpack[RuleOptions]
+    ) -> AsyncCopyRule | RulePlan:
+        """Keeps verified, current copies beside the source, with the tagged versions. `CopyRule.wait` waits for them.
+
+        The rule has the dataset's name, and a later call replaces it. `Client.protect` can choose datasets by label.
+
+        Args:
+            copies: How many, each in another storage.
+            dry_run: Change nothing, and return the storages that it would choose and their cost.
+            options: See `RuleOptions`.
+
+        """
+        self._require_whole("protect")
+        await self._flush_own_writes()
+        spec = rule_spec(self.name, copies, options)
+        return await apply_rule(self._hub, self.namespace, self.name, spec, dry_run=dry_run, may_reselect=False)
 
     async def caches(self) -> dict[str, Mapping[str, Any]]:
         """The state of its cache in each cluster, with `phase`, `cachedBytes` and `cachedFraction`."""

@@ -44,6 +44,12 @@ class AsyncRun(AsyncResource):
         return (self.phase in ("Complete", "Failed", "Cancelled") or finished) and not retrying
 
     @property
+    def problem(self) -> str | None:
+        """What holds it up at present, if anything does."""
+        problem = self.status.get("problem")
+        return f"{problem['reason']}: {problem['message']}" if problem else None
+
+    @property
     def steps(self) -> dict[str, str]:
         """The phase of each step of a flow."""
         return {step["name"]: step.get("phase", "Pending") for step in self.status.get("steps", [])}
@@ -62,6 +68,7 @@ class AsyncRun(AsyncResource):
             bytes_per_second=counts.get("bytesPerSecond", 0.0),
             eta_seconds=counts.get("etaSeconds"),
             bottleneck=counts.get("bottleneck"),
+            problem=self.problem,
         )
 
     async def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:
@@ -197,6 +204,8 @@ class AsyncRun(AsyncResource):
         return step
 
     def _waiting_for(self) -> str:
+        if problem := self.problem:
+            return problem
         running = [step for step in self.status.get("steps", []) if step.get("phase") == "Running"]
         return "; ".join(f"{s['name']} {s.get('message', '')}".strip() for s in running) or super()._waiting_for()
 

@@ -8,7 +8,7 @@ import os
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
 import yaml
 
@@ -16,11 +16,14 @@ from .. import _kinds as kinds
 from .._config import Options
 from .._passwords import repository_password
 from .._query import Parameter, QueryResult, bind
+from .._rules import RuleOptions, RulePlan, rule_spec
 from .._specs import (
     Backend,
     BackendOptions,
+    Choice,
     Named,
     Selector,
+    choice,
     dataset_reference,
     is_uri,
     location_uri,
@@ -28,23 +31,24 @@ from .._specs import (
     name_of,
     selector_text,
 )
-from .._util import Json, StrPath, as_list, compact, merged
+from .._util import StrPath, as_list, compact, merged
 from .._versions import split_reference
 from ..errors import Forbidden, NotFound
 from .dataset import DESCRIPTION, Dataset
 from .flow import Flow
 from .infrastructure import Cluster, Mount, Placement, Repository, Storage
 from .resource import Resource
+from .rules import CopyRule, apply_rule
 from .run import Run
 from .transport import Transport
 from .watch import EventType, changes
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
 
-_QUERY = f"/apis/{kinds.FLUVIAL}/query"
 _CLASSES: dict[kinds.Kind, type[Resource]] = {
     kinds.CLUSTER: Cluster,
+    kinds.COPY_RULE: CopyRule,
     kinds.DATASET: Dataset,
     kinds.MOUNT: Mount,
     kinds.PLACEMENT: Placement,
@@ -330,12 +334,6 @@ class Client:
             exist_ok: Return the placement if it exists with these settings.
 
         """
-
-        def choice(given: str | Iterable[str | Named] | Mapping[str, str]) -> Json:
-            if isinstance(given, Mapping):
-                return {"selector": {"matchLabels": dict(given)}}
-            return {"names": [given] if isinstance(given, str) else [name_of(one) for one in given]}
-
         versions: set[str | None] = set()
         if not isinstance(datasets, Mapping):
             named = [
@@ -355,6 +353,62 @@ class Client:
         )
         manifest = kinds.PLACEMENT.manifest(namespace or self.namespace, name, spec)
         return Placement._create(self._hub, kinds.PLACEMENT, manifest, exist_ok=exist_ok)
+
+    def get_copy_rule(self, name: str, namespace: str | None = None) -> CopyRule:
+        """Raises `NotFound` if there is none."""
+        return CopyRule._get(self._hub, kinds.COPY_RULE, namespace or self.namespace, name)
+
+    def list_copy_rules(self, namespace: str | None = None, *, labels: Selector | None = None) -> list[CopyRule]:
+        """The rules for how many copies datasets have."""
+        return CopyRule._list(self._hub, kinds.COPY_RULE, namespace or self.namespace, labels)
+
+    @overload
+    def protect(
+        self,
+        name: str,
+        *,
+        datasets: Choice,
+        copies: int,
+        namespace: str | None = None,
+        dry_run: Literal[False] = False,
+        **options: Unpack[RuleOptions],
+    ) -> CopyRule: ...
+
+    @overload
+    def protect(
+        self,
+        name: str,
+        *,
+        datasets: Choice,
+        copies: int,
+        namespace: str | None = None,
+        dry_run: Literal[True],
+        **options: Unpack[RuleOptions],
+    ) -> RulePlan: ...
+
+    def protect(
+        self,
+        name: str,
+        *,
+        datasets: Choice,
+        copies: int,
+        namespace: str | None = None,
+        dry_run: bool = False,
+        **options: Unpack[RuleOptions],
+    ) -> CopyRule | RulePlan:
+        """Creates or replaces a rule that keeps copies of many datasets. `CopyRule.wait` waits for the copies.
+
+        Args:
+            name: Unique in the namespace.
+            datasets: Names, or a dict of labels to match, which also takes in later datasets.
+            copies: How many to keep of each, beside its source.
+            namespace: Default: the client's.
+            dry_run: Change nothing, and return the storages that it would choose and their cost.
+            options: See `RuleOptions`.
+
+        """
+        spec = rule_spec(datasets, copies, options)
+        return apply_rule(self._hub, namespace or self.namespace, name, spec, dry_run=dry_run, may_reselect=True)
 
     def flow(self, dataset: str, namespace: str | None = None) -> Flow:
         """Begins a flow on a dataset that need not exist yet, such as one to restore."""
@@ -388,11 +442,11 @@ class Client:
 
         """
         body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
-        return QueryResult(self._hub.request("POST", _QUERY, body))
+        return QueryResult(self._hub.request("POST", kinds.QUERY, body))
 
     def tables(self) -> dict[str, dict[str, str]]:
         """The catalog's tables, with the type of each column."""
-        tables = (self._hub.request("GET", f"{_QUERY}/schema"))["tables"]
+        tables = (self._hub.request("GET", f"{kinds.QUERY}/schema"))["tables"]
         return {table["name"]: {column["name"]: column["type"] for column in table["columns"]} for table in tables}
 
     def get_resource(self, kind: str, name: str, namespace: str | None = None) -> Resource:

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
 from functools import cached_property
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, Literal, overload
 
 from .. import _host
 from .. import _kinds as kinds
@@ -19,6 +19,7 @@ from .._fs.agent import S3Access
 from .._fs.changes import flush, wait_for_scan
 from .._fs.filesystem import FluvialFileSystem
 from .._fs.session import expire_views
+from .._rules import RuleOptions, RulePlan, rule_spec
 from .._specs import Named, dataset_reference, name_of
 from .._util import Json, StrPath, as_list, call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
@@ -27,10 +28,11 @@ from .flow import Flow, Steps
 from .infrastructure import Mount, Placement
 from .objects import Objects
 from .resource import Resource
+from .rules import CopyRule, apply_rule
 from .shares import change_shares, subjects
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
 
 # Other clusters get this long to try a source that one could not read.
 UNREADABLE_SECONDS = 5.0
@@ -80,7 +82,7 @@ class Dataset(Resource, Steps):
 
     @property
     def copies(self) -> list[Json]:
-        """Its verified copies, each with `storage`, `cluster`, `uri` and `root`."""
+        """Its verified copies, each with `storage`, `cluster`, `uri` and `root`, and `absence` while it is away."""
         return list(self.status.get("homes", []))
 
     @property
@@ -241,6 +243,28 @@ class Dataset(Resource, Steps):
             return placement.patch({"spec": spec})
         manifest = kinds.PLACEMENT.manifest(self.namespace, name, spec, ownerReferences=self._as_owner)
         return Placement._create(self._hub, kinds.PLACEMENT, manifest)
+
+    @overload
+    def protect(self, copies: int, *, dry_run: Literal[False] = False, **options: Unpack[RuleOptions]) -> CopyRule: ...
+
+    @overload
+    def protect(self, copies: int, *, dry_run: Literal[True], **options: Unpack[RuleOptions]) -> RulePlan: ...
+
+    def protect(self, copies: int, *, dry_run: bool = False, **options: Unpack[RuleOptions]) -> CopyRule | RulePlan:
+        """Keeps verified, current copies beside the source, with the tagged versions. `CopyRule.wait` waits for them.
+
+        The rule has the dataset's name, and a later call replaces it. `Client.protect` can choose datasets by label.
+
+        Args:
+            copies: How many, each in another storage.
+            dry_run: Change nothing, and return the storages that it would choose and their cost.
+            options: See `RuleOptions`.
+
+        """
+        self._require_whole("protect")
+        self._flush_own_writes()
+        spec = rule_spec(self.name, copies, options)
+        return apply_rule(self._hub, self.namespace, self.name, spec, dry_run=dry_run, may_reselect=False)
 
     def caches(self) -> dict[str, Mapping[str, Any]]:
         """The state of its cache in each cluster, with `phase`, `cachedBytes` and `cachedFraction`."""

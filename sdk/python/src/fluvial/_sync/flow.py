@@ -155,6 +155,7 @@ class Steps(ABC):
         keep_foreign: bool = False,
         delete_before: bool = False,
         undo: bool = False,
+        source_lost: bool = False,
         read_source: bool = False,
         allow_left_out: bool = False,
         **options: Unpack[StepOptions],
@@ -170,6 +171,8 @@ class Steps(ABC):
             keep_foreign: As for `sync`.
             delete_before: As for `sync`.
             undo: Read from the original sources again, unless they are gone or lack more than `max_delete` files.
+            source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
+                the copy with the latest version.
             read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
             allow_left_out: Switch although the source has entries that the dataset cannot hold.
             options: See `StepOptions`.
@@ -177,7 +180,7 @@ class Steps(ABC):
         """
         spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
         spec |= _enabled(allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before)
-        spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out)
+        spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> Flow:

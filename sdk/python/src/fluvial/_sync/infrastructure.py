@@ -14,14 +14,20 @@ from .. import _host
 from .. import _kinds as kinds
 from .._fs.changes import SCAN_SECONDS
 from .._fs.session import expire_views
+from .._query import QueryResult, bind
+from .._rules import Stall
 from .._specs import selects
-from .._util import Json, sleep
-from ..errors import FluvialWarning, Forbidden, NotFound, Timeout, Unavailable
+from .._util import Json, compact, sleep
+from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout, Unavailable
 from .objects import SOCKET_NAME
 from .resource import Resource
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+# Those that are getting on come first, so the first row tells whether any is.
+_COPIES_LEFT = """select h.namespace || '/' || h.dataset, d.drain_problem, d.drain_stalled from homes h
+    join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = ? order by 3, 1 limit 3"""
 
 
 class Cluster(Resource):
@@ -43,6 +49,7 @@ class Storage(Resource):
     """A directory or bucket that datasets can be migrated to."""
 
     _shown = ("uri", "cluster")
+    _left = ""
 
     @property
     def uri(self) -> str:
@@ -61,6 +68,54 @@ class Storage(Resource):
             raise Unavailable(f"Storage {self.name!r} was not checked: {answer['message']}")
         if not answer["writable"]:
             raise self._not_ready(answer["message"], "NotWritable")
+
+    def drain(self, drained: bool = True, *, wait: bool = True, timeout: float = 86400) -> Self:
+        """Moves its copies, with the versions that they keep, to other storages. It then takes no more.
+
+        `False` lets it take copies again. With `wait`, it returns when the storage can be deleted, or raises
+        `NotReady` if the copies that are left cannot move. The drain then stays in force.
+        """
+        self.patch({"spec": {"draining": drained}})
+        if drained and wait:
+            self._until_drained(timeout)
+        return self
+
+    def _until_drained(self, timeout: float) -> None:
+        stall, query = Stall(), {"sql": bind(_COPIES_LEFT, (self.name,)), "format": "table"}
+        for _ in self._poll("drained", timeout):
+            if not self.spec.get("draining"):
+                raise NotReady(f"the drain of Storage {self.name!r} was undone", "Undone")
+            if self._observed and self._condition("Drained").get("status") == "True":
+                return
+            with suppress(Unavailable):
+                left = QueryResult(self._hub.request("POST", kinds.QUERY, query)).rows
+                self._left = "".join(f"; {dataset}: {problem or 'moving'}" for dataset, problem, _ in left)
+                if stall.lasts(bool(left and left[0][2])):
+                    raise NotReady(f"Storage {self.name!r} cannot be drained: {self._waiting_for()}", "Stalled")
+
+    def adopt(self, *, dry_run: bool = False) -> list[Json]:
+        """Takes the copies that another fleet has left in it into the catalog, with their datasets, versions and tags.
+
+        Returns each copy with `path`, `namespace`, `dataset`, `version`, `tags`, `notes` and `outcome`: `Adopted`,
+        `Known` or `Skipped`. It warns of those that are skipped.
+        """
+        copies: list[Json] = []
+        query = compact(dryRun="All" if dry_run else None)
+        while True:
+            page = self._hub.request("POST", f"{self._path}/adopt", **query)
+            copies += page["copies"]
+            if not page.get("continue"):
+                break
+            query["continue"] = page["continue"]
+        if skipped := [copy for copy in copies if copy["outcome"] not in ("Adopted", "Known")]:
+            first = f"{skipped[0]['path']}: {'; '.join(skipped[0]['notes'])}"
+            message = f"{len(skipped)} of {len(copies)} copies in {self.name!r} cannot be adopted, such as {first}"
+            warnings.warn(message, FluvialWarning, stacklevel=2)
+        expire_views()
+        return copies
+
+    def _waiting_for(self) -> str:
+        return f"{self._condition('Drained').get('message', '')}{self._left}"
 
     def _until_usable(self, timeout: float) -> None:
         try:

@@ -45,6 +45,12 @@ class Run(Resource):
         return (self.phase in ("Complete", "Failed", "Cancelled") or finished) and not retrying
 
     @property
+    def problem(self) -> str | None:
+        """What holds it up at present, if anything does."""
+        problem = self.status.get("problem")
+        return f"{problem['reason']}: {problem['message']}" if problem else None
+
+    @property
     def steps(self) -> dict[str, str]:
         """The phase of each step of a flow."""
         return {step["name"]: step.get("phase", "Pending") for step in self.status.get("steps", [])}
@@ -63,6 +69,7 @@ class Run(Resource):
             bytes_per_second=counts.get("bytesPerSecond", 0.0),
             eta_seconds=counts.get("etaSeconds"),
             bottleneck=counts.get("bottleneck"),
+            problem=self.problem,
         )
 
     def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:
@@ -198,6 +205,8 @@ class Run(Resource):
         return step
 
     def _waiting_for(self) -> str:
+        if problem := self.problem:
+            return problem
         running = [step for step in self.status.get("steps", []) if step.get("phase") == "Running"]
         return "; ".join(f"{s['name']} {s.get('message', '')}".strip() for s in running) or super()._waiting_for()
 

@@ -1,0 +1,86 @@
+"""The settings of a copy rule, and its plan."""
+
+import time
+from dataclasses import dataclass
+from typing import TypedDict
+
+from ._specs import Choice, choice
+from ._util import Json, compact
+
+# How long a wait goes on while a rule or a drain needs a user. A storage that was just created needs a moment too.
+STALLED_SECONDS = 5.0
+
+
+class RuleOptions(TypedDict, total=False):
+    """What `protect` takes beside the number of copies.
+
+    Attributes:
+        spread_by: `cloud`, `region`, `zone`, `cluster` or a label: no two copies have the same value.
+        storages: Those to choose from: names, or a dict of labels to match. Default: all.
+        replace_after: How long a copy may be unreachable before another replaces it. Default: `1h`.
+        verify_every: How often each copy is read, compared and repaired. Default: `7d`.
+        interval: The pause between two listings of a source. Default: from 10 s to 10 min, by how often it changes.
+
+    """
+
+    spread_by: str | None
+    storages: Choice | None
+    replace_after: str | None
+    verify_every: str | None
+    interval: str | None
+
+
+def rule_spec(datasets: Choice, copies: int, options: RuleOptions) -> Json:
+    if unknown := options.keys() - RuleOptions.__optional_keys__:
+        raise TypeError(f"protect() has no option {min(unknown)!r}: it takes {sorted(RuleOptions.__optional_keys__)}")
+    storages = options.get("storages")
+    chosen = None if storages is None else choice(storages)
+    if chosen == {"names": []}:
+        raise ValueError("storages is empty: name at least one, or leave it out to choose from all")
+    return compact(
+        datasets=choice(datasets),
+        copies=copies,
+        storages=chosen,
+        spreadBy=options.get("spread_by"),
+        replaceAfter=options.get("replace_after"),
+        verifyEvery=options.get("verify_every"),
+        interval=options.get("interval"),
+    )
+
+
+class Stall:
+    """Tells an obstacle that lasts from one that passes."""
+
+    def __init__(self) -> None:
+        self._since: float | None = None
+
+    def lasts(self, is_stalled: bool) -> bool:
+        self._since = (self._since or time.monotonic()) if is_stalled else None
+        return self._since is not None and time.monotonic() - self._since >= STALLED_SECONDS
+
+
+@dataclass(frozen=True)
+class RulePlan:
+    """What a rule would do now. A cost is `None` if a price is not known.
+
+    Attributes:
+        datasets: How many it selects.
+        unmet: For how many of those in `items` it cannot be met.
+        bytes: What is transferred for `items`, at most.
+        cost: The cost of that.
+        cost_per_month: The cost of keeping their copies.
+        items: The first datasets, each with `dataset`, `problem`, `copies`, and the `reasons` against other storages.
+
+    """
+
+    datasets: int
+    unmet: int
+    bytes: int
+    cost: float | None
+    cost_per_month: float | None
+    items: list[Json]
+
+    @classmethod
+    def _parse(cls, plan: Json) -> "RulePlan":
+        costs = plan.get("cost"), plan.get("costPerMonth")
+        return cls(plan["datasets"], plan["unmet"], plan["bytes"], *costs, plan["items"])

@@ -1,0 +1,64 @@
+# Generated from _async/rules.py by tools/unasync.py (`just fix`). Do not edit.
+"""Rules that keep copies of datasets."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .. import _kinds as kinds
+from .._rules import RulePlan, Stall
+from .._util import Json, replacing
+from ..errors import AlreadyExists, NotReady
+from .resource import Resource
+from .transport import Transport
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class CopyRule(Resource):
+    """Keeps verified, current copies of datasets, with their tagged versions. The copies stay if it is deleted."""
+
+    _shown = ("datasets", "protected")
+
+    @property
+    def datasets(self) -> int:
+        """How many datasets it selects."""
+        return int(self.status.get("datasets", 0))
+
+    @property
+    def protected(self) -> int:
+        """How many of them have all their copies."""
+        return int(self.status.get("protected", 0))
+
+    def wait(self, *, timeout: float = 86400) -> Self:
+        """Waits until each dataset has its copies. Raises `NotReady` if that needs a user; the rule stays."""
+        stall = Stall()
+        for _ in self._poll("met", timeout):
+            if not (self._observed and (ready := self._condition("Ready"))):
+                continue
+            if ready["status"] == "True":
+                break
+            if stall.lasts(ready["reason"] != "Copying" or self._condition("Stalled").get("status") == "True"):
+                raise NotReady(f"CopyRule {self.name!r} cannot be met: {ready['message']}", ready["reason"])
+        return self
+
+    def _waiting_for(self) -> str:
+        return str(self._condition("Ready").get("message", ""))
+
+
+def apply_rule(
+    hub: Transport, namespace: str, name: str, spec: Json, *, dry_run: bool, may_reselect: bool
+) -> CopyRule | RulePlan:
+    """Creates a rule or replaces its spec. Only with `may_reselect` can that change which datasets it selects."""
+    manifest = kinds.COPY_RULE.manifest(namespace, name, spec)
+    if dry_run:
+        return RulePlan._parse(hub.request("POST", f"{kinds.COPY_RULE.path(namespace, name)}/plan", manifest))
+    try:
+        return CopyRule._create(hub, kinds.COPY_RULE, manifest)
+    except AlreadyExists as error:
+        rule = CopyRule._get(hub, kinds.COPY_RULE, namespace, name)
+        if not may_reselect and rule.spec["datasets"] != spec["datasets"]:
+            message = f"CopyRule {name!r} selects other datasets: use Client.protect() with another name"
+            raise AlreadyExists(message, error.reason, error.code) from None
+        return rule.patch({"spec": replacing(rule.spec, spec)})

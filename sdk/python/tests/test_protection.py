@@ -1,0 +1,42 @@
+import shutil
+
+import pytest
+from support import unique
+
+import fluvial
+
+
+def test_copies_outlive_a_storage_and_the_source(client, dataset, source, tmp_path, monkeypatch):
+    one, two = (client.create_storage(unique(name), tmp_path / name, cluster="b") for name in ("one", "two"))
+    for storage in (one, two):
+        storage.label({"test": client.namespace})
+    own = {"test": client.namespace}
+    dataset.label({"tier": "gold"})
+
+    plan = client.protect("gold", datasets={"tier": "gold"}, copies=3, storages=own, dry_run=True)
+    assert (plan.datasets, plan.unmet, plan.bytes, client.list_copy_rules()) == (1, 1, 22, [])
+    with pytest.raises(TypeError, match="spread_by"):
+        dataset.protect(1, spread="cloud")
+    with monkeypatch.context() as patch, pytest.raises(fluvial.NotReady, match="no such Storage"):
+        patch.setattr("fluvial._rules.STALLED_SECONDS", 0)
+        dataset.protect(1, storages="typo", replace_after="5m").wait(timeout=90)
+    rule = dataset.protect(1, storages=one).wait(timeout=90)
+    assert (rule.protected, "replaceAfter" in rule.spec) == (1, False)
+
+    dataset.tag("v1")
+    dataset.protect(1, storages=own)
+    one.drain(timeout=90).delete()
+    assert [copy["storage"] for copy in dataset.refresh().copies] == [two.name]
+    rule.delete()
+
+    shutil.rmtree(source)
+    dataset.cutover(source_lost=True).run().wait(timeout=90)
+    assert dataset.refresh().status["cutover"]["storage"] == two.name
+    assert [copy["outcome"] for copy in two.adopt(dry_run=True)] == ["Known"]
+
+
+def test_a_wait_says_what_holds_an_operation_up(client, dataset, storage):
+    run = dataset.sync(storage).run()
+    run.manifest["status"] = {"phase": "Executing", "problem": {"reason": "Unreachable", "message": "no answer"}}
+    assert run.progress.problem == run.progress.message == "Unreachable: no answer"
+    assert run.wait().problem is None
