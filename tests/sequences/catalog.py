@@ -29,6 +29,8 @@ class Catalog:
     copies: tuple[Copy, ...] = ()
     # The names and datasets of the operations that have not ended.
     running: tuple[tuple[str, str], ...] = ()
+    # The datasets that an operation of a rule or a drain is working on.
+    tended: frozenset[str] = frozenset()
     # The names of followers, and when each last found its mirror up to date.
     synced: tuple[tuple[str, float], ...] = ()
 
@@ -40,6 +42,8 @@ _TABLES = {
         from copies c left join versions v on v.dataset = c.dataset and v.version = c.version
         where c.kind in ('home', 'mirror', 'kept')""",
     "running": "json_array(name, dataset)) from operations where finished_at is null",
+    "tended": """json_array(dataset)) from operations
+        where finished_at is null and instr(annotations, '"fluvial.io/copy-rule"')""",
     "synced": "json_array(name, synced_at)) from syncs where synced_at is not null",
 }
 # One statement, so that all of it is of one moment.
@@ -53,6 +57,7 @@ def read_catalog(fleet: Fleet) -> Catalog:
         storages=frozenset(name for (name,) in rows["storages"]),
         copies=tuple(Copy(a, b, c, d, e, tuple(tags)) for a, b, c, d, e, tags in rows["copies"]),
         running=tuple((name, dataset) for name, dataset in rows["running"]),
+        tended=frozenset(name for (name,) in rows["tended"]),
         synced=tuple((name, datetime.fromisoformat(f"{at[:19]}+00:00").timestamp()) for name, at in rows["synced"]),
     )
 

@@ -14,6 +14,7 @@ from .steps.creating import AddAgent, CreateDataset, CreateRepository, CreateSto
 from .steps.deleting import DeleteDataset, DeleteStorage
 from .steps.files import Change, FillOtherMachine, LinkSourceToCopy, LoseCopy, LoseSource
 from .steps.machines import Kill, RestoreHub, SaveHub, StartAgent, StartOtherFleet, StopAgent
+from .steps.protecting import AdoptInNewFleet, Drain, FailOver, Protect
 from .steps.versions import Backup, KeepMoreBackups, Read, Rescan, Tag, Untag
 
 Move = type[Step] | Callable[[Plan], None]
@@ -47,6 +48,19 @@ STORIES: list[list[Move]] = [
     [Backup, SaveHub, KeepMoreBackups, Change, Backup, RestoreHub, Backup],
     [Sync, Change, StartOtherFleet, Sync, DeleteDataset],
     [Rescan, AddAgent, storage, Sync, FillOtherMachine, Sync, StopAgent, Rescan, Sync, StartAgent],
+    # Rules and drains
+    [Sync, Tag, Change, storage, CreateStorage, Protect, Change, Protect, Read],
+    [Sync, storage, CreateStorage, Protect, Tag, Change, LoseCopy, Protect, Verify],
+    [Sync, dataset, collide, CreateDataset, Protect, Change, Protect, DeleteDataset],
+    [Sync, Tag, Change, Sync, storage, CreateStorage, storage, Drain, DeleteStorage, Read],
+    [Migrate, Tag, Change, storage, Sync, LoseSource, LoseCopy, storage, Drain, Read],
+    [Sync, Protect, SaveHub, Cutover, Change, RestoreHub, Protect],
+    # Lost sources and lost hubs
+    [Sync, Tag, Change, storage, Sync, FailOver, Change, storage, Sync, Read, Undo],
+    [Sync, storage, CreateStorage, Protect, Change, LoseCopy, FailOver, Change, Protect],
+    [Sync, Tag, Change, Sync, storage, Migrate, AdoptInNewFleet, Read, Change, Sync, Verify],
+    [Sync, Tag, Cutover, Change, storage, Sync, AdoptInNewFleet, Change, Sync, storage, DeleteStorage],
+    [Sync, Tag, Change, Sync, LoseSource, AdoptInNewFleet, FailOver, Read],
 ]
 LENGTH = 20
 NOISE = 0.2
@@ -54,7 +68,8 @@ NOISE = 0.2
 
 def generate(seed: int) -> list[Step]:
     plan, sequence = Plan(seed), list[Step]()
-    kinds = [KINDS[name] for name in sorted(KINDS)]
+    kinds = [KINDS[name] for name in sorted(KINDS) if KINDS[name].first_seed <= seed]
+    stories = [story for story in STORIES if all(it in kinds for it in story if isinstance(it, type))]
 
     def add(kind: type[Step]) -> None:
         """Adds a step, after those that create what it needs."""
@@ -70,7 +85,7 @@ def generate(seed: int) -> list[Step]:
         sequence.append(kind.draw(plan))
 
     while len(sequence) < LENGTH:
-        for move in plan.random.choice(STORIES):
+        for move in plan.random.choice(stories):
             if isinstance(move, type):
                 add(move)
             else:

@@ -56,6 +56,8 @@ class Model:
     storages: dict[str, Location] = field(default_factory=dict)
     repository: Repository | None = None
     followers: dict[str, Follower] = field(default_factory=dict)
+    # The names of the datasets that have a CopyRule. It outlives its dataset, and applies to the next of that name.
+    rules: set[str] = field(default_factory=set)
 
 
 @dataclass

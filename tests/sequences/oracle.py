@@ -5,6 +5,7 @@
 3. Complete and "up to date" mean equal to the source, and what the catalog calls kept can be read.
 """
 
+import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -21,19 +22,23 @@ class Owners:
     sources: dict[str, str]
     repository: str | None
     copies: list[tuple[Copy, Holder]]
-    # The datasets whose earlier operations are still running, and the mirrors that followers write.
+    # The datasets whose earlier operations are still running, and the mirrors that followers and rules may write.
     busy: set[str]
     followed: set[tuple[str, str]]
 
 
 def owners(world: World) -> Owners:
     model = world.model
+    ruled = [name for name in model.datasets if name in model.rules or name in world.catalog.tended]
+    targets = [(it.dataset, it.target) for it in model.followers.values()]
+    for name, storage in itertools.product(ruled, model.storages):
+        targets += [(name, it) for it in [world.target(name, storage, ""), *world.mirrors(name, storage)]]
     return Owners(
         sources={name: world.source(dataset) for name, dataset in model.datasets.items()},
         repository=world.place(model.repository.location) if model.repository else None,
         copies=[(copy, holder) for copy, holder in world.copies() if copy.state in ("Ready", "Damaged")],
         busy={dataset for name, dataset in world.catalog.running if name.startswith("once-")},
-        followed={(it.dataset, world.place(it.target)) for it in model.followers.values()},
+        followed={(name, world.place(target)) for name, target in targets},
     )
 
 
@@ -89,7 +94,7 @@ def check_places(world: World, before: Owners, old: Files) -> None:
 
 
 def _may_change(world: World, before: Owners, after: Owners, copy: Copy, holder: Holder, how: str) -> bool:
-    if copy.dataset in (world.consent.dataset, *before.busy):
+    if copy.dataset in (world.consent.dataset, *world.consent.moved, *before.busy):
         return True
     if (copy.dataset, holder.place) in before.followed | after.followed:
         return True

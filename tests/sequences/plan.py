@@ -37,6 +37,9 @@ class Plan:
     def other_storage(self) -> None:
         self.storage = STORAGES[self.storage == STORAGES[0]]
 
+    def storages(self) -> list[str]:
+        return [name for name in STORAGES if name in self.existing]
+
     def collide(self) -> None:
         """Puts the next new source, Storage or mirror onto a place that is in use."""
         self._collides = True

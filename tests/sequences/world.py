@@ -31,6 +31,8 @@ class Consent:
     # The dataset whose copies it may write, and the Storage whose copies it may remove.
     dataset: str | None = None
     storage: str | None = None
+    # The datasets whose copies it may move out of that Storage.
+    moved: set[str] = field(default_factory=set)
     repository: bool = False
     # The versions of that dataset that it may give up.
     current: bool = False
@@ -108,7 +110,7 @@ class World:
         return any(inside(place, other) for other, _ in self._used)
 
     def is_followed(self, dataset: str) -> bool:
-        return any(follower.dataset == dataset for follower in self.model.followers.values())
+        return dataset in self.model.rules or any(it.dataset == dataset for it in self.model.followers.values())
 
     # The user's own edits
 
@@ -194,7 +196,8 @@ class World:
         def is_idle() -> bool:
             readings.append(read_catalog(self.fleet))
             is_removing = any(copy.state == "Removing" for copy in readings[-1].copies)
-            return not is_removing and not any(name.startswith("once-") for name, _ in readings[-1].running)
+            is_busy = is_removing or readings[-1].tended
+            return not is_busy and not any(name.startswith("once-") for name, _ in readings[-1].running)
 
         within(3, is_idle)
         return readings[-1]

@@ -7,6 +7,8 @@ use fluvial_tests::bed::{bed_bin, fluvial_bin, repo_root};
 
 /// Each fails in another way with the program of commit 8ffc5f30.
 const SEEDS: [&str; 10] = ["27", "4", "10", "15", "33", "46", "86", "100", "305", "4864"];
+/// Protects a dataset, is refused a cutover from a source that is not lost, drains a Storage, and adopts in a new fleet.
+const RECOVERY_SEED: &str = "1031065";
 
 #[test]
 fn no_sequence_of_commands_loses_data() {
@@ -15,6 +17,7 @@ fn no_sequence_of_commands_loses_data() {
     let path = std::iter::once(minio).chain(split_paths(&inherited));
     let status = Command::new("python3")
         .args(["-B", "-m", "sequences", "--jobs=3", "--shrink=0"])
+        .arg(RECOVERY_SEED)
         .args(SEEDS)
         .env("PYTHONPATH", repo_root().join("tests"))
         .env("FLUVIAL_BIN", fluvial_bin())

@@ -1,6 +1,17 @@
 """The steps of a sequence. To add one, write a subclass of `Step` that has a `run`; the generator finds it."""
 
-from . import copying, creating, deleting, files, machines, versions
+from . import copying, creating, deleting, files, machines, protecting, versions
 from .base import KINDS, NotApplicableError, Step
 
-__all__ = ["KINDS", "NotApplicableError", "Step", "copying", "creating", "deleting", "files", "machines", "versions"]
+__all__ = [
+    "KINDS",
+    "NotApplicableError",
+    "Step",
+    "copying",
+    "creating",
+    "deleting",
+    "files",
+    "machines",
+    "protecting",
+    "versions",
+]

@@ -31,6 +31,8 @@ def require(condition: object) -> None:
 class Step(ABC):
     # How often it is drawn outside the stories.
     weight: ClassVar[float] = 1
+    # Lower seeds never draw it, so adding it has not changed their sequences.
+    first_seed: ClassVar[int] = 0
     # Whether followers may have work afterwards.
     wakes_followers: ClassVar[bool] = False
 

@@ -37,7 +37,8 @@ class Tag(OnDataset):
     def run(self, world: World) -> Result:
         dataset = self.subject(world)
         result = world.command("dataset", "tag", self.dataset, self.tag, harmless=True)
-        if result.ok:
+        # A tag that only the hub knows is lost with it, and the command says so.
+        if result.ok and "not yet recorded" not in result.message:
             dataset.tags[self.tag] = read_version(world.fleet, self.dataset, self.tag)
         return result
 
