@@ -3,6 +3,7 @@
 export const SECTIONS = [
   ['overview', 'Overview'],
   ['datasets', 'Datasets'],
+  ['copies', 'Copies'],
   ['clusters', 'Clusters'],
   ['operations', 'Operations'],
   ['flows', 'Flows'],

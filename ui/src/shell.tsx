@@ -12,6 +12,7 @@ import { Audit } from './screens/audit.tsx';
 import { ClusterScreen } from './screens/cluster.tsx';
 import { Clusters } from './screens/clusters.tsx';
 import { Console } from './screens/console.tsx';
+import { FleetCopies } from './screens/copies.tsx';
 import { DatasetScreen } from './screens/dataset.tsx';
 import { Datasets } from './screens/datasets.tsx';
 import { OperationScreen } from './screens/operation.tsx';
@@ -37,6 +38,8 @@ function Screen({ segments: [section = 'overview', first, second, third] }: { se
       return <Overview />;
     case 'datasets':
       return first && second ? <DatasetScreen namespace={first} name={second} tab={third} /> : <Datasets />;
+    case 'copies':
+      return <FleetCopies />;
     case 'clusters':
       return first ? <ClusterScreen name={first} /> : <Clusters />;
     case 'operations':

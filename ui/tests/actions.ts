@@ -1,6 +1,6 @@
 // Each action changes the real fleet, and the controls follow the user's rights.
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import {
   assertAccessible,
   browserTest,
@@ -58,6 +58,54 @@ pageTest('a dataset is created, synced, tagged and verified', async (page) => {
   assert.equal(readFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'utf8'), 'first');
 });
 
+pageTest('a rule is planned, needs attention while it is not met, and is deleted', async (page) => {
+  const dialog = page.getByRole('dialog');
+  await visit(page, 'datasets/default/notes');
+  await button(page, 'Protect…').click();
+  await dialog.getByLabel('Spread by').fill('cloud');
+  await dialog.getByLabel('Storages to choose from').fill('ireland virginia');
+  await shows(dialog.getByRole('status'), 'only 1 of 2 copies');
+  await shows(dialog, 'fluvial protect notes --copies 2 --spread-by cloud --to ireland --to virginia');
+  await assertAccessible(page);
+  await button(dialog, 'Protect it').click();
+  await stateIs(page, 'At risk');
+  await visit(page, 'overview');
+  await shows(panel(page, 'Needs attention'), /notes.*At risk.*rule notes is not met.*notes.*Rule.*Not met/);
+
+  await visit(page, 'datasets/default/notes');
+  await button(page, 'Protect…').click();
+  await shows(dialog, '--to ireland --to virginia');
+  await dialog.getByLabel('Storages to choose from').fill('ireland, iowa');
+  await shows(panel(page, 'Plan'), /Transfer cost.*iowa in gcp/);
+  await button(dialog, 'Change the rule').click();
+  await shows(table(page, 'Rules'), /keeps 2 copies.*Protected.*1 of 1 dataset/);
+  await button(table(page, 'Rules'), 'Delete').click();
+  await button(dialog, 'Delete it').click();
+  await panel(page, 'Rules').waitFor({ state: 'detached' });
+  assert.equal(readFileSync(`${fleet.folder}/iowa/notes/a.txt`, 'utf8'), 'first');
+});
+
+pageTest('a lost Storage and a sync that waits need attention, and a repaired copy does not', async (page) => {
+  const attention = panel(page, 'Needs attention');
+  await link(attention, 'tiles-check').waitFor();
+  await fluvial('verify', 'tiles', '--repair');
+  await link(attention, 'tiles-check').waitFor({ state: 'detached' });
+
+  const attic = `${fleet.folder}/attic`;
+  await fluvial('storage', 'create', 'attic', '--cluster', 'lab', '--uri', attic);
+  await fluvial('sync', 'notes', '--to', 'attic', '--wait');
+  rmSync(attic, { recursive: true });
+  writeFileSync(attic, 'not a folder');
+  await fluvial('storage', 'create', 'shed', '--cluster', 'factory', '--uri', `${fleet.folder}/shed`, '--no-check');
+  await fluvial('sync', 'notes', '--to', 'shed', '--name', 'notes-to-shed');
+  await shows(attention, /attic.*Storage.*Unreachable.*notes-to-shed.*Stalled.*factory/);
+  await visit(page, 'operations?phase=stalled');
+  await shows(table(page, 'Operations').getByRole('row'), /notes-to-shed.*Stalled.*factory/);
+  await fluvial('op', 'cancel', 'notes-to-shed');
+  await visit(page, 'datasets/default/notes/copies');
+  await shows(table(page, 'Sources and copies').getByRole('row'), /attic.*Unreachable/);
+});
+
 pageTest('credentials go into a Secret of the dataset, and not into the command', async (page) => {
   const dialog = page.getByRole('dialog');
   await link(page, 'Datasets').click();
@@ -95,12 +143,15 @@ browserTest('a viewer of one namespace sees its data and can change nothing', as
     await page.goto(await ui.nextLink());
     await shows(table(page, 'Largest datasets'), 'web-crawl');
     await settled(page);
-    assert.equal(await page.getByRole('alert').count(), 0);
+    for (const address of ['overview', 'copies', 'datasets', 'datasets/default/trips/copies', 'operations']) {
+      await visit(page, address);
+      assert.deepEqual(await page.getByRole('alert').allInnerTexts(), [], address);
+    }
     const refused: [string, string[]][] = [
       ['datasets', ['New dataset']],
       ['clusters', ['Add a cluster']],
       ['operations/default/genomes-to-lab/DataMigrate', ['Pause', 'Cancel']],
-      ['datasets/default/trips/files?file=README.md', ['Tag', 'Verify', 'Sync…']],
+      ['datasets/default/trips/files?file=README.md', ['Tag', 'Verify', 'Protect…', 'Sync…']],
     ];
     for (const [address, names] of refused) {
       await visit(page, address);

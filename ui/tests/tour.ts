@@ -11,6 +11,7 @@ export const SCREENS: [address: string, text: string | RegExp][] = [
   ['datasets/default/trips/copies', /mirror.*iowa in gcp.*Caches.*gcp-iowa/],
   ['datasets/default/trips/usage', 'gcp-iowa'],
   ['datasets/default/trips/activity', 'trips-update'],
+  ['copies', /Last good backup.*ago.*Last hub snapshotnever.*iowa in gcp/],
   ['clusters', 'azure-sweden'],
   ['clusters/gcp-iowa', /gpu=h100.*tiles/],
   ['operations', 'crawl-to-gcp'],

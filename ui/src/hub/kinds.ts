@@ -3,7 +3,7 @@
 export const FLEET = '/apis/fluvial.io/v1alpha1';
 export const DATA = '/apis/data.fluid.io/v1alpha1';
 
-const FLUVIAL_RESOURCES = ['clusters', 'dataflows', 'datarestores', 'hubs', 'tokens'];
+const FLUVIAL_RESOURCES = ['clusters', 'copyrules', 'dataflows', 'datarestores', 'hubs', 'tokens'];
 export const groupOf = (resource: string) => (FLUVIAL_RESOURCES.includes(resource) ? 'fluvial.io' : 'data.fluid.io');
 export const resourceOf = (kind: string) => kind.toLowerCase() + (kind.endsWith('s') ? 'es' : 's');
 
@@ -53,8 +53,35 @@ export interface Dataset {
     scannedTime?: string;
     report?: ReportSummary;
     homes?: unknown[];
+    protection?: { rules?: { rule: string }[] };
     conditions?: Condition[];
   };
+}
+
+export interface CopyRule {
+  metadata: Metadata;
+  spec: {
+    datasets: { names?: string[]; selector?: unknown };
+    copies: number;
+    storages?: { names?: string[]; selector?: unknown };
+    spreadBy?: string;
+    replaceAfter?: string;
+  };
+}
+
+interface Costs {
+  bytes: number;
+  cost?: number | null;
+  costPerMonth?: number | null;
+}
+
+/** What a CopyRule would do now. */
+export interface RulePlan extends Costs {
+  items: {
+    problem?: string | null;
+    copies: (Costs & { storage: string; cloud: string; exists: boolean })[];
+    reasons: Record<string, string>;
+  }[];
 }
 
 export interface Version {
@@ -147,6 +174,7 @@ export interface Operation {
     phase?: string;
     reason?: string;
     message?: string;
+    problem?: { reason: string; message: string; since: string };
     executor?: string;
     progress?: Progress;
     startedTime?: string;

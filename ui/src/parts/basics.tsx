@@ -13,14 +13,16 @@ export type Tone = 'good' | 'busy' | 'warn' | 'bad' | 'idle';
 
 /** Waiting is not an error, so `Pending` and unknown states have no colour. */
 const TONES: [Tone, string[]][] = [
-  ['good', ['Ready', 'Complete', 'Mounted', 'Following', 'added', 'Added', 'Repaired']],
-  ['busy', ['Executing', 'Running', 'Filling', 'changed', 'Changed', 'Renamed']],
+  ['good', ['Ready', 'Complete', 'Mounted', 'Following', 'Protected', 'Drained', 'added', 'Added', 'Repaired']],
+  ['busy', ['Executing', 'Running', 'Filling', 'Copying', 'Draining', 'changed', 'Changed', 'Renamed']],
   [
     'warn',
     [
       'Suspect',
       'Paused',
       'Stalled',
+      'At risk',
+      'Not met',
       'Partial',
       'Incomplete',
       'Warning',
@@ -34,6 +36,7 @@ const TONES: [Tone, string[]][] = [
     [
       'Failed',
       'Unreachable',
+      'Unavailable',
       'Damaged',
       'Unreadable',
       'NotReady',

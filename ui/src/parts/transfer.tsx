@@ -6,16 +6,16 @@ import { Table } from './table.tsx';
 
 /** The phase, made more exact for an operation that is stuck or waits for changes. */
 export function stateOf(operation: Operation): string {
-  const { phase = 'Pending', reason, follow } = operation.status ?? {};
+  const { phase = 'Pending', reason, follow, problem } = operation.status ?? {};
   if (hasEnded(operation) || phase === 'Paused') return phase;
-  if (condition(operation.status, 'Stalled') || follow?.failures) return 'Stalled';
+  if (problem || condition(operation.status, 'Stalled') || follow?.failures) return 'Stalled';
   return reason === 'Following' ? reason : phase;
 }
 
 export function ProgressBar({ operation }: { operation: Operation }) {
-  const { phase, progress = {}, plan, follow, message } = operation.status ?? {};
+  const { phase, progress = {}, plan, follow, message, problem } = operation.status ?? {};
   const { bytesDone = 0, bytesTotal = 0, bytesPerSecond, etaSeconds, bottleneck, nodes } = progress;
-  const [state, isRunning] = [stateOf(operation), phase === 'Executing'];
+  const [state, isRunning] = [stateOf(operation), phase === 'Executing' && !problem];
   const hasBar = bytesTotal > 0 && movesFiles(operation.kind) && state !== 'Following';
   const figures = [
     hasBar && `${bytes(bytesDone)} of ${bytes(bytesTotal)}`,
@@ -30,7 +30,7 @@ export function ProgressBar({ operation }: { operation: Operation }) {
   return (
     <div class="progress">
       {hasBar && <Meter part={bytesDone} whole={bytesTotal} tone={toneOf(state)} />}
-      <p class="figures">{figures.length > 0 ? figures.map((figure) => <span>{figure}</span>) : message}</p>
+      <p class="figures">{figures.length > 0 ? figures.map((figure) => <span>{figure}</span>) : !problem && message}</p>
     </div>
   );
 }

@@ -8,6 +8,7 @@ import { Events, Raw } from '../parts/details.tsx';
 import { SqlTable, Table } from '../parts/table.tsx';
 import { datasetHref } from '../route.ts';
 import { CacheUse } from './clusters.tsx';
+import { type Storage, storageState } from './copies.tsx';
 import { Approval, awaitsApproval, requester } from './join-requests.tsx';
 import { OperationTable } from './operations.tsx';
 
@@ -80,14 +81,15 @@ function Details({ cluster }: { cluster: Cluster }) {
           />
         </Panel>
         <Panel title="Storages">
-          <SqlTable<{ name: string; uri: string; homes: number; used_bytes: number; monthly: number | null }>
+          <SqlTable<Storage & { uri: string }>
             label="Storages"
-            select={`select name, uri, homes, used_bytes, used_bytes / 1e9 * price_per_gb_month as monthly from storages where ${here}`}
+            select={`select *, used_bytes / 1e9 * price_per_gb_month as monthly from storages where ${here}`}
             order="name"
             size={10}
             columns={[
               { title: 'Storage', class: 'fill', cell: (row) => <span title={row.uri}>{row.name}</span> },
-              { title: 'Copies', class: 'number', cell: (row) => count(row.homes) },
+              { title: 'State', cell: (row) => <Badge state={storageState(row)} /> },
+              { title: 'Copies', class: 'number wide', cell: (row) => count(row.homes) },
               { title: 'Size', class: 'number', cell: (row) => bytes(row.used_bytes) },
               { title: 'Cost a month', class: 'number wide', cell: (row) => amount(row.monthly) },
             ]}

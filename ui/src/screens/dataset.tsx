@@ -1,11 +1,12 @@
 // One dataset: its totals and actions, above a tab for each aspect.
+import { ProtectDialog } from '../actions/protect.tsx';
 import { SyncDialog } from '../actions/sync.tsx';
 import { TagDialog } from '../actions/tag.tsx';
 import { VerifyDialog } from '../actions/verify.tsx';
 import { bytes, command, count, inNamespace, plural } from '../format.ts';
 import { condition, type Dataset, pathOf } from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
-import { ofDataset } from '../hub/sql.ts';
+import { ofDataset, text, useSql } from '../hub/sql.ts';
 import { Empty, Facts, Header, labelTexts, Loaded, Notice, Tabs, Tags, Time } from '../parts/basics.tsx';
 import { Action } from '../parts/controls.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
@@ -19,6 +20,16 @@ import { DatasetBadge } from './datasets.tsx';
 import { OperationTable } from './operations.tsx';
 
 const TABS = ['Files', 'Versions', 'Lineage', 'Copies', 'Usage', 'Activity'];
+
+/** What the catalog has worked out about a dataset's copies. */
+interface Safety {
+  places: number;
+  copies: number;
+  wanted_copies: number | null;
+  risk: string | null;
+  checked_at: string | null;
+  backed_up_at: string | null;
+}
 
 function Activity({ dataset }: { dataset: Dataset }) {
   const { namespace, name } = dataset.metadata;
@@ -46,7 +57,7 @@ function Activity({ dataset }: { dataset: Dataset }) {
 function Tab({ tab, dataset }: { tab: string; dataset: Dataset }) {
   const { namespace, name } = dataset.metadata;
   if (tab === 'activity') return <Activity dataset={dataset} />;
-  if (tab === 'copies') return <Copies namespace={namespace} name={name} />;
+  if (tab === 'copies') return <Copies dataset={dataset} />;
   if (tab === 'usage') return <Usage namespace={namespace} name={name} />;
   if (!dataset.status?.root) return <Empty>Its sources have not been listed yet.</Empty>;
   if (tab === 'versions') return <Versions namespace={namespace} name={name} />;
@@ -54,7 +65,7 @@ function Tab({ tab, dataset }: { tab: string; dataset: Dataset }) {
   return <Files namespace={namespace} name={name} current={dataset.status.version} />;
 }
 
-function Details({ dataset, tab }: { dataset: Dataset; tab: string }) {
+function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; tab: string }) {
   const { metadata, status = {} } = dataset;
   const { namespace, name, labels } = metadata;
   const isUnusable = status.phase !== 'Bound';
@@ -71,6 +82,11 @@ function Details({ dataset, tab }: { dataset: Dataset; tab: string }) {
           {problem.message}
         </Notice>
       )}
+      {safety?.risk && (
+        <Notice tone={safety.places ? 'warn' : 'bad'} title="It is at risk">
+          {safety.risk}
+        </Notice>
+      )}
       <Facts
         of={{
           Size: status.root && bytes(status.totalBytes ?? 0),
@@ -80,6 +96,10 @@ function Details({ dataset, tab }: { dataset: Dataset; tab: string }) {
           ),
           Version: status.version,
           Scanned: status.scannedTime && <Time value={status.scannedTime} />,
+          Copies:
+            safety && status.root && count(safety.copies) + (safety.wanted_copies ? ` of ${safety.wanted_copies}` : ''),
+          Checked: safety?.checked_at && <Time value={safety.checked_at} />,
+          'Backed up': safety?.backed_up_at && <Time value={safety.backed_up_at} />,
           Creator: metadata.annotations?.['fluvial.io/creator'],
           Labels: labels && <Tags values={labelTexts(labels)} />,
         }}
@@ -97,6 +117,11 @@ function Details({ dataset, tab }: { dataset: Dataset; tab: string }) {
 export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: string; name: string; tab?: string }) {
   const live = useObject<Dataset>(pathOf('Dataset', namespace, name), 2 * FAST);
   const dataset = live.data;
+  const safety = useSql<Safety>(
+    `select places, copies, wanted_copies, risk, checked_at, backed_up_at from datasets
+    where namespace = ${text(namespace)} and name = ${text(name)}`,
+    2 * FAST,
+  ).data?.[0];
   const version = dataset?.status?.version;
   const migrate = { verb: 'create', resource: 'datamigrates', namespace };
   const actions = !!version && (
@@ -109,6 +134,9 @@ export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: s
           {(close) => <VerifyDialog {...{ namespace, name, close }} />}
         </Action>
       )}
+      <Action label="Protect…" right={{ verb: 'create', resource: 'copyrules', namespace }}>
+        {(close) => <ProtectDialog {...{ namespace, name, close }} />}
+      </Action>
       <Action label="Sync…" style="primary" right={migrate}>
         {(close) => <SyncDialog dataset={dataset} close={close} />}
       </Action>
@@ -122,12 +150,12 @@ export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: s
           ['Datasets', '#/datasets'],
           [namespace, href(['datasets'], { namespace })],
         ]}
-        status={dataset && <DatasetBadge {...dataset.status} />}
+        status={dataset && <DatasetBadge phase={dataset.status?.phase} {...safety} />}
         actions={actions}
       >
         {dataset?.metadata.annotations?.['fluvial.io/description']}
       </Header>
-      <Loaded live={live}>{(dataset) => <Details dataset={dataset} tab={tab} />}</Loaded>
+      <Loaded live={live}>{(dataset) => <Details dataset={dataset} safety={safety} tab={tab} />}</Loaded>
     </>
   );
 }

@@ -16,13 +16,16 @@ interface Row {
   version: number | null;
   total_bytes: number | null;
   files: number | null;
+  places: number;
+  risk: string | null;
   created_at: string;
 }
 
-/** The phases `Bound` and `NotBound` in plain words. */
-export const DatasetBadge = ({ phase }: { phase?: string }) => (
-  <Badge state={phase === 'Bound' ? 'Ready' : phase === 'NotBound' ? 'Pending' : phase} />
-);
+/** A risk, or else the phase, with `Bound` and `NotBound` in plain words. */
+export function DatasetBadge({ phase, risk, places }: { phase?: string; risk?: string | null; places?: number }) {
+  if (risk && phase !== 'Failed') return <Badge state={places ? 'At risk' : 'Unavailable'} />;
+  return <Badge state={phase === 'Bound' ? 'Ready' : phase === 'NotBound' ? 'Pending' : phase} />;
+}
 
 const MAX_FILES = 50;
 
@@ -95,7 +98,7 @@ export function Datasets() {
         <SqlTable<Row>
           main
           label="Datasets"
-          select={`select namespace, name, description, phase, version, total_bytes, files, created_at
+          select={`select namespace, name, description, phase, version, total_bytes, files, places, risk, created_at
             from datasets${filter}`}
           order="-total_bytes"
           ties="namespace, name"
@@ -109,7 +112,11 @@ export function Datasets() {
             {
               title: 'Description',
               class: 'fill prose wide dim',
-              cell: (row) => <span class="clamp one">{row.description}</span>,
+              cell: (row) => (
+                <span class="clamp one" title={row.risk ?? undefined}>
+                  {row.risk ?? row.description}
+                </span>
+              ),
             },
             { title: 'State', sort: 'phase', cell: (row) => <DatasetBadge {...row} /> },
             {
@@ -124,6 +131,7 @@ export function Datasets() {
               ),
             },
             { title: 'Files', sort: 'files', class: 'number wide', cell: (row) => count(row.files) },
+            { title: 'Places', sort: 'places', class: 'number wide', cell: (row) => count(row.places) },
             { title: 'Version', sort: 'version', class: 'number wide', cell: (row) => count(row.version) },
             { title: 'Created', sort: 'created_at', class: 'wide', cell: (row) => <Time value={row.created_at} /> },
           ]}

@@ -24,7 +24,8 @@ function Details({ operation }: { operation: Operation }) {
   const { kind, metadata, spec, status = {} } = operation;
   const { namespace, name } = metadata;
   const [path, dataset, state] = [pathOf(kind, namespace, name), datasetOf(operation), stateOf(operation)];
-  const outcome = (state === 'Stalled' && condition(status, 'Stalled')) || status;
+  const problem = state === 'Stalled' ? status.problem : undefined;
+  const outcome = problem ?? ((state === 'Stalled' && condition(status, 'Stalled')) || status);
   const owner = metadata.ownerReferences?.find((it) => OPERATION_KINDS.includes(it.kind));
   const reports = [status.report, ...(status.copies ?? []).map((copy) => copy.report)];
   const { filesDone = 0, filesTotal, bytesTotal } = status.progress ?? {};
@@ -41,6 +42,7 @@ function Details({ operation }: { operation: Operation }) {
       <Facts
         of={{
           Kind: verbOf(operation),
+          'Held up for': problem && duration(elapsed(problem.since)),
           Dataset: dataset && <a href={datasetHref(namespace, dataset)}>{dataset}</a>,
           Storage: spec.to?.storage?.name,
           'Runs in': executor && <a href={clusterHref(executor)}>{executor}</a>,

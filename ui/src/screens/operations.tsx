@@ -16,6 +16,7 @@ interface Row {
   phase: string;
   follows: number;
   message: string | null;
+  problem: string | null;
   bytes_done: number | null;
   bytes_total: number | null;
   bytes_per_second: number | null;
@@ -25,7 +26,19 @@ interface Row {
   finished_at: string | null;
 }
 
+function stateOf({ phase, problem, follows }: Row): string {
+  if (problem && (phase === 'Pending' || phase === 'Executing')) return 'Stalled';
+  return follows ? 'Following' : phase;
+}
+
 function Outcome({ row }: { row: Row }) {
+  if (stateOf(row) === 'Stalled') {
+    return (
+      <span class="clamp" title={row.problem ?? undefined}>
+        {row.problem}
+      </span>
+    );
+  }
   if (row.bytes_total && movesFiles(row.kind) && (row.phase === 'Executing' || row.phase === 'Paused')) {
     return (
       <span class="sized">
@@ -59,7 +72,7 @@ const COLUMNS: Column<Row>[] = [
       </>
     ),
   },
-  { title: 'State', sort: 'phase', cell: (row) => <Badge state={row.follows ? 'Following' : row.phase} /> },
+  { title: 'State', sort: 'phase', cell: (row) => <Badge state={stateOf(row)} /> },
   { title: 'Progress or outcome', class: 'fill prose wide', cell: (row) => <Outcome row={row} /> },
   { title: 'Cost', sort: 'cost', class: 'number wide', cell: (row) => amount(row.cost) },
   { title: 'Duration', class: 'number wide', cell: (row) => duration(elapsed(row.started_at, row.finished_at)) },
@@ -71,7 +84,7 @@ export function OperationTable({ conditions, main }: { conditions: (string | fal
     <SqlTable
       main={main}
       label="Operations"
-      select={`select namespace, name, kind, dataset, phase, message, bytes_done, bytes_total, bytes_per_second, cost,
+      select={`select namespace, name, kind, dataset, phase, message, problem, bytes_done, bytes_total, bytes_per_second, cost,
         created_at, started_at, finished_at, phase = 'Pending' and kind = 'DataMigrate'
         and exists (select 1 from syncs s where s.namespace = o.namespace and s.name = o.name and passes > 0 and failures = 0) as follows
         from operations o${where(...conditions)}`}
@@ -106,18 +119,27 @@ export function during(period: string | undefined, start: string, end = start): 
 const PHASES: Option[] = [
   ['', 'Any state'],
   ['active', 'Active'],
+  ['stalled', 'Stalled'],
   ['Failed', 'Failed'],
   ['Complete', 'Complete'],
   ['Cancelled', 'Cancelled'],
 ];
+
+/** The SQL condition that something holds an operation up. */
+export const IS_STALLED = `phase in ('Pending', 'Executing') and problem is not null`;
+
+const PHASE_GROUPS = new Map([
+  ['active', `phase in ('Pending', 'Executing', 'Paused')`],
+  ['stalled', IS_STALLED],
+]);
 
 export function Operations({ flows }: { flows: boolean }) {
   const { q = '', phase, kind, when } = useRoute().query;
   const words = useSettled(q);
   const conditions = [
     flows ? `kind = 'DataFlow'` : kind && `kind = ${text(kind)}`,
-    words && contains(['name', 'namespace', 'dataset', 'message', 'creator'], words),
-    phase === 'active' ? `phase in ('Pending', 'Executing', 'Paused')` : phase && `phase = ${text(phase)}`,
+    words && contains(['name', 'namespace', 'dataset', 'message', 'problem', 'creator'], words),
+    phase && (PHASE_GROUPS.get(phase) ?? `phase = ${text(phase)}`),
     during(when, 'created_at', `coalesce(finished_at, '9999-01-01T00:00:00Z')`),
   ];
   return (

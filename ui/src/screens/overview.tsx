@@ -42,25 +42,25 @@ function Figure({
 
 function Figures() {
   const fleet = useSql<Totals>(FLEET_TOTALS).data?.[0];
-  const data = useSql<{ datasets: number; size: number | null }>(
-    'select count(*) as datasets, sum(total_bytes) as size from datasets',
+  const data = useSql<{ datasets: number; size: number | null; at_risk: number }>(
+    `select count(*) as datasets, sum(total_bytes) as size, (select count(*) from datasets where at_risk = 1) as at_risk
+    from datasets`,
   ).data?.[0];
-  const copies = href(['sql'], {
-    sql: 'select name, used_bytes, homes, cloud, region, price_per_gb_month from storages order by used_bytes desc',
-  });
   return (
     <div class="figures-row">
       <Figure
         title="Data"
         value={bytes(data && (data.size ?? 0))}
-        detail={data && `in ${plural(data.datasets, 'dataset')}`}
+        detail={
+          data && `in ${plural(data.datasets, 'dataset')}${data.at_risk ? `, ${count(data.at_risk)} at risk` : ''}`
+        }
         to="#/datasets"
       />
       <Figure
         title="Copies"
         value={bytes(fleet?.copied)}
         detail={fleet?.monthly != null && `cost ${amount(fleet.monthly)} a month`}
-        to={copies}
+        to="#/copies"
       />
       <Figure
         title="Clusters ready"

@@ -1,11 +1,12 @@
 // Every place that holds a dataset: sources, copies, snapshots, caches and mounts.
 import { amount, bytes, count, place } from '../../format.ts';
-import type { DatasetName } from '../../hub/kinds.ts';
+import type { Dataset } from '../../hub/kinds.ts';
 import { ofDataset, text } from '../../hub/sql.ts';
 import { Badge, Panel, Time } from '../../parts/basics.tsx';
 import { SqlTable } from '../../parts/table.tsx';
 import { clusterHref } from '../../route.ts';
 import { CacheUse } from '../clusters.tsx';
+import { RuleTable } from '../rules.tsx';
 
 interface Copy {
   kind: string;
@@ -19,6 +20,10 @@ interface Copy {
   stored_bytes: number | null;
   cost_per_month: number | null;
   verified_at: string | null;
+  seen_at: string | null;
+  absent_since: string | null;
+  problem: string | null;
+  rule: string | null;
 }
 
 const clusterLink = ({ cluster }: { cluster: string }) => (
@@ -27,7 +32,9 @@ const clusterLink = ({ cluster }: { cluster: string }) => (
   </a>
 );
 
-export function Copies({ namespace, name }: DatasetName) {
+export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) {
+  const { namespace, name } = metadata;
+  const rules = (status?.protection?.rules ?? []).flatMap(({ rule }) => (rule ? [text(rule)] : []));
   const mine = ofDataset(namespace, name);
   return (
     <>
@@ -50,11 +57,30 @@ export function Copies({ namespace, name }: DatasetName) {
               cell: (row) => (
                 <>
                   {row.holder} {row.cloud && <span class="dim">in {place(row)}</span>}
+                  {row.rule && <span class="dim">, by the rule {row.rule}</span>}
                   <small class="wide">{row.uri}</small>
+                  {row.problem && (
+                    <small>
+                      <Time value={row.absent_since} />: {row.problem}
+                    </small>
+                  )}
                 </>
               ),
             },
-            { title: 'State', cell: (row) => <Badge state={row.state} /> },
+            {
+              title: 'State',
+              class: 'subject',
+              cell: (row) => (
+                <>
+                  <Badge state={row.state} />
+                  {row.seen_at && row.kind !== 'snapshot' && (
+                    <small>
+                      seen <Time value={row.seen_at} />
+                    </small>
+                  )}
+                </>
+              ),
+            },
             {
               title: 'Version',
               class: 'wide',
@@ -70,6 +96,11 @@ export function Copies({ namespace, name }: DatasetName) {
           ]}
         />
       </Panel>
+      {rules.length > 0 && (
+        <Panel title="Rules">
+          <RuleTable condition={`namespace = ${text(namespace)} and name in (${rules.join()})`} />
+        </Panel>
+      )}
       <Panel title="Caches">
         <SqlTable<{ cluster: string; engine: string; phase: string; cached_bytes: number; total_bytes: number }>
           label="Caches"

@@ -1,11 +1,15 @@
-// What is wrong, or waits for a person. Each kind of problem shows its first few cases and how many there are.
+// What is wrong, or waits for a person. Causes come before their effects, and each kind of problem shows its first few
+// cases and how many there are.
 import { count } from '../../format.ts';
 import { condition, kindName, type Operation } from '../../hub/kinds.ts';
-import { useSql } from '../../hub/sql.ts';
+import { useLive } from '../../hub/live.ts';
+import { ask } from '../../hub/sql.ts';
 import { Badge, Loaded, Name, Notice, Panel, Time } from '../../parts/basics.tsx';
 import { stateOf } from '../../parts/transfer.tsx';
 import { clusterHref, datasetHref, href, operationHref } from '../../route.ts';
 import { useJoinRequests } from '../join-requests.tsx';
+import { IS_STALLED } from '../operations.tsx';
+import { IS_UNMET } from '../rules.tsx';
 
 interface Finding {
   kind: string;
@@ -16,27 +20,52 @@ interface Finding {
   time?: string | null;
 }
 
+/**
+ * The operation `o` has failed, and the same work has not succeeded since. This is `UNRESOLVED_FAILURE` of
+ * model/kinds/src/catalog/attention.rs, which `fluvial status` goes by.
+ */
+const IS_UNRESOLVED = `o.phase = 'Failed' and o.problem is null and not exists (select 1 from operations later
+    where later.namespace = o.namespace and later.dataset = o.dataset and o.dataset != ''
+    and later.kind = o.kind and later.mode is o.mode
+    and (later.target is null or instr(',' || later.target || ',', ',' || o.target || ','))
+    and later.succeeded_at > o.finished_at)`;
+
 /** Queries for the columns of a `Finding`, and the screens that list all their rows. */
 const CHECKS: [sql: string, all?: string][] = [
   [
     `select 'Cluster', '', name, state, 'Its agent does not answer.', last_seen from clusters where state in ('Unreachable', 'Suspect')`,
     '#/clusters',
   ],
+  [`select 'Storage', '', name, state, problem, unreachable_since from storages where state != 'Ready'`, '#/copies'],
   [
-    `select kind, namespace, name, phase, message, finished_at from operations
-    where phase = 'Failed' and finished_at > datetime('now', '-7 days')`,
-    href(['operations'], { phase: 'Failed', when: 'week' }),
+    `select 'Dataset', namespace, name, iif(places, 'At risk', 'Unavailable'), risk, null from datasets where at_risk = 1`,
+    '#/copies',
   ],
   [
-    `select 'Dataset', namespace, name, phase, 'Its sources cannot be read.', null from datasets where phase = 'Failed'`,
+    `select 'Copy', namespace, dataset, state, 'Its copy in ' || storage || iif(state = 'Damaged', ' needs a repair.', ' is gone.'),
+    iif(state = 'Damaged', verified_at, null) from homes where state in ('Damaged', 'Missing')`,
+  ],
+  [`select 'Rule', namespace, name, 'Not met', message, null from copy_rules where ${IS_UNMET}`, '#/copies'],
+  [
+    `select distinct 'Copy', namespace, dataset, 'Stalled', 'It cannot leave ' || storage || ': ' || drain_problem, null
+    from homes join (select namespace, name as dataset, drain_problem from datasets where drain_stalled) using (namespace, dataset)
+    where storage in (select name from storages where draining)`,
+  ],
+  [
+    `select kind, namespace, name, 'Stalled', problem, problem_since from operations where ${IS_STALLED}`,
+    href(['operations'], { phase: 'stalled' }),
+  ],
+  [
+    `select kind, namespace, name, phase, coalesce(problem, message), finished_at from operations o where phase = 'Failed'
+    and (problem is not null or finished_at > datetime('now', '-7 days') and ${IS_UNRESOLVED})`,
+  ],
+  [
+    `select 'Dataset', namespace, name, phase, 'Its sources cannot be read.', null from datasets where phase = 'Failed' and not at_risk`,
   ],
   [
     `select 'Dataset', namespace, name, 'Pending', 'Its sources have not been listed yet.', created_at from datasets
     where phase in ('NotBound', 'Pending') and total_bytes = 0 and root is null and engine is not 'vineyard'
     and created_at < datetime('now', '-5 minutes')`,
-  ],
-  [
-    `select 'Copy', namespace, dataset, state, 'Its copy in ' || storage || ' needs a repair.', verified_at from homes where state = 'Damaged'`,
   ],
   [
     `select 'Cache', namespace, dataset, phase, 'Its cache in ' || cluster || iif(phase = 'Partial', ' has no room for all of it.', ' could not be filled.'), reported_at
@@ -55,12 +84,22 @@ const named = (sql: string) =>
   `with found(kind, namespace, name, state, message, time) as (${sql}) select * from found`;
 const FINDINGS = CHECKS.map(
   ([sql], at) =>
-    `select * from (select ${at} as source, count(*) over () as total, * from (${named(sql)} limit 10000) order by time desc limit ${SHOWN})`,
-).join(' union all ');
+    `select * from (select ${at} as source, count(*) over () as total, * from (${named(sql)} limit 10000) order by state = 'Unavailable' desc, time desc, name limit ${SHOWN})`,
+);
 
-function hrefOf({ kind, namespace, name }: Finding): string {
+/** A statement for each check: SQLite limits the tables in one, and a user's rights add several to each. */
+async function find(signal: AbortSignal) {
+  const rows = [];
+  for (const sql of FINDINGS) {
+    rows.push(...(await ask<(Finding & { source: number; total: number })[]>(sql, signal)));
+  }
+  return rows;
+}
+
+function hrefOf({ kind, namespace, name, state }: Finding): string {
   if (kind === 'Cluster') return clusterHref(name);
-  if (kind === 'Dataset') return datasetHref(namespace, name);
+  if (kind === 'Storage' || kind === 'Rule') return '#/copies';
+  if (kind === 'Dataset') return datasetHref(namespace, name, state === 'Pending' ? undefined : 'copies');
   return kind.startsWith('Data') ? operationHref(kind, namespace, name) : datasetHref(namespace, name, 'copies');
 }
 
@@ -88,7 +127,7 @@ function Item({ finding }: { finding: Finding }) {
 }
 
 export function Attention({ active }: { active: Operation[] }) {
-  const live = useSql<Finding & { source: number; total: number }>(FINDINGS);
+  const live = useLive('findings', find);
   const requests = useJoinRequests()
     .slice(0, SHOWN)
     .map(({ metadata }): Finding => ({
@@ -98,8 +137,9 @@ export function Attention({ active }: { active: Operation[] }) {
       state: 'Awaiting approval',
       message: 'It has asked to join.',
     }));
+  // Those with a problem are among the findings.
   const stalled = active
-    .filter((it) => stateOf(it) === 'Stalled')
+    .filter((it) => stateOf(it) === 'Stalled' && !it.status?.problem)
     .map(({ kind, metadata, status }): Finding => ({
       kind,
       ...metadata,

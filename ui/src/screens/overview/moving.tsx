@@ -42,7 +42,7 @@ export function endsOf({ status }: Operation) {
 }
 
 function Item({ operation }: { operation: Operation }) {
-  const { kind, metadata } = operation;
+  const { kind, metadata, status: { problem } = {} } = operation;
   const [ends, dataset, target] = [endsOf(operation), datasetOf(operation), operation.spec.to?.storage?.name];
   const route = ends ? `, ${place(ends.from)} → ${place(ends.to)}` : target && ` to ${target}`;
   return (
@@ -57,6 +57,11 @@ function Item({ operation }: { operation: Operation }) {
         {route}
       </p>
       <ProgressBar operation={operation} />
+      {problem && (
+        <p class="dim clamp" title={problem.message}>
+          {problem.message}
+        </p>
+      )}
     </li>
   );
 }

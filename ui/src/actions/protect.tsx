@@ -1,0 +1,178 @@
+// Applies the CopyRule of one dataset, and deletes rules. A rule is applied only after its plan and price are shown.
+import { useState } from 'preact/hooks';
+import { amount, bytes, command, inNamespace } from '../format.ts';
+import { hasCode, json, write } from '../hub/api.ts';
+import { type CopyRule, type DatasetName, pathOf, type RulePlan } from '../hub/kinds.ts';
+import { ONCE, useLive } from '../hub/live.ts';
+import { Facts, Notice, Problem } from '../parts/basics.tsx';
+import { Action, ActionDialog, type Closable, Field, useSettled } from '../parts/controls.tsx';
+import { Table } from '../parts/table.tsx';
+import { datasetHref, go } from '../route.ts';
+
+const price = (value?: number | null) => (value == null ? 'unknown' : amount(value));
+
+function Plan({ plan }: { plan: RulePlan }) {
+  const { problem, copies = [], reasons = {} } = plan.items[0] ?? {};
+  return (
+    <>
+      {problem && (
+        <Notice tone="warn" title="The rule cannot be met now">
+          {problem}
+        </Notice>
+      )}
+      <section class="panel plan" aria-label="Plan" aria-live="polite">
+        <Facts
+          of={{
+            'Transfer cost': price(plan.cost),
+            'Storage a month': price(plan.costPerMonth),
+            'To copy at most': bytes(plan.bytes),
+          }}
+        />
+        <Table
+          label="Planned copies"
+          rows={copies}
+          empty="No Storage can take a copy."
+          columns={[
+            {
+              title: 'Storage',
+              class: 'fill prose',
+              cell: (it) => (
+                <>
+                  {it.storage} {it.cloud && <span class="dim">in {it.cloud}</span>}
+                </>
+              ),
+            },
+            { title: 'Copy', class: 'wide', cell: (it) => (it.exists ? 'exists' : 'new') },
+            { title: 'Transfer', class: 'number', cell: (it) => amount(it.cost) },
+            { title: 'A month', class: 'number', cell: (it) => amount(it.costPerMonth) },
+          ]}
+        />
+        {Object.keys(reasons).length > 0 && (
+          <details class="padded">
+            <summary>Why not the other Storages</summary>
+            <ul class="reasons">
+              {Object.entries(reasons).map((pair) => (
+                <li>{pair.join(': ')}</li>
+              ))}
+            </ul>
+          </details>
+        )}
+      </section>
+    </>
+  );
+}
+
+function Form({ namespace, name, old, close }: DatasetName & Closable & { old: CopyRule | null }) {
+  const [copies, setCopies] = useState(String(old?.spec.copies ?? 2));
+  const [spreadBy, setSpreadBy] = useState(old?.spec.spreadBy ?? '');
+  const [replaceAfter, setReplaceAfter] = useState(old?.spec.replaceAfter ?? '');
+  const [storages, setStorages] = useState(old?.spec.storages?.names?.join(', ') ?? '');
+
+  const names = storages.split(/[\s,]+/).filter(Boolean);
+  const rule = {
+    apiVersion: 'fluvial.io/v1alpha1',
+    kind: 'CopyRule',
+    metadata: { namespace, name },
+    spec: {
+      ...old?.spec,
+      datasets: { names: [name] },
+      copies: Number(copies) || 0,
+      spreadBy,
+      replaceAfter: replaceAfter || undefined,
+      storages: { ...old?.spec.storages, names },
+    },
+  };
+  const path = pathOf('CopyRule', namespace, name);
+  const settled = useSettled(JSON.stringify(rule));
+  const planned = useLive(
+    settled,
+    (signal) => json<RulePlan>(`${path}/plan`, { method: 'POST', body: JSON.parse(settled), signal }),
+    ONCE,
+  );
+  const plan = planned.outdated || settled !== JSON.stringify(rule) ? undefined : planned.data;
+
+  const options = [
+    ...(spreadBy ? ['--spread-by', spreadBy] : []),
+    ...(replaceAfter ? ['--replace-after', replaceAfter] : []),
+    ...names.flatMap((storage) => ['--to', storage]),
+  ];
+  const run = async () => {
+    const patch = { metadata: { uid: old?.metadata.uid }, spec: { ...rule.spec, replaceAfter: replaceAfter || null } };
+    await (old ? write('PATCH', path, patch) : write('POST', pathOf('CopyRule', namespace), rule));
+    go(datasetHref(namespace, name, 'copies'));
+  };
+  return (
+    <ActionDialog
+      title={`Protect ${name}`}
+      verb={old ? 'Change the rule' : 'Protect it'}
+      command={command('protect', name, '--copies', copies || 'N', ...options, ...inNamespace(namespace))}
+      blocked={!plan}
+      close={close}
+      run={run}
+    >
+      <p class="dim">A rule keeps verified copies up to date, with the tagged versions, and replaces a lost one.</p>
+      <div class="pair">
+        <Field label="Copies beside the source" required pattern="\d+" value={copies} change={setCopies} />
+        <Field
+          label="Spread by"
+          placeholder="Nothing; or cloud, region, a label"
+          value={spreadBy}
+          change={setSpreadBy}
+        />
+        <Field label="Storages to choose from" placeholder="All" value={storages} change={setStorages} />
+        <Field label="Replace a lost copy after" placeholder="1h" value={replaceAfter} change={setReplaceAfter} />
+      </div>
+      <Problem error={planned.error} />
+      {!plan && !planned.error && (
+        <Notice tone="busy">
+          <span aria-busy="true">Planning…</span>
+        </Notice>
+      )}
+      {plan && <Plan plan={plan} />}
+    </ActionDialog>
+  );
+}
+
+export function ProtectDialog({ close, ...dataset }: DatasetName & Closable) {
+  const path = pathOf('CopyRule', dataset.namespace, dataset.name);
+  const found = useLive(
+    `edit ${path}`,
+    (signal) =>
+      json<CopyRule>(path, { signal }).then(
+        (rule) => {
+          const { names = [], selector } = rule.spec.datasets;
+          if (!selector && names.join() === dataset.name) return rule;
+          throw new Error(`the rule ${dataset.name} selects other datasets: change it with \`fluvial apply\``);
+        },
+        (error: unknown) => {
+          if (!hasCode(error, 404)) throw error;
+          return null;
+        },
+      ),
+    ONCE,
+  );
+  if (found.data !== undefined) return <Form {...dataset} old={found.data} close={close} />;
+  if (!found.error) return <span aria-busy="true" />;
+  return (
+    <ActionDialog title={`Protect ${dataset.name}`} close={close} run={() => Promise.resolve()}>
+      <Problem error={found.error} />
+    </ActionDialog>
+  );
+}
+
+export const DeleteRule = ({ namespace, name }: { namespace: string; name: string }) => (
+  <Action label="Delete" style="small" right={{ verb: 'delete', resource: 'copyrules', namespace, name }}>
+    {(close) => (
+      <ActionDialog
+        title={`Delete the rule ${name}`}
+        verb="Delete it"
+        danger
+        command={command('delete', 'copyrule', name, ...inNamespace(namespace))}
+        close={close}
+        run={() => write('DELETE', pathOf('CopyRule', namespace, name))}
+      >
+        <p>Its copies stay, but are no longer updated, checked or replaced.</p>
+      </ActionDialog>
+    )}
+  </Action>
+);
