@@ -38,6 +38,11 @@ pub(crate) fn hash(claim: &Claim) -> String {
     short_hash(&serde_json::json!([claim.is_source, claim.tags]).to_string(), 16)
 }
 
+/// Whether a copy's record is yet to get its role or tags.
+pub(crate) fn is_behind(dataset: &Dataset, status: &DatasetStatus, home: &Home) -> bool {
+    home.claim.recorded != hash(&wanted(dataset, status, home, &Fleet::default()))
+}
+
 /// The token for work that writes no record, or with a `writer` for the one that was given the present counter.
 pub(crate) fn token(home: &Home, storage: &Storage, claim: Claim, writer: Option<&str>) -> Option<(Uri, Token)> {
     let base = Uri::parse(&storage.spec.uri).ok()?;

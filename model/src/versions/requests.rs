@@ -5,6 +5,7 @@ use thiserror::Error;
 
 use super::keeping::{Keeping, keeping};
 use super::record::switch_to;
+use crate::claims;
 use crate::display::human_bytes;
 use crate::kinds::dataset::history::{Rollback, UnknownVersion, Version, VersionInfo, reference_problem};
 use crate::kinds::{Dataset, DatasetMount, DatasetStatus};
@@ -57,6 +58,12 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
         Keeping::NotKept(why) => {
             info.warning = Some(format!("the tag cannot keep the bytes of version {number}: {why}"))
         }
+    }
+    if let Some(status) = status.filter(|_| !version.tags.is_empty()) {
+        let keepers =
+            status.homes.iter().filter(|home| home.holds_whole(&version.root) && home.claim.conflict.is_none());
+        let behind = keepers.filter(|home| claims::is_behind(dataset, status, home));
+        info.unclaimed_in = behind.map(|home| home.storage.clone()).collect();
     }
     info
 }

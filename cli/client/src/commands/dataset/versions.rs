@@ -18,6 +18,8 @@ use crate::output::{self, Form};
 use crate::wait::WaitReason;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long `tag` waits for the claims of the copies that keep the version.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 
 #[derive(Debug, Subcommand)]
@@ -138,6 +140,18 @@ impl History<'_> {
             waiting.update(info.warning.as_deref().unwrap_or_default());
             tokio::time::sleep(POLL_INTERVAL).await;
             info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+        }
+        let deadline = deadline.min(Instant::now() + CLAIM_TIMEOUT);
+        while !info.unclaimed_in.is_empty() && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL / 5).await;
+            info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+        }
+        if !info.unclaimed_in.is_empty() {
+            eprintln!(
+                "warning: the tag is not yet recorded in {}; until an agent has done that, a hub restored from an earlier snapshot \
+                 would not keep its bytes",
+                info.unclaimed_in.join(", ")
+            );
         }
         let mut text = format!("{}@{tag} is {}", self.name, summary(&info));
         match &info.warning {
