@@ -20,6 +20,9 @@ const CLUSTER_REMOVED: &str = "ClusterRemoved";
 /// How old a copy's `seenTime` may get before a look is worth a write to the store.
 const SEEN_PRECISION: SignedDuration = SignedDuration::from_hours(1);
 
+/// A rule leaves a longer pause between two scans only if it has thousands of datasets, or was told to.
+const PACED_SCANS: SignedDuration = SignedDuration::from_mins(11);
+
 /// Who can tell whether a Storage answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Witness<'a> {
@@ -120,7 +123,10 @@ pub(crate) fn reconcile(
     // A bucket may have gone with the cluster that listed it. Another cluster finds out.
     let lister = status.source_cluster.as_ref().map(|name| clusters.get(name));
     let is_doubtful = lister.is_some_and(|cluster| cluster.is_none_or(|it| it.state() == ClusterState::Unreachable));
-    if is_doubtful && status.source_absence.is_none() && !status.homes.is_empty() {
+    // With very many datasets under rules, each waits for its turn.
+    let turn = status.protection.as_ref().and_then(|it| it.scan_time).zip(status.scanned_time);
+    let is_paced = turn.is_some_and(|(next, last)| next.duration_since(last) > PACED_SCANS);
+    if is_doubtful && !is_paced && status.source_absence.is_none() && !status.homes.is_empty() {
         request_scan(status);
     }
 }

@@ -14,7 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::names::DatasetName;
 use super::places::{Entries, Places};
 
-/// Requeue delay for a dataset whose scan is due but has not happened.
+/// Requeue delay for a dataset whose scan is due but has not happened, for each thousand datasets: in a large fleet, many may wait.
 const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
 /// The same while its sources are gone, which may be so for all datasets of a cloud, and for days.
 const OUTAGE_REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(60);
@@ -190,10 +190,12 @@ impl Datasets {
     pub(super) fn take_due(&mut self, now: Timestamp, max: usize) -> Vec<DatasetName> {
         let due = self.due.iter().take_while(|(due, _)| *due <= now).take(max);
         let due: Vec<(Timestamp, DatasetName)> = due.cloned().collect();
+        let thousands = i32::try_from(self.known.len() / 1000).unwrap_or(i32::MAX);
+        let usual = REQUEUE_DELAY.saturating_mul(thousands).clamp(REQUEUE_DELAY, OUTAGE_REQUEUE_DELAY);
         for place in &due {
             self.due.remove(place);
             if let Some(known) = self.known.get_mut(&place.1) {
-                let delay = if known.has_source_problem { OUTAGE_REQUEUE_DELAY } else { REQUEUE_DELAY };
+                let delay = if known.has_source_problem { OUTAGE_REQUEUE_DELAY } else { usual };
                 let again = now.checked_add(delay).unwrap_or(now);
                 self.due.insert((again, place.1.clone()));
                 known.due = Some(again);

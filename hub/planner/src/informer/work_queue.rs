@@ -75,6 +75,7 @@ pub(crate) struct WorkQueue {
     pub(super) orphans: BTreeSet<String>,
     first: RoundRobinQueue,
     later: RoundRobinQueue,
+    is_turn_of_backlog: bool,
     /// Every dataset is queued, and none has been taken since.
     has_all_datasets: bool,
     pub(super) rules: BTreeSet<NamespacedName>,
@@ -148,10 +149,13 @@ impl WorkQueue {
     pub(crate) fn take_orphans(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.orphans)
     }
-    /// Takes up to `max` high-priority datasets, or low-priority ones if there are none.
+    /// Takes up to `max` datasets of one priority. While both have some they take turns, so a stream of events starves no backlog.
     pub(crate) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
         self.has_all_datasets = false;
-        let turns = if self.first.waiting.is_empty() { &mut self.later } else { &mut self.first };
+        let has_backlog = !self.later.waiting.is_empty();
+        let takes_backlog = has_backlog && (self.is_turn_of_backlog || self.first.waiting.is_empty());
+        self.is_turn_of_backlog = has_backlog && !takes_backlog;
+        let turns = if takes_backlog { &mut self.later } else { &mut self.first };
         turns.take(max)
     }
     pub(crate) fn take_rules(&mut self) -> BTreeSet<NamespacedName> {
@@ -198,11 +202,12 @@ mod tests {
     }
 
     #[test]
-    fn single_event_has_priority_over_bulk_changes() {
+    fn single_event_comes_before_bulk_changes_and_does_not_starve_them() {
         let mut work_queue = WorkQueue::default();
         work_queue.datasets((0..=SMALL_BATCH).map(|n| DatasetName::new("ns", &format!("{n:05}"))).collect());
         work_queue.dataset(DatasetName::new("ns", "new"));
         assert_eq!(work_queue.take_datasets(10), names(&["new"]));
+        work_queue.dataset(DatasetName::new("ns", "next"));
         assert_eq!(work_queue.take_datasets(10).len(), 10);
         assert_eq!(work_queue.backlog_len(), SMALL_BATCH + 1 - 10);
         assert!(work_queue.waits());
