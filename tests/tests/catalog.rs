@@ -15,8 +15,9 @@ const PAGE: &str = "docs/reference/catalog.md";
 const GENERATED: &str = "<!-- The rest of this page is generated from model/kinds/src/catalog. -->\n";
 
 /// The rows that answer the page's questions in [`fleet`].
-const ANSWERS: [&str; 10] = [
+const ANSWERS: [&str; 11] = [
     "default,images,train/cat.jpg,3 default,logs,cat.jpg,3",
+    "",
     "default,logs,3 default,model,5",
     "default,logs,3",
     "images,2,train,admin",
@@ -164,6 +165,7 @@ fn searches_find_what_the_user_may_see() {
     api.kubectl(&["create", "role", "lister", "--verb=get,list", "--resource=datasets.data.fluid.io"]).unwrap();
     api.kubectl(&["create", "rolebinding", "lister", "--role=lister", "--user=bob"]).unwrap();
     answers(&bob, "select (select count(*) from datasets), (select count(*) from files)", "3,0");
+    answers(&bob, &format!("select count(*) from ({})", ["select 1 from datasets"; 13].join(" union all ")), "39");
 
     let (sql, file) = ("-- a comment\nselect 1 as n;\n", up.folder().join("one.sql"));
     fs::write(&file, sql).unwrap();

@@ -32,7 +32,8 @@ pub(super) const MAX_SQL_BYTES: u32 = 64 * 1024;
 const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_SQL_LENGTH, MAX_SQL_BYTES.cast_signed()),
     (Limit::SQLITE_LIMIT_COLUMN, 256),
-    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 100),
+    // SQLite counts every table in the views of a query against it, and a user's `datasets` has some 25.
+    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 500),
     (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 50),
     (Limit::SQLITE_LIMIT_VDBE_OP, 50_000),
     (Limit::SQLITE_LIMIT_FUNCTION_ARG, 64),

@@ -202,7 +202,7 @@ async fn expensive_query_fails_naming_the_limit() {
     // Only for statements that should run out of time: under load, the others could too.
     let hasty = QueryEngine::open(file, Limits { time: Duration::from_millis(300), ..small() });
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
-    let deep = format!("SELECT {}1{}", "(1+".repeat(200), ")".repeat(200));
+    let deep = format!("SELECT {}1{}", "(1+".repeat(600), ")".repeat(600));
     let wide = format!("SELECT {}", vec!["1"; 300].join(","));
     let compound = vec!["SELECT 1"; 60].join(" UNION ALL ");
     let long = format!("SELECT '{}'", "x".repeat(70_000));

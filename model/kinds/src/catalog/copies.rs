@@ -174,7 +174,7 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         let in_home = |kind, root, stored_bytes| StoredCopy {
             kind,
             state: if is_unreadable { source_state(status) } else { home.state_name() },
-            seen: home.seen_time,
+            seen: home.seen_time.max(Some(home.verified_time)),
             absence: home.absence.as_deref(),
             rule: &home.rule,
             storage: &home.storage,
