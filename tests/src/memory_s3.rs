@@ -115,7 +115,10 @@ impl MemoryS3 {
     /// The objects of a bucket, except generated ones, and the unfinished uploads of all buckets.
     pub fn count_objects_and_uploads(&self, bucket: &str) -> (usize, usize) {
         let mut store = lock(&self.store);
-        (store.bucket(bucket).objects.len(), store.count_uploads())
+        // A copy's description is written in the background.
+        let objects =
+            store.bucket(bucket).objects.keys().filter(|key| !key.contains(".fluvial-versions/catalog/")).count();
+        (objects, store.count_uploads())
     }
 
     /// Removes the objects whose keys begin with `prefix`, except generated ones.

@@ -59,7 +59,9 @@ impl Api {
     #[track_caller]
     pub fn s3_storage_at(&self, name: &str, cluster: &str, place: &str, minio: &Minio, endpoint: &str) {
         let uri = format!("s3://{place}");
-        let arguments = ["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"];
+        let mut arguments = vec!["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"];
+        // A proxy counts requests, and the hub's own checks must not be among them.
+        arguments.extend((endpoint != minio.endpoint).then_some("--check-every=1h"));
         self.fluvial_with(&arguments, &s3_options_at(minio, endpoint)).expect("failed to create the storage");
         self.until_checked(name);
     }

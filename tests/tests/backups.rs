@@ -294,7 +294,7 @@ fn dataset_is_rolled_back_while_mounted() {
     api.fluvial(&back).unwrap();
     reads("good");
 
-    let homes = || api.get("dataset", "model").unwrap()["status"]["homes"].clone();
+    let homes = || api.query("select uri, root, state, verified_at from homes").unwrap();
     let before = homes();
     let planned = api.fluvial(&[&back[..], &["--dry-run"]].concat()).unwrap();
     assert!(planned.contains("nothing was restored"), "{planned}");

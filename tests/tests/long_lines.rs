@@ -15,7 +15,7 @@ fn far_store(files: usize) -> (Up, MemoryS3, Line) {
         fs::write(source.join(number.to_string()), number.to_string()).unwrap();
     }
     up.api.path_dataset("d", &source);
-    let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://bucket", "--no-check"];
+    let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://bucket", "--no-check", "--check-every=1h"];
     up.api.fluvial_with(&create, &MemoryS3::options(&line.endpoint())).unwrap();
     up.api.until_checked("far");
     (up, store, line)

@@ -58,7 +58,7 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     let create = ["dataset", "create", "set", "--mount=s3://data/set", "--option=metadata=listing", "--wait"];
     api.fluvial_with(&create, &MemoryS3::options(&source.endpoint())).unwrap();
     assert_eq!(Requests { list: 0, ..source.take_requests() }, Requests::default());
-    let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://copies", "--no-check"];
+    let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://copies", "--no-check", "--check-every=1h"];
     api.fluvial_with(&create, &MemoryS3::options(&target.endpoint())).unwrap();
     api.until_checked("far");
     api.fluvial(&["sync", "set", "--to=far", "--name=follower", "--follow", "--interval=1h", "--wait"]).unwrap();

@@ -168,7 +168,7 @@ fn s3_to_gcs_to_azure_without_keys_reads_each_byte_once_despite_outages_and_kill
 
     assert_eq!(lock(&bucket.contents).unfinished_uploads(), 0);
     let mut names = azurite.names();
-    names.retain(|name| !name.ends_with("/claim.json"));
+    names.retain(|name| !name.contains(".fluvial-versions/"));
     assert_eq!(names.len(), SMALL_FILES + 1, "{names:?}");
     assert!(azurite.blob(names.iter().find(|name| name.ends_with("/large")).unwrap()) == large);
     for service in ["ec2", "gce", "vm"] {
