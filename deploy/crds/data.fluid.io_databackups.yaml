@@ -276,6 +276,19 @@ spec:
                 description: The current activity while Executing; afterwards, the reason for the outcome.
               message:
                 type: string
+              problem:
+                type: object
+                properties:
+                  reason:
+                    type: string
+                  message:
+                    type: string
+                  since:
+                    type: string
+                    format: date-time
+                    description: When it last got further.
+                description: What holds it up, until it gets further.
+                x-kubernetes-preserve-unknown-fields: true
               observedGeneration:
                 type: integer
                 format: int64
@@ -604,5 +617,8 @@ spec:
     - name: Repository
       type: string
       jsonPath: .spec.repository
+    - name: Problem
+      type: string
+      jsonPath: .status.problem.reason
     subresources:
       status: {}

@@ -733,6 +733,19 @@ spec:
                 description: The current activity while Executing; afterwards, the reason for the outcome.
               message:
                 type: string
+              problem:
+                type: object
+                properties:
+                  reason:
+                    type: string
+                  message:
+                    type: string
+                  since:
+                    type: string
+                    format: date-time
+                    description: When it last got further.
+                description: What holds it up, until it gets further.
+                x-kubernetes-preserve-unknown-fields: true
               observedGeneration:
                 type: integer
                 format: int64
@@ -1058,5 +1071,8 @@ spec:
     - name: Total
       type: integer
       jsonPath: .status.progress.bytesTotal
+    - name: Problem
+      type: string
+      jsonPath: .status.problem.reason
     subresources:
       status: {}

@@ -251,6 +251,11 @@ spec:
                 description: |-
                   How many files may have left the source; by default half. With more, a sync stops, and a migration keeps the
                   previous copy.
+              maxReplace:
+                type: integer
+                format: int64
+                minimum: 0
+                description: 'With mode `sync`: how many of the mirror''s files the version of the last scan may replace or remove; by default any number.'
               allowEmpty:
                 type: boolean
                 description: 'With mode `sync` or `cutover`: a source without files may empty the mirror.'
@@ -281,6 +286,11 @@ spec:
               undo:
                 type: boolean
                 description: 'With mode `cutover`: read from the sources in the dataset''s spec again.'
+              sourceLost:
+                type: boolean
+                description: |-
+                  With mode `cutover`: the source is gone, so a copy is verified and becomes the source as it is. Without `to.storage`, that is
+                  the copy with the latest version.
               deadlineSeconds:
                 type: integer
                 format: int64
@@ -971,7 +981,7 @@ spec:
             description: |-
               Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
               `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
-              `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`.
+              `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`.
             required:
             - from
             - to
@@ -986,6 +996,19 @@ spec:
                 description: The current activity while Executing; afterwards, the reason for the outcome.
               message:
                 type: string
+              problem:
+                type: object
+                properties:
+                  reason:
+                    type: string
+                  message:
+                    type: string
+                  since:
+                    type: string
+                    format: date-time
+                    description: When it last got further.
+                description: What holds it up, until it gets further.
+                x-kubernetes-preserve-unknown-fields: true
               observedGeneration:
                 type: integer
                 format: int64
@@ -1831,6 +1854,11 @@ spec:
                   sourceProblem:
                     type: string
                     description: Why the sources could not be listed, so that the next pass reads a copy.
+                  unreadable:
+                    type: array
+                    items:
+                      type: string
+                    description: The places that a pass has given up reading. The next reads another, if there is one.
                   nextTime:
                     type: string
                     format: date-time
@@ -1877,5 +1905,8 @@ spec:
     - name: Total
       type: integer
       jsonPath: .status.progress.bytesTotal
+    - name: Problem
+      type: string
+      jsonPath: .status.problem.reason
     subresources:
       status: {}

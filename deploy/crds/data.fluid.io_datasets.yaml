@@ -337,6 +337,9 @@ spec:
                     digested:
                       description: Whether `root` has every file's digest.
                       type: boolean
+                    lacksManifest:
+                      description: It was adopted from a Storage that does not keep it, so its files are not known.
+                      type: boolean
                     files:
                       type: integer
                       format: int64
@@ -485,6 +488,17 @@ spec:
               scannedRoot:
                 type: string
                 description: The manifest root from the last scan of the sources. `root` is kept as long as this does not change.
+              unscannedBackup:
+                type: object
+                properties:
+                  listing:
+                    type: string
+                    description: The `listing` of the version that they will be.
+                  alias:
+                    type: string
+                    description: The snapshot's root, which becomes an alias of that version.
+                description: The files that a backup read before any scan had seen them.
+                x-kubernetes-preserve-unknown-fields: true
               rescanHandled:
                 type: string
                 description: The last handled value of the annotation `fluvial.io/rescan-requested`.
@@ -784,6 +798,28 @@ spec:
                     verifiedTime:
                       type: string
                       format: date-time
+                    seenTime:
+                      description: When an agent last found that it is there, if that was after `verifiedTime`.
+                      type: string
+                      format: date-time
+                    absence:
+                      description: Why it cannot be read at present. It does not count then, whatever its state.
+                      type: object
+                      properties:
+                        reason:
+                          description: |-
+                            `Unreachable`, or `Missing` for a copy whose Storage answers and has none of its files. A Storage has the reason of its
+                            failure, such as `AccessDenied` or `NoAgent`.
+                          type: string
+                        message:
+                          type: string
+                        since:
+                          type: string
+                          format: date-time
+                      x-kubernetes-preserve-unknown-fields: true
+                    rule:
+                      description: The CopyRule that made it, and may remove it.
+                      type: string
                     operation:
                       description: The uid of the operation that made it.
                       type: string
@@ -803,6 +839,9 @@ spec:
                       description: The work on the versions that a home keeps.
                       type: object
                       properties:
+                        area:
+                          description: 'For an adopted copy: the name of the directory that has the files which are set aside.'
+                          type: string
                         writtenFor:
                           description: The roots for which files may have been set aside.
                           type: array
@@ -861,6 +900,10 @@ spec:
                           type: array
                           items:
                             type: string
+                        protectedTime:
+                          description: When it first had all that a CopyRule asks for. Its first verification is counted from then.
+                          type: string
+                          format: date-time
                         verifiedTime:
                           description: When its files and those of its kept versions were last read.
                           type: string
@@ -896,8 +939,231 @@ spec:
                         takenOver:
                           description: A user has taken it over, which the record does not say yet.
                           type: boolean
+                        changedAt:
+                          description: The counter of the last pass that is known to have had files to write or to compare.
+                          type: integer
+                          format: int64
+                        description:
+                          description: The state of a copy's description.
+                          type: object
+                          properties:
+                            written:
+                              description: The last entry that was written, if the next can follow it.
+                              type: object
+                              properties:
+                                hash:
+                                  description: A hash of what it says.
+                                  type: string
+                                basis:
+                                  description: A hash of what all entries of its series have in common.
+                                  type: string
+                                number:
+                                  type: integer
+                                  format: int64
+                                  maximum: 4294967295
+                                roots:
+                                  description: The manifests that it describes, the copy's own first.
+                                  type: array
+                                  items:
+                                    type: string
+                                time:
+                                  type: string
+                                  format: date-time
+                              x-kubernetes-preserve-unknown-fields: true
+                            writing:
+                              description: An entry that an agent is writing.
+                              type: object
+                              properties:
+                                entry:
+                                  description: One entry of a series. Entry 0 has all manifest blocks, and each later one those that are new.
+                                  type: object
+                                  properties:
+                                    hash:
+                                      description: A hash of what it says.
+                                      type: string
+                                    basis:
+                                      description: A hash of what all entries of its series have in common.
+                                      type: string
+                                    number:
+                                      type: integer
+                                      format: int64
+                                      maximum: 4294967295
+                                    roots:
+                                      description: The manifests that it describes, the copy's own first.
+                                      type: array
+                                      items:
+                                        type: string
+                                    time:
+                                      type: string
+                                      format: date-time
+                                  x-kubernetes-preserve-unknown-fields: true
+                                cluster:
+                                  type: string
+                                assignment:
+                                  description: The id of the assignment.
+                                  type: string
+                                deadline:
+                                  type: string
+                                  format: date-time
+                              x-kubernetes-preserve-unknown-fields: true
+                            failure:
+                              description: Why the last write failed.
+                              type: object
+                              properties:
+                                message:
+                                  type: string
+                                count:
+                                  description: Failures since the last success.
+                                  type: integer
+                                  format: int64
+                                  maximum: 4294967295
+                                attempt:
+                                  description: A hash of its circumstances. When they change, the write is tried again at once.
+                                  type: string
+                                retryTime:
+                                  description: Unset once that time has passed.
+                                  type: string
+                                  format: date-time
+                              x-kubernetes-preserve-unknown-fields: true
+                            series:
+                              description: The highest series that was begun.
+                              type: integer
+                              format: int64
+                            adoptedFrom:
+                              description: 'For an adopted copy: the time of the description that it was adopted from.'
+                              type: string
+                              format: date-time
+                          x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
+              sourceAbsence:
+                type: object
+                properties:
+                  reason:
+                    type: string
+                    description: |-
+                      `Unreachable`, or `Missing` for a copy whose Storage answers and has none of its files. A Storage has the reason of its
+                      failure, such as `AccessDenied` or `NoAgent`.
+                  message:
+                    type: string
+                  since:
+                    type: string
+                    format: date-time
+                description: Why the sources cannot be reached at present, if that is known without a scan.
+                x-kubernetes-preserve-unknown-fields: true
+              protection:
+                type: object
+                properties:
+                  rules:
+                    type: array
+                    items:
+                      description: One rule's part.
+                      type: object
+                      properties:
+                        rule:
+                          description: The name of the CopyRule; empty for a drain of a dataset without one.
+                          type: string
+                        observed:
+                          description: The rule's uid and generation, as `UID/GENERATION`.
+                          type: string
+                        wanted:
+                          type: integer
+                          format: int64
+                          maximum: 4294967295
+                        storages:
+                          description: The Storages that have its copies, or are to get them.
+                          type: array
+                          items:
+                            type: string
+                        problem:
+                          description: Why it is not met.
+                          type: string
+                        stalled:
+                          description: That will not change without a user.
+                          type: boolean
+                      x-kubernetes-preserve-unknown-fields: true
+                  version:
+                    type: integer
+                    format: int64
+                    description: The version that all copies are brought to. A later one is taken on once one of them has it.
+                  previous:
+                    type: integer
+                    format: int64
+                    description: The version before it, unless a user's own sync has brought this one.
+                  files:
+                    type: integer
+                    format: int64
+                    description: The number of its files.
+                  peak:
+                    type: object
+                    properties:
+                      files:
+                        type: integer
+                        format: int64
+                      time:
+                        type: string
+                        format: date-time
+                    description: The most files that the copies have had lately, and since when they have fewer.
+                    x-kubernetes-preserve-unknown-fields: true
+                  awaitedScan:
+                    type: integer
+                    format: int64
+                    description: The value of `scansAnswered` from which a new rule can be met.
+                  tasks:
+                    type: array
+                    items:
+                      description: The work on the copy in one Storage.
+                      type: object
+                      properties:
+                        storage:
+                          type: string
+                        operation:
+                          description: The name of its latest DataMigrate.
+                          type: string
+                        running:
+                          type: boolean
+                        readsSource:
+                          description: It syncs from the sources, or has failed to. No other copy does so meanwhile.
+                          type: boolean
+                        runs:
+                          description: The operations since the copy was last complete, without retries.
+                          type: integer
+                          format: int64
+                          maximum: 4294967295
+                        failures:
+                          description: How many operations in a row have failed, and the reason and message of the last.
+                          type: integer
+                          format: int64
+                          maximum: 4294967295
+                        reason:
+                          type: string
+                        message:
+                          type: string
+                        failedVersion:
+                          description: The dataset's version then. Another ends the back-off.
+                          type: integer
+                          format: int64
+                        retryTime:
+                          type: string
+                          format: date-time
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: The latest operation for each Storage.
+                  drainProblem:
+                    type: string
+                    description: Why a copy in a Storage that is being drained has not left yet.
+                  drainStalled:
+                    type: boolean
+                    description: That will not change without a user.
+                  scanTime:
+                    type: string
+                    format: date-time
+                    description: When the sources are listed next.
+                  nextTime:
+                    type: string
+                    format: date-time
+                    description: When a delay ends or a verification is due.
+                description: The copies that the hub keeps by itself.
+                x-kubernetes-preserve-unknown-fields: true
               sourceSites:
                 type: object
                 description: Where the sources that are on servers are known to be, by their path in the dataset.
