@@ -105,7 +105,20 @@ fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri
         return Ok(sources);
     }
     let (inputs, (own, copies)) = (state.inputs, candidates(state, dataset, uri));
+    let may_fall_back = inputs.operation.spec.allow_stale && !copies.is_empty();
+    if let Some(absence) = state.known.source_absence.as_ref().filter(|_| may_fall_back && may_read_copies(state)) {
+        state.status.passes.source_problem.get_or_insert_with(|| absence.message.clone());
+    }
     if let Some(why) = state.status.passes.source_problem.as_deref() {
+        if !may_fall_back {
+            let advice = match inputs.operation.spec.mode {
+                MigrateMode::Cutover => "; if they are gone for good, cut over with --source-lost".to_owned(),
+                _ if copies.is_empty() => String::new(),
+                _ => advice(state),
+            };
+            let message = format!("the sources could not be listed: {why}{advice}");
+            return Err(state.fail(Problem::SOURCE_UNREADABLE, &message));
+        }
         let remark = Some(rescan::version_remark(&state.known, Some(why)));
         state.status.operation.scan = Some(RequestedScan { remark, ..RequestedScan::default() });
         return Ok(copies);

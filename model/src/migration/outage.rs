@@ -1,13 +1,18 @@
 //! ③⑧ A pass during an outage: what holds it up, when it reads another copy, and when it is given up.
 
+use jiff::SignedDuration;
+
 use super::context::{State, failure};
 use crate::desired::{Endpoint, MigrateWork};
 use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::{ClusterState, Operation as _};
+use crate::kinds::{ClusterState, MigrateMode, Operation as _};
 use crate::manifest::short_hash;
 use crate::report::{MigrateReport, Problem};
 use crate::route::{self, Source};
 use crate::{availability, features, hold_up};
+
+/// How long a pass that has not begun waits for its sources. One that has begun outlasts any outage.
+const SOURCE_PATIENCE: SignedDuration = SignedDuration::from_mins(1);
 
 /// Tells sources apart: one URI may name places on different servers and machines.
 pub(super) fn name(endpoints: &[Endpoint], cluster: &str) -> String {
@@ -57,14 +62,33 @@ pub(super) fn note_problem(state: &mut State<'_>, cluster: &str, work: &MigrateW
     }
 }
 
-/// Has a scan find out whether the sources are gone, when a follower cannot list them.
+/// Has a scan find out whether the sources are gone, when a sync or a cutover cannot list them.
 pub(super) fn doubt_source(state: &mut State<'_>, reason: &str) {
     let since = state.status.operation.problem.as_ref().map_or(state.inputs.now, |problem| problem.since);
     let is_doubtful =
         [Problem::SOURCE_UNREADABLE, Problem::UNREACHABLE].contains(&reason) && state.known.scanned_time < Some(since);
-    if is_doubtful && state.inputs.operation.spec.follow.is_some() {
+    let spec = &state.inputs.operation.spec;
+    let may_give_up = matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover)
+        && state.status.operation.progress.bytes_done == 0;
+    if is_doubtful && (spec.follow.is_some() || may_give_up) {
         availability::request_scan(&mut state.known);
     }
+}
+
+/// Whether a single sync or a cutover stops its pass, because the sources have been gone since that began. Records why.
+pub(super) fn gives_up_sources(state: &mut State<'_>, work: &MigrateWork) -> bool {
+    let (spec, now) = (&state.inputs.operation.spec, state.inputs.now);
+    let is_overdue = state.status.operation.problem.as_ref().zip(work.pass.as_ref()).is_some_and(|(problem, pass)| {
+        problem.since.duration_since(pass.assigned) < SOURCE_PATIENCE
+            && state.status.operation.progress.bytes_done == 0
+            && (spec.allow_stale || now.duration_since(problem.since) >= SOURCE_PATIENCE)
+    });
+    if !is_overdue || spec.follow.is_some() || !work.updates_mirror() || work.root.is_some() {
+        return false;
+    }
+    let why = state.known.source_problem().map(str::to_owned);
+    state.status.passes.source_problem = why.or(state.status.passes.source_problem.take());
+    state.status.passes.source_problem.is_some()
 }
 
 /// Whether a pass over a mirror reads sources that have been declared lost, or have been replaced.

@@ -97,7 +97,8 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
             state.status.operation.message =
                 problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
             outage::note_problem(state, cluster, work, problem);
-            keep(stop || space::should_restart(state, work, report) || outage::is_obsolete(state, work))
+            let is_futile = outage::is_obsolete(state, work) || outage::gives_up_sources(state, work);
+            keep(stop || is_futile || space::should_restart(state, work, report))
         }
     })
 }
