@@ -26,6 +26,7 @@ const STORAGE_FAULTS: [&str; 7] =
 const MAX_FAULTS: u32 = 5;
 /// How many Storages a shortage names.
 const NAMED: usize = 5;
+const NOT_SELECTED: &str = "the rule does not select it";
 
 /// The Storages of one rule.
 pub(super) struct Choice {
@@ -43,13 +44,17 @@ impl Choice {
 
     /// Why there are too few.
     pub(super) fn shortage(&self, request: &Request) -> Option<String> {
-        let mut reasons: Vec<String> =
-            self.reasons.iter().take(NAMED).map(|(name, why)| format!("{name}: {why}")).collect();
-        reasons.extend((self.reasons.len() > NAMED).then(|| format!("and {} more", self.reasons.len() - NAMED)));
-        let why = if reasons.is_empty() {
+        let selected = self.reasons.iter().filter(|(_, why)| *why != NOT_SELECTED);
+        let mut reasons: Vec<String> = selected.map(|(name, why)| format!("{name}: {why}")).collect();
+        let more = reasons.len().saturating_sub(NAMED);
+        reasons.truncate(NAMED);
+        reasons.extend((more > 0).then(|| format!("and {more} more")));
+        let why = if !reasons.is_empty() {
+            reasons.join("; ")
+        } else if self.reasons.is_empty() {
             "create another with `fluvial storage create`".to_owned()
         } else {
-            reasons.join("; ")
+            "the rule selects no others".to_owned()
         };
         let (found, wanted) = (self.storages.len(), request.spec.copies);
         (!self.is_enough(request)).then(|| format!("only {found} of {wanted} copies have a Storage ({why})"))
@@ -238,7 +243,7 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
     let name = &storage.metadata.name;
     let mut homes = state.status().homes.iter().filter(|home| home.storage == *name);
     let why = match state.mirror(name) {
-        _ if !request.spec.storages.includes(&storage.metadata) => "the rule does not select it",
+        _ if !request.spec.storages.includes(&storage.metadata) => NOT_SELECTED,
         _ if storage.spec.draining => "it is being drained",
         _ if homes.any(|home| state.dataset.has_source_in(home)) => "its copy is the dataset's source",
         Some(home) if home.keeping.fills_storage => "its mirror takes up all of it, so it can keep no tagged version",
