@@ -18,6 +18,7 @@ pub mod dataprocess;
 pub mod datarestore;
 pub mod dataset;
 pub mod datasetmount;
+mod duration;
 pub mod embedded;
 pub mod fluid_runtimes;
 pub mod identitygrant;

@@ -6,9 +6,9 @@ use jiff::SignedDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::duration::{duration, validate_duration};
 use super::placement::DatasetChoice;
 use super::{FLUVIAL_GROUP, VERSION};
-use crate::display::parse_duration;
 use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ObjectMeta};
 use crate::names::NameRule;
@@ -129,17 +129,6 @@ pub struct PlannedCopy {
     pub bytes: u64,
     pub cost: Option<f64>,
     pub cost_per_month: Option<f64>,
-}
-
-pub(super) fn duration(text: Option<&String>) -> Option<SignedDuration> {
-    let allowed = SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24);
-    parse_duration(text?).filter(|duration| allowed.contains(duration))
-}
-
-pub(super) fn validate_duration(text: Option<&String>, at: &Path, errors: &mut FieldErrors) {
-    if let Some(invalid) = text.filter(|_| duration(text).is_none()) {
-        errors.invalid(at, invalid, "must be a duration from 1s to 3660d, such as 30s, 1h or 7d");
-    }
 }
 
 impl CopyRuleSpec {

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::absence::Absence;
-use super::copyrule::{duration, validate_duration};
+use super::duration::{duration, validate_duration};
 use super::site::{self, Site};
 use super::source::{EncryptOption, server, validate_options, validate_uri};
 use super::{FLUVIAL_GROUP, VERSION};

@@ -1,0 +1,17 @@
+//! ① Durations in specs, such as `30s`, `1h` or `7d`.
+
+use jiff::SignedDuration;
+
+use crate::display::parse_duration;
+use crate::field::{FieldErrors, Path};
+
+pub(super) fn duration(text: Option<&String>) -> Option<SignedDuration> {
+    let allowed = SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24);
+    parse_duration(text?).filter(|duration| allowed.contains(duration))
+}
+
+pub(super) fn validate_duration(text: Option<&String>, at: &Path, errors: &mut FieldErrors) {
+    if let Some(invalid) = text.filter(|_| duration(text).is_none()) {
+        errors.invalid(at, invalid, "must be a duration from 1s to 3660d, such as 30s, 1h or 7d");
+    }
+}
