@@ -1,11 +1,13 @@
 //! Sync, verify and cutover as people run them, and migrations of sources that change or have bad files.
 
+mod adoption;
 mod cutover;
 mod deletion;
 mod kept;
 mod live;
 mod loads;
 mod ownership;
+mod protection;
 mod rules;
 mod volumes;
 mod writers;
