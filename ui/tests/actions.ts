@@ -1,6 +1,6 @@
 // Each action changes the real fleet, and the controls follow the user's rights.
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import {
   assertAccessible,
   browserTest,
@@ -94,7 +94,7 @@ pageTest('a lost Storage and a sync that waits need attention, and a repaired co
   const attic = `${fleet.folder}/attic`;
   await fluvial('storage', 'create', 'attic', '--cluster', 'lab', '--uri', attic);
   await fluvial('sync', 'notes', '--to', 'attic', '--wait');
-  rmSync(attic, { recursive: true });
+  renameSync(attic, `${attic}-lost`);
   writeFileSync(attic, 'not a folder');
   await fluvial('storage', 'create', 'shed', '--cluster', 'factory', '--uri', `${fleet.folder}/shed`, '--no-check');
   await fluvial('sync', 'notes', '--to', 'shed', '--name', 'notes-to-shed');
