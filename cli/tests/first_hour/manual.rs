@@ -149,6 +149,13 @@ fn the_sync_guide_runs_as_pasted() {
 }
 
 #[test]
+fn the_guide_survives_a_lost_cloud() {
+    let page = "docs/guides/lost-cloud.md";
+    let script = commands(page).replacen("mv east lost\n", &(apply(&blocks_in("yaml", page)[0]) + "mv east lost\n"), 1);
+    run(script + "trap - EXIT\ndiff -r west/sales west/spare/sales || diff -r east/photos west/spare/photos\n", &[]);
+}
+
+#[test]
 fn the_guide_moves_a_bucket_to_another_server() {
     let (old, new) = (Minio::start(), Minio::start());
     old.create_bucket("photos");
