@@ -27,6 +27,10 @@ const MEMORY: Duration = Duration::from_hours(1);
 
 /// When a target and a neighbour were found to be on different servers.
 static DIFFERENT: LazyLock<Cache<(Place, Place), Instant>> = LazyLock::new(|| Cache::new(4096));
+/// How long passes do not wait again for a server that has not answered.
+const SILENCE: Duration = Duration::from_mins(1);
+/// When a neighbour's server last let a probe run out.
+static SILENT: LazyLock<Cache<String, Instant>> = LazyLock::new(|| Cache::new(256));
 
 /// Compares one target with its neighbours.
 pub(super) struct Prober<'a> {
@@ -53,7 +57,9 @@ impl Prober<'_> {
             return Ok(false);
         }
         let is_nested = self.place.is_nested_with(&other);
-        let answer = match keys.filter(|_| is_nested && self.intent != Intent::Plan) {
+        let is_silent =
+            self.intent != Intent::Remove && SILENT.get(&other.server).is_some_and(|since| since.elapsed() < SILENCE);
+        let answer = match keys.filter(|_| is_nested && self.intent != Intent::Plan && !is_silent) {
             Some(keys) => self.probe(&other, keys).await?,
             None => None,
         };
@@ -63,7 +69,7 @@ impl Prober<'_> {
             _ if !have_one_address(self.place, &other).await => false,
             _ => (is_nested && answer.is_none()) || self.is_linked(&other).await?,
         };
-        if !overlaps && self.intent != Intent::Plan {
+        if !overlaps && self.intent != Intent::Plan && !is_silent {
             DIFFERENT.insert(pair, Instant::now());
         }
         Ok(overlaps)
@@ -89,7 +95,11 @@ impl Prober<'_> {
                 Ok(Ok(_)) => return Ok(Some(true)),
                 Ok(Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })) => return Ok(Some(false)),
                 Ok(Err(TransferError::Denied { .. })) if can_list(keys).await => {}
-                _ => return Ok(None),
+                Ok(_) => return Ok(None),
+                Err(_) => {
+                    SILENT.insert(other.server.clone(), Instant::now());
+                    return Ok(None);
+                }
             }
         }
         Ok(None)
