@@ -64,9 +64,10 @@ impl Store {
             if !asked.is_download() {
                 return forward(asked);
             }
-            let shared = shared.clone();
+            // The claim is read again when the copy is described.
+            let (shared, is_data) = (shared.clone(), !asked.target.contains(".fluvial-versions"));
             Act::EditAnswer(Box::new(move |line| {
-                if let Some(length) = line.to_ascii_lowercase().strip_prefix("content-length: ") {
+                if is_data && let Some(length) = line.to_ascii_lowercase().strip_prefix("content-length: ") {
                     shared.lock().unwrap().downloaded += length.parse::<usize>().unwrap();
                 }
                 Some(line.to_owned())
