@@ -29,7 +29,7 @@ const MEMORY: Duration = Duration::from_hours(1);
 static DIFFERENT: LazyLock<Cache<(Place, Place), Instant>> = LazyLock::new(|| Cache::new(4096));
 /// How long passes do not wait again for a server that has not answered.
 const SILENCE: Duration = Duration::from_mins(1);
-/// When a neighbour's server last let a probe run out.
+/// When a neighbour's server last gave no answer to a probe.
 static SILENT: LazyLock<Cache<String, Instant>> = LazyLock::new(|| Cache::new(256));
 
 /// Compares one target with its neighbours.
@@ -95,8 +95,8 @@ impl Prober<'_> {
                 Ok(Ok(_)) => return Ok(Some(true)),
                 Ok(Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })) => return Ok(Some(false)),
                 Ok(Err(TransferError::Denied { .. })) if can_list(keys).await => {}
-                Ok(_) => return Ok(None),
-                Err(_) => {
+                Ok(Err(error)) if !error.is_transient() => return Ok(None),
+                _ => {
                     SILENT.insert(other.server.clone(), Instant::now());
                     return Ok(None);
                 }
