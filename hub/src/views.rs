@@ -61,6 +61,7 @@ mod snapshot;
 mod source;
 mod state;
 mod storage;
+mod storage_cache;
 mod storage_health;
 mod storage_monitor;
 mod tokens;

@@ -11,7 +11,6 @@ use fluvial_model::kinds::Storage;
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::readiness::READY;
 use fluvial_model::resource::Resource as _;
-use fluvial_raft::Consistency;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -19,6 +18,7 @@ use tokio::time::Instant;
 
 use super::state::ViewsState;
 use super::storage;
+use super::storage_cache::StorageCache;
 
 /// How often the leader looks for Storages that are due. `fluvial storage create` has usually checked by then.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ pub fn keep_storages_checked(state: ViewsState) -> BoxFuture<'static, ()> {
         let mut running = FuturesUnordered::<BoxFuture<'_, ((String, i64), bool)>>::new();
         let mut tick = tokio::time::interval(INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut listed = (None, Vec::<Storage>::new());
+        let mut cache = StorageCache::new(lacks_check);
         loop {
             tokio::select! {
                 Some((id, was_tried)) = running.next() => {
@@ -55,16 +55,9 @@ pub fn keep_storages_checked(state: ViewsState) -> BoxFuture<'static, ()> {
                 }
                 _ = tick.tick() => {}
             }
-            if !state.objects.store.leadership().borrow().is_self {
-                continue;
-            }
-            let revision = Some(state.objects.store.revision());
-            if listed.0 != revision {
-                let Ok(all) = state.objects.list::<Storage>(Consistency::Stale).await else { continue };
-                listed = (revision, all.into_iter().map(|stored| stored.object).filter(lacks_check).collect());
-            }
+            let Some(storages) = cache.if_leader(&state).await else { continue };
             let mut before = std::mem::take(&mut attempts);
-            for storage in &listed.1 {
+            for storage in storages {
                 let (id, now) = ((storage.metadata.uid.clone(), storage.metadata.generation), Instant::now());
                 let mut known = before.remove(&id).unwrap_or(Attempts { backoff: BACKOFF, next: Some(now) });
                 if running.len() < CONCURRENCY && known.next.take_if(|next| *next <= now).is_some() {

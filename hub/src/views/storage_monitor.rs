@@ -30,6 +30,7 @@ use tracing::{debug, warn};
 
 use super::agents::{AgentRequestError, ask};
 use super::state::ViewsState;
+use super::storage_cache::StorageCache;
 use crate::catalog::{Format, RowFilter};
 use crate::reads::{clusters, lend, secrets};
 use crate::status::ApiError;
@@ -81,7 +82,7 @@ pub fn monitor_storages(state: ViewsState) -> BoxFuture<'static, ()> {
         let mut running = FuturesUnordered::<BoxFuture<'_, (String, Watch)>>::new();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut listed = (None, Vec::<Storage>::new());
+        let mut cache = StorageCache::new(has_worked);
         loop {
             tokio::select! {
                 Some((uid, watch)) = running.next() => {
@@ -90,16 +91,9 @@ pub fn monitor_storages(state: ViewsState) -> BoxFuture<'static, ()> {
                 }
                 _ = tick.tick() => {}
             }
-            if !state.objects.store.leadership().borrow().is_self {
-                continue;
-            }
-            let revision = Some(state.objects.store.revision());
-            if listed.0 != revision {
-                let Ok(all) = state.objects.list::<Storage>(Consistency::Stale).await else { continue };
-                listed = (revision, all.into_iter().map(|stored| stored.object).filter(has_worked).collect());
-            }
+            let Some(storages) = cache.if_leader(&state).await else { continue };
             let (mut before, now) = (std::mem::take(&mut watches), Instant::now());
-            for storage in &listed.1 {
+            for storage in storages {
                 let uid = storage.metadata.uid.clone();
                 // Whoever has just written to it has seen it.
                 let new = || Some(Watch { next: Some(now + pace(storage).0), ..Watch::default() });
