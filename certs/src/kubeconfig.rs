@@ -11,7 +11,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::keys::KeyPair;
 
-/// How long before its end a user is told that a certificate expires.
+/// How long before a certificate expires its user is warned.
 const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// What a kubeconfig's certificate says of itself. Nothing is verified.

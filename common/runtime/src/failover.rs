@@ -96,7 +96,7 @@ fn take_next(places: &[&Health], untried: &mut Vec<usize>) -> Option<(usize, Dur
 }
 
 /// Calls `attempt` with indices of `places`, which are in order of preference, until one succeeds. The others are then dropped.
-/// `on_outage` is told of a place that is tried last from now on, with its error unless it was only late.
+/// `on_outage` is called when a place is marked unhealthy, with its error, or with none if it was only slow.
 ///
 /// # Errors
 /// Those of all places, in their order.

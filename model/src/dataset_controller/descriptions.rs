@@ -1,4 +1,4 @@
-//! ③⑧ Has each copy described in its Storage after a pass, a tag or an edit has changed what there is to say.
+//! ③⑧ Assigns the writing of a copy's description to its Storage whenever a pass, a tag or an edit has changed it.
 //!
 //! Invariants: a write raises no claim counter and holds up no other work; it stays as it was assigned until it ends, so frequent
 //! changes cannot keep a long one from finishing; after one whose outcome is unknown, a new series begins.
