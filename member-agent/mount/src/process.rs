@@ -217,10 +217,11 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                     return Err(error);
                 }
             };
+            let is_successor = inherited.is_some();
             let serve = move |device: &Device| {
                 let write_notifier = Arc::new(WriteNotifier::default());
                 let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
-                let fs = WritableFs::new(targets, write_notifier.clone(), runtime, device);
+                let fs = WritableFs::new(targets, write_notifier.clone(), runtime, device, is_successor);
                 fs.probe().gate().set_hold(opener.hold());
                 let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
                 Ok((fs, served))

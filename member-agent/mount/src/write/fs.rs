@@ -84,16 +84,17 @@ fn respond_opened(reply: ReplyOpen, Opened { handle, flags, backing }: Opened) {
 
 impl WritableFs {
     /// Creates a file system over these write targets that signals writes through `debounce`. With the mount's `device`, it
-    /// offers the files of engines for passthrough.
+    /// offers the files of engines for passthrough. `is_successor` says that another process has served the mount before.
     #[must_use]
     pub fn new(
         targets: WriteTargets,
         write_notifier: Arc<WriteNotifier>,
         runtime: Handle,
         device: Option<File>,
+        is_successor: bool,
     ) -> Self {
         let registrar = device.map(Registrar::new).inspect(Registrar::release_inherited);
-        let shared = Shared::new(targets, write_notifier, TRANSFERS, registrar);
+        let shared = Shared::new(targets, write_notifier, TRANSFERS, registrar, is_successor);
         // No request of a writable mount waits for the agent.
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
     }

@@ -124,6 +124,7 @@ impl Shared {
         write_notifier: Arc<WriteNotifier>,
         transfers: usize,
         registrar: Option<Registrar>,
+        is_successor: bool,
     ) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // The kernel keeps 31 bits: the milliseconds of 24 days.
@@ -131,7 +132,7 @@ impl Shared {
         Self {
             generation: Generation(generation),
             targets: RwLock::new(Arc::new(targets)),
-            nodes: Mutex::default(),
+            nodes: Mutex::new(if is_successor { Nodes::of_successor(generation) } else { Nodes::default() }),
             paths: RwLock::default(),
             directories: Mutex::default(),
             written: Mutex::default(),

@@ -42,11 +42,13 @@ pub struct Nodes {
     /// What the kernel reads in place of the inodes that are open with passthrough.
     backings: HashMap<u64, Arc<Backing>>,
     next: u64,
+    /// The bits in which its numbers differ from the write targets'.
+    salt: u64,
 }
 
 impl Default for Nodes {
     fn default() -> Self {
-        Self { by_number: HashMap::new(), by_place: HashMap::new(), backings: HashMap::new(), next: OWN_NUMBERS }
+        Self::of_successor(0)
     }
 }
 
@@ -62,6 +64,15 @@ pub fn bad_path(error: &PathError) -> io::Error {
 }
 
 impl Nodes {
+    /// The table of a process that takes over a mount, with numbers that depend on its 31-bit `generation`. The kernel goes on
+    /// forgetting the inodes of earlier processes by their numbers, which must not drop inodes that are in use.
+    #[must_use]
+    pub fn of_successor(generation: u64) -> Self {
+        let salt = generation << 24;
+        let (by_number, by_place, backings) = Default::default();
+        Self { by_number, by_place, backings, next: OWN_NUMBERS | salt, salt }
+    }
+
     /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -105,10 +116,10 @@ impl Nodes {
         if number == ROOT { Some(Kind::Directory) } else { self.by_number.get(&number).map(|node| node.kind) }
     }
 
-    /// A name's assigned inode number, defaulting to `number`.
+    /// A name's assigned inode number, or else the one that follows from the write target's `number`.
     #[must_use]
     pub fn inode_number(&self, parent: u64, name: &str, number: u64) -> u64 {
-        self.by_place.get(&(parent, Arc::from(name))).copied().unwrap_or(number)
+        self.by_place.get(&(parent, Arc::from(name))).copied().unwrap_or(number ^ self.salt)
     }
 
     /// Returns the inode for a name that was just looked up, and increments its lookup count.
@@ -127,7 +138,7 @@ impl Nodes {
             node.gone = true;
         }
         let taken = |number: u64| number <= ROOT || self.by_number.contains_key(&number);
-        let mut number = attr.number;
+        let mut number = attr.number ^ self.salt;
         while taken(number) {
             number = self.next;
             self.next += 1;
@@ -324,6 +335,21 @@ mod tests {
         assert!(nodes.enter(ROOT, "3", &attr(5, Kind::File)) >= OWN_NUMBERS);
         nodes.forget(one, 1);
         assert_eq!(nodes.enter(ROOT, "4", &attr(5, Kind::File)), 5);
+    }
+
+    #[test]
+    fn forgetting_the_inodes_of_a_killed_process_drops_none_of_its_successor() {
+        let enter = |nodes: &mut Nodes| ["file", "link"].map(|name| nodes.enter(ROOT, name, &attr(5, Kind::File)));
+        let mut earlier = enter(&mut Nodes::default());
+        for generation in [1000, 1001] {
+            let mut nodes = Nodes::of_successor(generation);
+            let listed = nodes.inode_number(ROOT, "file", 5);
+            let own = enter(&mut nodes);
+            earlier.iter().for_each(|number| nodes.forget(*number, 3));
+            assert_eq!(own.map(|number| nodes.path(number).unwrap().to_string()), ["file", "link"]);
+            assert_eq!(own[0], listed);
+            earlier = own;
+        }
     }
 
     #[test]
