@@ -80,10 +80,12 @@ async fn resume_copies_only_the_remainder() {
         let part = if to_s3 { 8 << 20 } else { 1 << 20 };
         let ctx = bench.context();
         let mut progress = ctx.progress.subscribe();
-        let run = tokio::spawn(copy(job.clone(), ctx.clone()));
+        let calls = fluvial_seams::PendingCalls::default();
+        let run = tokio::spawn(calls.track(copy(job.clone(), ctx.clone())));
         progress.wait_for(|progress| progress.bytes_done > 12 << 20).await.unwrap();
         run.abort();
         let _ = run.await;
+        assert!(calls.wait(Duration::from_secs(60)).await);
         let done = progress.borrow().bytes_done;
         let report = copy(job.clone(), bench.context()).await.unwrap();
         // A part for each stream, and eight small files.
