@@ -29,6 +29,8 @@ class Dataset:
     written: Files = field(default_factory=dict)
     # The files of its source. They stay if the source is lost.
     current: Files = field(default_factory=dict)
+    # A rescan has outlasted its command, and accepts an empty source whenever it runs.
+    is_rescan_pending: bool = False
     tags: dict[str, Files] = field(default_factory=dict)
 
 

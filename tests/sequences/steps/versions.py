@@ -16,6 +16,7 @@ class Rescan(OnDataset):
     def run(self, world: World) -> Result:
         dataset = self.subject(world)
         result = world.command("dataset", "rescan", self.dataset, harmless=True)
+        dataset.is_rescan_pending = "the scan continues" in result.message
         if result.ok:
             # This is how a user accepts an empty source.
             dataset.current = world.listing(dataset)
