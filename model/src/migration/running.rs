@@ -18,7 +18,8 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, work: &MigrateWork) -> MigrateWork 
         cluster: known.cluster.clone(),
         address: route::address(&known.cluster, inputs.clusters).to_owned(),
     };
-    let dataset = inputs.dataset.filter(|_| external::source(inputs.operation).is_none());
+    let reads_old_sources = inputs.operation.spec.undo || inputs.operation.spec.old_source;
+    let dataset = inputs.dataset.filter(|_| external::source(inputs.operation).is_none() && !reads_old_sources);
     let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
     let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
     MigrateWork {

@@ -281,6 +281,28 @@ fn an_undo_needs_neither_the_storage_nor_a_new_agent() {
 }
 
 #[test]
+fn an_undo_keeps_looking_at_the_old_source_if_the_mirror_has_its_uri_on_another_server() {
+    let mut run = Run::new(MigrateMode::Cutover);
+    let source = &mut run.world.dataset.spec.mounts[0];
+    source.mount_point = "s3://bucket/x/d".into();
+    source.options.insert("endpoint".into(), "https://old".into());
+    while run.known().cutover.is_none() {
+        run.wait(3);
+        let (phase, message) = run.step(Some(passed("full", Changes::default())));
+        assert_ne!(phase, OperationPhase::Failed, "{message}");
+    }
+    let operation = &mut run.world.operation;
+    (operation.status, operation.spec.undo, operation.spec.to.storage) = (None, true, None);
+    for _ in 0..2 {
+        run.step(None);
+        assert_eq!(
+            (&run.work().sources[0].uri, run.work().sources[0].server()),
+            (&run.work().target.uri, "https://old")
+        );
+    }
+}
+
+#[test]
 fn followers_yield_between_passes_and_other_storages_are_independent() {
     let operation = |name: &str, mode, storage: &str, follows: bool| {
         let mut operation = world().operation;
