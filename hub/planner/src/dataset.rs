@@ -32,26 +32,34 @@ use super::{gather, protection, registry};
 const LOCATION_BATCH: usize = 1000;
 /// Datasets planned and written concurrently, sharing the store's group commits. Each may have ten thousand
 /// assignments.
-const CONCURRENCY: usize = 8;
+const CONCURRENCY: usize = 32;
 
-/// Reconciles independent datasets. Returns those with more locations to write once the informer cache has caught up.
+/// What reconciling a dataset has come to.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Outcome {
+    /// Its status was written, so its next event is the planner's own.
+    pub(super) was_written: bool,
+    /// It has more locations to write once the informer cache has caught up.
+    pub(super) is_unfinished: bool,
+}
+
+/// Reconciles independent datasets.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &InformerCache,
     failures: &mut Failures,
     mut names: Vec<DatasetName>,
-) -> Result<Vec<DatasetName>, ObjectError> {
+) -> Result<Vec<(DatasetName, Outcome)>, ObjectError> {
     names.sort_unstable();
     let keys: Vec<String> = names.iter().map(DatasetName::key).collect();
     let mut stored = gather::read(&context.objects, &Dataset::INFO.prefix(), &keys).await?;
     let plans: Vec<_> =
         names.iter().zip(&keys).map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key))).collect();
-    let (mut outcomes, mut requeue, mut failed) =
+    let (mut outcomes, mut done, mut failed) =
         (futures::stream::iter(plans).buffer_unordered(CONCURRENCY), Vec::new(), Vec::new());
     while let Some((name, outcome)) = outcomes.next().await {
         match outcome {
-            Ok(true) => {}
-            Ok(false) => requeue.push(name.clone()),
+            Ok(outcome) => done.push((name.clone(), outcome)),
             Err(error) if error.is_permanent() => failed.push((name.clone(), error)),
             Err(error) => return Err(error),
         }
@@ -59,31 +67,31 @@ pub(super) async fn reconcile(
     for (name, error) in failed {
         failures.isolate(context, QueueItem::Dataset(name), Err(error)).await?;
     }
-    Ok(requeue)
+    Ok(done)
 }
 
-/// Reconciles one dataset. Returns its name, and false if it must be requeued.
+/// Reconciles one dataset.
 async fn reconcile_one<'a>(
     context: &PlannerContext,
     informer: &InformerCache,
     name: &'a DatasetName,
     stored: Option<KeyValue>,
-) -> (&'a DatasetName, Result<bool, ObjectError>) {
+) -> (&'a DatasetName, Result<Outcome, ObjectError>) {
     // The other inputs come from the informer cache and must not be older. The pending event queues the dataset again.
     if stored.as_ref().is_some_and(|kv| kv.mod_revision > informer.revision) {
-        return (name, Ok(true));
+        return (name, Ok(Outcome::default()));
     }
     let outcome = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
         Some(Ok(dataset)) => plan(context, informer, name, dataset).await,
         // Skip it: the informer cache has already logged the decode error.
-        Some(Err(_)) => Ok(true),
-        None => forget(context, informer, name).await,
+        Some(Err(_)) => Ok(Outcome::default()),
+        None => forget(context, informer, name).await.map(|()| Outcome::default()),
     };
     (name, outcome)
 }
 
 /// Cleans up after a deleted dataset.
-async fn forget(context: &PlannerContext, informer: &InformerCache, name: &DatasetName) -> Result<bool, ObjectError> {
+async fn forget(context: &PlannerContext, informer: &InformerCache, name: &DatasetName) -> Result<(), ObjectError> {
     let mut change = Change::default();
     protection::forget(informer, name);
     retire_work(&mut change, informer, name, HashSet::new())?;
@@ -96,16 +104,16 @@ async fn forget(context: &PlannerContext, informer: &InformerCache, name: &Datas
     }
     put_runtimes(context, &mut change, informer, name, None);
     change.commit_for(context, name.key(), None).await?;
-    Ok(true)
+    Ok(())
 }
 
-/// Writes a dataset's assignments, status and locations. Returns false if more locations remain.
+/// Writes a dataset's assignments, status and locations.
 async fn plan(
     context: &PlannerContext,
     informer: &InformerCache,
     name: &DatasetName,
     Stored { object: mut dataset, revision }: Stored<Dataset>,
-) -> Result<bool, ObjectError> {
+) -> Result<Outcome, ObjectError> {
     let mut next = decide(context, informer, &informer.registry, name, &dataset);
     let leaving = dataset.status.iter().chain([&next.status]).flat_map(dataset_controller::leaving);
     let places: Vec<_> = leaving.filter_map(Home::place).collect();
@@ -115,7 +123,8 @@ async fn plan(
     let mut change = Change::default();
     protection::apply(context, informer, (name, &dataset), &mut next.status, &mut change).await?;
     record_engine_exit(context, &mut change, &dataset, &next.status)?;
-    if next.status != dataset.status.clone().unwrap_or_default() {
+    let has_news = dataset.status.as_ref().unwrap_or(&DatasetStatus::default()) != &next.status;
+    if has_news {
         dataset.status = Some(next.status.clone());
         change.put(context, &dataset, Some(revision))?;
     } else {
@@ -139,7 +148,10 @@ async fn plan(
     }
     put_runtimes(context, &mut change, informer, name, Some(&dataset));
     match change.commit_for(context, name.key(), Some(revision)).await {
-        Ok(_) => write_statuses(context, informer, name, next.cache_locations).await,
+        Ok(is_committed) => {
+            let is_all = write_statuses(context, informer, name, next.cache_locations).await?;
+            Ok(Outcome { was_written: has_news && is_committed, is_unfinished: !is_all })
+        }
         // The other clusters have their assignments.
         Err(error) if error.is_permanent() => {
             write_statuses(context, informer, name, next.cache_locations).await.and(Err(error))

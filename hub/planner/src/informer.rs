@@ -346,7 +346,7 @@ impl InformerCache {
         let waiting: Vec<_> =
             self.migrations_of(&name).into_iter().map(|m| (DataMigrate::INFO.kind, named(m))).collect();
         self.work_queue.operations.extend(waiting);
-        self.work_queue.dataset(name.clone());
+        self.work_queue.written_dataset(name.clone());
         let changes = self.datasets.put(name.clone(), dataset);
         self.count_for_rules(&name, Some(dataset), changes.labels);
         for storage in changes.storages {

@@ -194,8 +194,15 @@ async fn reconcile(
         if names.is_empty() {
             break;
         }
-        requeue.extend(dataset::reconcile(context, informer, failures, names).await?);
-        if informer.work_queue.backlog_len() < backlog {
+        let is_backlog = informer.work_queue.backlog_len() < backlog;
+        for (name, outcome) in dataset::reconcile(context, informer, failures, names).await? {
+            if outcome.is_unfinished {
+                requeue.push(name);
+            } else if outcome.was_written && is_backlog {
+                informer.work_queue.expect_own_write(name);
+            }
+        }
+        if is_backlog {
             on_backlog += batch_started.elapsed();
         }
     }

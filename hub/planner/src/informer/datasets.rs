@@ -104,6 +104,12 @@ impl Datasets {
         listed.map(|(name, _)| name.clone()).collect()
     }
 
+    /// The datasets that have a copy in a Storage.
+    pub(super) fn with_home_in(&self, storage: &str) -> Vec<DatasetName> {
+        let found = self.known.iter().filter(|(_, known)| known.homes.iter().any(|home| *home.storage == *storage));
+        found.map(|(name, _)| name.clone()).collect()
+    }
+
     pub(crate) const fn places(&self) -> &Places {
         &self.places
     }

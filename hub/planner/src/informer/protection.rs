@@ -44,8 +44,14 @@ impl InformerCache {
             conditions.any(|it| it.kind == STALLED && it.status == ConditionStatus::True)
         };
         let has_more_room = new.spec.capacity_bytes.is_some() && used(new) < used(old);
-        if old.outage() != new.outage() || old.metadata.labels != new.metadata.labels {
+        if old.metadata.labels != new.metadata.labels {
             self.enqueue_for_storage();
+        } else if old.outage() != new.outage() {
+            // The others are concerned only if their sources are on its server, or their rules wait for a Storage.
+            let with_copies = self.datasets.with_home_in(&new.metadata.name);
+            self.work_queue.datasets_before(with_copies, self.datasets.names().cloned().collect());
+            self.work_queue.placements.extend(self.placements.keys().cloned());
+            self.enqueue_unfinished();
         } else if has_more_room || is_stalled(old) != is_stalled(new) {
             self.work_queue.datasets(self.rules.unmet());
         }

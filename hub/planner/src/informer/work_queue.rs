@@ -2,6 +2,7 @@
 //!
 //! Datasets have two priorities. Those affected by an individual event come first. Bulk changes affecting thousands,
 //! and a new leader's initial resync, are processed in low-priority batches so that they do not delay newer requests.
+//! Within that backlog, the datasets that will probably need no write come last.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -15,6 +16,8 @@ use super::operations::OperationKey;
 
 /// Batches up to this size still get high priority.
 const SMALL_BATCH: usize = 1000;
+/// The end of the backlog gets one in so many of its turns, so that bulk changes in a row do not starve it.
+const TURNS_FOR_LAST: usize = 16;
 
 /// A round-robin queue of datasets.
 #[derive(Debug, Default)]
@@ -75,6 +78,10 @@ pub(crate) struct WorkQueue {
     pub(super) orphans: BTreeSet<String>,
     first: RoundRobinQueue,
     later: RoundRobinQueue,
+    last: RoundRobinQueue,
+    /// The datasets of the backlog whose next event is the planner's own write.
+    own_writes: BTreeSet<DatasetName>,
+    backlog_turns: usize,
     is_turn_of_backlog: bool,
     /// Every dataset is queued, and none has been taken since.
     has_all_datasets: bool,
@@ -99,6 +106,23 @@ impl WorkQueue {
     /// Enqueues a dataset at high priority.
     pub(crate) fn dataset(&mut self, name: DatasetName) {
         self.first.waiting.insert(name);
+    }
+    /// Enqueues a dataset that was written.
+    pub(super) fn written_dataset(&mut self, name: DatasetName) {
+        let queue = if self.own_writes.remove(&name) { &mut self.last } else { &mut self.first };
+        queue.waiting.insert(name);
+    }
+    /// Notes that a dataset of the backlog was written. Its event waits for the rest of the backlog.
+    pub(crate) fn expect_own_write(&mut self, name: DatasetName) {
+        self.own_writes.insert(name);
+    }
+    /// Enqueues `all` datasets, the `affected` ones before the others.
+    pub(super) fn datasets_before(&mut self, affected: Vec<DatasetName>, all: Vec<DatasetName>) {
+        if all.len() <= SMALL_BATCH {
+            return self.datasets(all);
+        }
+        self.datasets(affected);
+        self.last.waiting.extend(all);
     }
     /// Enqueues datasets, at low priority if there are many.
     pub(crate) fn datasets(&mut self, names: Vec<DatasetName>) {
@@ -128,7 +152,7 @@ impl WorkQueue {
     }
     /// Whether anything is still queued.
     pub(crate) fn waits(&self) -> bool {
-        let datasets = !self.first.waiting.is_empty() || !self.later.waiting.is_empty();
+        let datasets = !self.first.waiting.is_empty() || self.backlog_len() > 0;
         let others = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
         datasets
             || !self.placements.is_empty()
@@ -138,7 +162,7 @@ impl WorkQueue {
     }
     /// The length of the low-priority dataset queue.
     pub(crate) fn backlog_len(&self) -> usize {
-        self.later.waiting.len()
+        self.later.waiting.len() + self.last.waiting.len()
     }
     pub(crate) fn take_placements(&mut self) -> BTreeSet<NamespacedName> {
         std::mem::take(&mut self.placements)
@@ -152,11 +176,15 @@ impl WorkQueue {
     /// Takes up to `max` datasets of one priority. While both have some they take turns, so a stream of events starves no backlog.
     pub(crate) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
         self.has_all_datasets = false;
-        let has_backlog = !self.later.waiting.is_empty();
+        let has_backlog = self.backlog_len() > 0;
         let takes_backlog = has_backlog && (self.is_turn_of_backlog || self.first.waiting.is_empty());
         self.is_turn_of_backlog = has_backlog && !takes_backlog;
-        let turns = if takes_backlog { &mut self.later } else { &mut self.first };
-        turns.take(max)
+        if !takes_backlog {
+            return self.first.take(max);
+        }
+        self.backlog_turns += 1;
+        let is_turn_of_last = self.backlog_turns.is_multiple_of(TURNS_FOR_LAST) && !self.last.waiting.is_empty();
+        if is_turn_of_last || self.later.waiting.is_empty() { self.last.take(max) } else { self.later.take(max) }
     }
     pub(crate) fn take_rules(&mut self) -> BTreeSet<NamespacedName> {
         std::mem::take(&mut self.rules)
@@ -199,6 +227,23 @@ mod tests {
         assert_eq!(work_queue.take_datasets(10).len(), 10);
         work_queue.datasets(all.clone());
         assert_eq!(work_queue.backlog_len(), all.len());
+    }
+
+    #[test]
+    fn an_outage_is_recorded_in_its_datasets_before_the_others_and_before_their_own_events() {
+        let all: Vec<_> = (0..3 * SMALL_BATCH).map(|n| DatasetName::new("ns", &format!("{n:05}"))).collect();
+        let affected = &all[SMALL_BATCH..];
+        let mut work_queue = WorkQueue::default();
+        work_queue.datasets_before(affected.to_vec(), all.clone());
+        for batch in affected.chunks(SMALL_BATCH) {
+            assert_eq!(work_queue.take_datasets(SMALL_BATCH), batch);
+            work_queue.expect_own_write(batch[0].clone());
+            work_queue.written_dataset(batch[0].clone());
+        }
+        work_queue.written_dataset(affected[0].clone());
+        assert_eq!(work_queue.take_datasets(SMALL_BATCH), affected[..1], "a user's write is urgent");
+        assert_eq!(work_queue.take_datasets(all.len()), all);
+        assert!(!work_queue.waits());
     }
 
     #[test]
