@@ -113,7 +113,9 @@ class Migrate(OnCopy):
     def check(self, world: World) -> None:
         # By the manual it copies the last version if the source cannot be listed.
         if listing := world.listing(self.subject(world)):
-            places = [holder.place for it, holder in world.copies(self.dataset, self.storage) if it.state == "Ready"]
+            # An outage that has just ended stays on record until the next check of the Storage.
+            whole = ("Ready", "Unreachable")
+            places = [holder.place for it, holder in world.copies(self.dataset, self.storage) if it.state in whole]
             oracle.check_complete("a migration", listing, world.files, places)
 
 
