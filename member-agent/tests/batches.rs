@@ -112,7 +112,7 @@ async fn small_files_share_calls_and_a_bad_one_fails_alone() {
                     _ => assert_eq!(read.unwrap(), number.to_string()),
                 }
             }
-            assert!(bed.count("Read") == 0 && bed.count("ReadBatch") < 160, "{}", bed.count("ReadBatch"));
+            assert!(bed.count("Read") == 0 && bed.count("ReadBatch") < 80, "{}", bed.count("ReadBatch"));
         },
     )
     .await;
