@@ -95,8 +95,13 @@ impl InformerCache {
 
     /// Handles a Storage change, which may affect every placement decision.
     pub(super) fn enqueue_for_storage(&mut self) {
-        self.work_queue.placements.extend(self.placements.keys().cloned());
         self.work_queue.datasets(self.datasets.names().cloned().collect());
+        self.enqueue_placements_and_operations();
+    }
+
+    /// Enqueues all that a changed Storage may concern, apart from datasets.
+    pub(super) fn enqueue_placements_and_operations(&mut self) {
+        self.work_queue.placements.extend(self.placements.keys().cloned());
         self.enqueue_unfinished();
     }
 

@@ -50,8 +50,7 @@ impl InformerCache {
             // The others are concerned only if their sources are on its server, or their rules wait for a Storage.
             let with_copies = self.datasets.with_home_in(&new.metadata.name);
             self.work_queue.datasets_before(with_copies, self.datasets.names().cloned().collect());
-            self.work_queue.placements.extend(self.placements.keys().cloned());
-            self.enqueue_unfinished();
+            self.enqueue_placements_and_operations();
         } else if has_more_room || is_stalled(old) != is_stalled(new) {
             self.work_queue.datasets(self.rules.unmet());
         }
