@@ -84,9 +84,9 @@ def _take(world: World, step: Step) -> Record:
     for name, dataset in world.model.datasets.items():
         # The files are still those from before the step, when the mirror of a new cutover may have been behind.
         if not dataset.cutover or world.source(dataset) == before.sources.get(name):
-            dataset.current = world.listing(dataset) or dataset.current
-            if dataset.is_rescan_pending and not world.listing(dataset):
-                dataset.current = {}
+            listing = world.listing(dataset)
+            if listing or dataset.is_rescan_pending:
+                dataset.current = listing
     if step.wakes_followers:
         world.wait_for_followers()
     old = world.files
