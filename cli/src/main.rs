@@ -1,6 +1,6 @@
 //! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error.
 //!
-//! It has the commands that link the hub, and `schedule`. Those for agents are in `fluvial-member-commands`, and all
+//! It has the commands that link the hub, and `schedule`. Those for agents are in `fluvial-cli-member`, and all
 //! others in `fluvial-client`; a change to the hub recompiles neither.
 //!
 //! Deliberately absent: decisions and I/O of their own; every command calls the hub's crate or its API.
@@ -16,9 +16,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
+use fluvial_cli_member::{children, member, multicluster, node};
 use fluvial_client::{nouns, signals};
 use fluvial_diagnostics::traces;
-use fluvial_member_commands::{children, member, multicluster, node};
 use tracing_subscriber::EnvFilter;
 
 use crate::commands::{demo, hub, schedule, up};
@@ -94,7 +94,7 @@ const QUIET_DEMO: &str = "error,openraft=off,fluvial_member_agent::uplink=off";
 
 /// What hubs and agents log besides warnings: starts, elections, joins, connections and shutdowns.
 const MILESTONES: &str = "fluvial::commands::hub=info,fluvial_hub::run=info,fluvial_hub_fleet::enrol=info,\
-                          fluvial_member_commands=info";
+                          fluvial_cli_member=info";
 
 /// The filter that the user asked for if it is valid, else `default`.
 fn log_filter(asked: Option<&str>, default: &str) -> EnvFilter {

@@ -30,7 +30,7 @@ use fluvial_certs::renewal::GRACE_PERIOD;
 pub use fluvial_hub_core::openlineage::LineageServer;
 use fluvial_proto::services::GrpcServices;
 use fluvial_raft::{Leadership, Store, Timings, add_peer_service};
-use fluvial_seams::Listener;
+use fluvial_runtime::Listener;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use secrecy::SecretString;

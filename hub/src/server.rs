@@ -17,7 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_seams::Listener;
+use fluvial_runtime::Listener;
 
 pub use fluvial_certs::listen::{Guard, Peer, RunningServer};
 

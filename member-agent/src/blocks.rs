@@ -132,7 +132,7 @@ pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
             };
             batch.into_iter().map(block).collect::<Result<Vec<_>, Error>>()
         };
-        let found = fluvial_seams::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
+        let found = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
         bounded(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(found)))).await?;
     }
     Ok(())
@@ -175,7 +175,8 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
                 let found: Vec<_> = named.iter().map(below).collect::<Result<_, Error>>()?;
                 Ok::<_, Error>((named, found))
             };
-            let (named, found) = fluvial_seams::spawn_blocking(below).await.map_err(|_| Error::Ending { op: OP })??;
+            let (named, found) =
+                fluvial_runtime::spawn_blocking(below).await.map_err(|_| Error::Ending { op: OP })??;
             lacking.extend(named);
             next.extend(found.into_iter().flatten().filter(|child| asked.insert(*child)));
         }
@@ -231,7 +232,7 @@ impl BlockFetcher for Fetcher {
 pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Result<Bytes, Error> {
     const OP: &str = "pull block";
     let store = blocks.clone();
-    let here = fluvial_seams::spawn_blocking(move || store.get_and_keep(&hash)).await;
+    let here = fluvial_runtime::spawn_blocking(move || store.get_and_keep(&hash)).await;
     // An unreadable block is fetched again, like a missing one.
     if let Some(bytes) = here.map_err(|_| Error::Ending { op: OP })? {
         return Ok(bytes);
@@ -243,7 +244,7 @@ pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Resu
         return Err(Error::OtherBytes { block: hash });
     }
     let (store, copy) = (blocks.clone(), data.clone());
-    let put = fluvial_seams::spawn_blocking(move || store.put(&copy)).await;
+    let put = fluvial_runtime::spawn_blocking(move || store.put(&copy)).await;
     put.map_err(|_| Error::Ending { op: OP })?.map_err(Error::Store)?;
     Ok(data)
 }

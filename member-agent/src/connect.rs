@@ -58,7 +58,7 @@ pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, E
             let (address, name, tls) = (address.clone(), name.clone(), tls.clone());
             async move {
                 let connect = async {
-                    let tcp = fluvial_seams::connect(&address).await?;
+                    let tcp = fluvial_runtime::connect(&address).await?;
                     tcp.set_nodelay(true)?;
                     TlsConnector::from(tls).connect(name, tcp).await
                 };

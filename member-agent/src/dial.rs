@@ -9,7 +9,7 @@ use std::time::Duration;
 use fluvial_certs::tls::{self, ALPN_H2};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_proto::transport::Connector;
-use fluvial_seams::Stream;
+use fluvial_runtime::Stream;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -69,7 +69,7 @@ impl Dialler {
             tls::peer_client_config(&bundle, domain, expected.clone(), denied, alpn).map_err(io::Error::other)?;
         let name = ServerName::try_from(NO_HOST).map_err(io::Error::other)?;
         let connect = async {
-            let tcp = fluvial_seams::connect(address).await?;
+            let tcp = fluvial_runtime::connect(address).await?;
             tcp.set_nodelay(true)?;
             TlsConnector::from(Arc::new(config)).connect(name, tcp).await
         };

@@ -24,7 +24,7 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
     tokio::time::sleep(FIRST_PASS).await;
     loop {
         let (stores, journal, mut roots) = (stores.clone(), journal.clone(), mounts.roots());
-        let pass = fluvial_seams::spawn_blocking(move || {
+        let pass = fluvial_runtime::spawn_blocking(move || {
             for entry in stores.ledger.with_prefix("") {
                 let report = entry.last_report.as_deref().map(|stored| &stored.report);
                 roots.extend(roots_of(&entry.assignment.work, report, &journal)?);

@@ -48,7 +48,7 @@ impl Inspector {
 
 /// Says why `address` takes no connection, if it does not.
 async fn probe(what: &'static str, address: String) -> Option<String> {
-    let why = match tokio::time::timeout(CONNECT_TIMEOUT, fluvial_seams::connect(&address)).await {
+    let why = match tokio::time::timeout(CONNECT_TIMEOUT, fluvial_runtime::connect(&address)).await {
         Ok(Ok(_)) => return None,
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {CONNECT_TIMEOUT:?}"),

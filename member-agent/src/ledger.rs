@@ -121,7 +121,7 @@ impl Ledger {
         call: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let ledger = self.clone();
-        match fluvial_seams::blocking(move || call(&ledger)).await {
+        match fluvial_runtime::blocking(move || call(&ledger)).await {
             Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(Error::Ending { op: "use ledger" }),

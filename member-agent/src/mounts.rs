@@ -371,7 +371,7 @@ impl Mounts {
             if tokio::time::Instant::now() > half {
                 let (directory, source) = (directory.to_owned(), source.to_owned());
                 let unmount = move || device::unmount_if(&directory, |line| is_mount_of(line, &source));
-                let _ = fluvial_seams::spawn_blocking(unmount).await;
+                let _ = fluvial_runtime::spawn_blocking(unmount).await;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -399,7 +399,7 @@ impl Mounts {
 
 async fn change_guard(change: fn(&Path, &str) -> io::Result<()>, directory: &Path, source: &str) -> Result<(), Error> {
     let (owned, source) = (directory.to_owned(), source.to_owned());
-    let changed = fluvial_seams::spawn_blocking(move || change(&owned, &source)).await;
+    let changed = fluvial_runtime::spawn_blocking(move || change(&owned, &source)).await;
     let changed = changed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     changed.map_err(|source| Error::Guard { directory: directory.display().to_string(), source })
 }
@@ -428,7 +428,7 @@ pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
         std::fs::create_dir_all(JOB_MOUNTS)?;
         std::fs::set_permissions(JOB_MOUNTS, std::fs::Permissions::from_mode(0o700))
     };
-    let closed = fluvial_seams::spawn_blocking(close).await;
+    let closed = fluvial_runtime::spawn_blocking(close).await;
     let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     closed.map(|()| true).map_err(|source| Error::Directory { directory: JOB_MOUNTS.to_owned(), source })
 }
@@ -443,7 +443,7 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
         owned.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         device::mount_point(&owned)
     };
-    let resolved = fluvial_seams::spawn_blocking(resolve).await;
+    let resolved = fluvial_runtime::spawn_blocking(resolve).await;
     let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
 }
@@ -523,7 +523,7 @@ impl MountSupervisor {
     /// Spawns a process and monitors it until it exits.
     async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, has_served: &mut bool) -> io::Result<()> {
         let prepared = self.slot.clone();
-        fluvial_seams::spawn_blocking(move || prepare(&prepared))
+        fluvial_runtime::spawn_blocking(move || prepare(&prepared))
             .await
             .map_err(|_| io::Error::other("the program is shutting down"))??;
         self.slot.begin();

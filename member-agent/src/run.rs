@@ -248,7 +248,9 @@ impl Agent {
                 cache,
                 workers,
                 share,
-            } = fluvial_seams::spawn_blocking(move || open(config, shared)).await.map_err(|_| StartError::Ending)??;
+            } = fluvial_runtime::spawn_blocking(move || open(config, shared))
+                .await
+                .map_err(|_| StartError::Ending)??;
             let (engine, node_name): (Arc<dyn Engine>, _) = (cache.clone(), node.node.clone());
             let program = program.map_or_else(std::env::current_exe, Ok).map_err(StartError::Program)?;
             let processes = Processes::new(&data_dir, program.clone(), process_user);
@@ -620,7 +622,7 @@ impl RunningAgent {
         async move {
             if self.mounts_end {
                 let processes = self.processes.clone();
-                let _ = fluvial_seams::spawn_blocking(move || processes.interrupt()).await;
+                let _ = fluvial_runtime::spawn_blocking(move || processes.interrupt()).await;
                 self.mounts.unmount_all().await;
             }
             self.meter.flush().await;

@@ -179,7 +179,7 @@ impl Meter {
         call: impl FnOnce(&Self, &mut Outbox) -> Result<T, outbox::Error> + Send + 'static,
     ) -> Result<T, Status> {
         let meter = self.clone();
-        let done = fluvial_seams::spawn_blocking(move || {
+        let done = fluvial_runtime::spawn_blocking(move || {
             let mut slot = lock(&meter.outbox);
             let outbox = slot.take().map_or_else(|| Outbox::open(&meter.data_dir), Ok)?;
             call(&meter, slot.insert(outbox))

@@ -452,7 +452,7 @@ impl Volumes {
                 .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
             files::write_public(&file, &(text + "\n")).map_err(Error::File)
         };
-        fluvial_seams::spawn_blocking(write).await.map_err(|_| Error::Ending)?
+        fluvial_runtime::spawn_blocking(write).await.map_err(|_| Error::Ending)?
     }
 
     /// Spawns a task that keeps the volume at the cache's assigned version.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_api::lending;
-use fluvial_api::loans::{Access, Borrower, Request};
 use fluvial_base::folder_access::FolderAccess;
+use fluvial_kinds::lending;
+use fluvial_kinds::loans::{Access, Borrower, Request};
 use serde::{Deserialize, Serialize};
 
 use crate::dialect;

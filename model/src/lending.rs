@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use fluvial_api::lending::{LOCAL_ANNOTATION, OPTION, asks};
-use fluvial_api::loans::Lender;
-pub use fluvial_api::loans::{Access, Borrower, Loans};
+pub use fluvial_kinds::lending::{LOCAL_ANNOTATION, OPTION, asks};
+use fluvial_kinds::loans::Lender;
+pub use fluvial_kinds::loans::{Access, Borrower, Loans};
 
 use crate::desired::{Endpoint, RestoreWork, Work};
 use crate::guard::Guard;

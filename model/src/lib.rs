@@ -5,7 +5,7 @@
 //! [`migration`], [`bandwidth`], [`backup`], [`load`] and [`dataset_controller`] (③ decisions), [`desired`] (④ assignments),
 //! [`manifest`] (⑤ dataset versions), [`report`] (⑦ agent reports) and [`liveness`] (⑧ cluster health).
 //!
-//! This crate has the decisions. It re-exports the API kinds from `fluvial-api`, and from `fluvial-base` the types that the
+//! This crate has the decisions. It re-exports the API kinds from `fluvial-kinds`, and from `fluvial-base` the types that the
 //! store and the data path also need.
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
@@ -65,12 +65,12 @@ pub mod sites;
 pub mod versions;
 pub mod writes;
 
-use fluvial_api::substitution;
-pub use fluvial_api::{
-    access, binding, catalog, cloudevent, default_roles, dialect, display, field, grants, kinds, meta, names,
-    readiness, redundancy, registration, resource, schema, selector, tolerant, uri, usage,
-};
 pub use fluvial_base::{
     audit, backends, backoff, causes, claim, file_report, health, incarnation, manifest, place, source_filter,
     storage_check, store, transfer,
+};
+use fluvial_kinds::substitution;
+pub use fluvial_kinds::{
+    access, binding, catalog, cloudevent, default_roles, dialect, display, field, grants, kinds, meta, names,
+    readiness, redundancy, registration, resource, schema, selector, tolerant, uri, usage,
 };

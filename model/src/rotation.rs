@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-pub use fluvial_api::keys::SharedKey;
+pub use fluvial_kinds::keys::SharedKey;
 
 /// How long the old Secrets key is kept after the last re-encryption, to decrypt values that were read earlier.
 pub const SECRETS_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);

@@ -1,12 +1,12 @@
-//! Blocking work and simulation hooks: see `fluvial_seams`.
+//! Blocking work and simulation hooks: see `fluvial_runtime`.
 
 use std::io;
 
-pub(crate) use fluvial_seams::known_bug;
+pub(crate) use fluvial_runtime::known_bug;
 
 /// Runs `work` on the blocking pool. Once started, it completes even if the caller stops waiting.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    fluvial_seams::blocking(work).await.map_err(io::Error::other)
+    fluvial_runtime::blocking(work).await.map_err(io::Error::other)
 }
 
 /// Whether this thread runs a simulation.

@@ -226,16 +226,16 @@ impl LogStore {
         let shared = Arc::downgrade(&inner);
         let mut writer = Writer { db, health, counter, extent, shared, failed: None, committed: None };
         #[cfg(debug_assertions)]
-        if fluvial_seams::simulation::running() {
+        if fluvial_runtime::simulation::running() {
             // A task replaces the writer thread, and likewise ends when the queue closes.
-            fluvial_seams::spawn(async move {
+            fluvial_runtime::spawn(async move {
                 let mut queue = queue;
                 while let Some(first) = queue.recv().await {
                     let mut jobs = gather(first, &mut queue);
                     if known_bug!(ReplyBeforeSync) {
                         reply_early(&mut jobs);
                     }
-                    fluvial_seams::simulation::disk_time().await;
+                    fluvial_runtime::simulation::disk_time().await;
                     writer.serve(jobs);
                 }
             });

@@ -173,7 +173,7 @@ impl Catalog {
             });
             at.applied = Some(entry.log_id);
             #[cfg(debug_assertions)]
-            if fluvial_seams::simulation::running() {
+            if fluvial_runtime::simulation::running() {
                 digests.push((at.revision, outcome_digest(results.last(), &events[_events_before..])));
             }
         }

@@ -166,13 +166,13 @@ impl RaftStore {
                 files: Mutex::new(Some(files)),
             });
             let tasks = vec![
-                fluvial_seams::spawn(follow_leadership(Arc::clone(&inner))),
-                fluvial_seams::spawn(follow_recovery(Arc::clone(&inner))),
-                fluvial_seams::spawn(propose::run(Arc::clone(&inner), proposal_queue)),
-                fluvial_seams::spawn(read::run(Arc::clone(&inner), read_queue)),
-                fluvial_seams::spawn(forget_history(Arc::clone(&inner))),
-                fluvial_seams::spawn(health::watch_stalls(Arc::clone(&inner.shared.health), config.timings.disk)),
-                fluvial_seams::spawn(stop_when_failed(Arc::clone(&inner))),
+                fluvial_runtime::spawn(follow_leadership(Arc::clone(&inner))),
+                fluvial_runtime::spawn(follow_recovery(Arc::clone(&inner))),
+                fluvial_runtime::spawn(propose::run(Arc::clone(&inner), proposal_queue)),
+                fluvial_runtime::spawn(read::run(Arc::clone(&inner), read_queue)),
+                fluvial_runtime::spawn(forget_history(Arc::clone(&inner))),
+                fluvial_runtime::spawn(health::watch_stalls(Arc::clone(&inner.shared.health), config.timings.disk)),
+                fluvial_runtime::spawn(stop_when_failed(Arc::clone(&inner))),
             ];
             Ok(Self { inner, tasks: Arc::new(Tasks(Mutex::new(tasks))) })
         }

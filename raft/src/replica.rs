@@ -447,7 +447,7 @@ fn closed() -> StoreError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    fluvial_seams::spawn_blocking(work).await.unwrap_or_else(|error| Err(StoreError::storage(error)))
+    fluvial_runtime::spawn_blocking(work).await.unwrap_or_else(|error| Err(StoreError::storage(error)))
 }
 
 #[cfg(test)]

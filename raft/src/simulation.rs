@@ -1,4 +1,4 @@
-//! Hooks that let a simulation observe the store (see also `fluvial_seams::simulation`). Compiled only with debug
+//! Hooks that let a simulation observe the store (see also `fluvial_runtime::simulation`). Compiled only with debug
 //! assertions, so never in a release.
 //!
 //! A simulation is single-threaded: after [`begin`], this crate reports everything it does on that thread.

@@ -428,7 +428,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         };
         let (parts, stream) = mpsc::channel(SNAPSHOT_QUEUE);
         // The task ends with the file, with an error, or when the receiving end is dropped.
-        let reading = fluvial_seams::spawn(read_parts(header, snapshot.snapshot, parts));
+        let reading = fluvial_runtime::spawn(read_parts(header, snapshot.snapshot, parts));
         let request = self.peers.request(self.id, ReceiverStream::new(stream));
         let sending = self
             .call("a snapshot", option.soft_ttl(), |mut client| async move { client.install_snapshot(request).await });

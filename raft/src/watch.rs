@@ -37,7 +37,7 @@ const READERS: usize = 16;
 /// Simulations have fewer events, so they use a smaller ring to make watchers fall behind.
 fn ring_events() -> usize {
     #[cfg(debug_assertions)]
-    if fluvial_seams::simulation::running() {
+    if fluvial_runtime::simulation::running() {
         return 8;
     }
     RING_EVENTS

@@ -24,19 +24,19 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "the base types are pure and depend on no other workspace crate",
     },
     AllowedDependencies {
-        from: "fluvial-api",
+        from: "fluvial-kinds",
         to: &["fluvial-base"],
         why: "the API kinds are pure, and a change to a decision must not recompile them",
     },
-    AllowedDependencies { from: "fluvial-model", to: &["fluvial-api", "fluvial-base"], why: "the model is pure" },
+    AllowedDependencies { from: "fluvial-model", to: &["fluvial-kinds", "fluvial-base"], why: "the model is pure" },
     AllowedDependencies {
-        from: "fluvial-seams",
+        from: "fluvial-runtime",
         to: &[],
         why: "the runtime abstraction sits between the other crates and the operating system",
     },
     AllowedDependencies {
         from: "fluvial-certs",
-        to: &["fluvial-seams"],
+        to: &["fluvial-runtime"],
         why: "certificate handling is a low-level crate shared by hub and agent",
     },
     AllowedDependencies { from: "fluvial-kube", to: &[], why: "client settings are shared by the CLI and the agent" },
@@ -57,7 +57,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-raft",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-seams"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime"],
         why: "the store holds bytes, and must not depend on the model or the hub",
     },
     AllowedDependencies {
@@ -67,22 +67,22 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-transfer",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-seams"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime"],
         why: "the transfer layer is below the engines that use it",
     },
     AllowedDependencies {
         from: "fluvial-backup",
-        to: &["fluvial-base", "fluvial-seams", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-runtime", "fluvial-transfer"],
         why: "backups only read and write storage backends, and sit below the agent",
     },
     AllowedDependencies {
         from: "fluvial-engine",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-seams", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
     AllowedDependencies {
         from: "fluvial-mount",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-seams", "fluvial-engine", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime", "fluvial-engine", "fluvial-transfer"],
         why: "mount → engine → transfer, never back",
     },
     AllowedDependencies {
@@ -103,23 +103,23 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-transfer",
             "fluvial-mount",
             "fluvial-operator",
-            "fluvial-seams",
+            "fluvial-runtime",
         ],
         why: "an agent reaches the hub over the wire only, never through raft or hub",
     },
     AllowedDependencies {
         from: "fluvial-hub-core",
-        to: &["fluvial-api", "fluvial-base", "fluvial-raft", "fluvial-certs"],
+        to: &["fluvial-kinds", "fluvial-base", "fluvial-raft", "fluvial-certs"],
         why: "every part of the hub uses it, and a change to a decision must not recompile it",
     },
     AllowedDependencies {
         from: "fluvial-hub-api",
-        to: &["fluvial-hub-core", "fluvial-api", "fluvial-base", "fluvial-raft", "fluvial-certs", "fluvial-seams"],
+        to: &["fluvial-hub-core", "fluvial-kinds", "fluvial-base", "fluvial-raft", "fluvial-certs", "fluvial-runtime"],
         why: "the REST API stores objects and decides nothing",
     },
     AllowedDependencies {
         from: "fluvial-hub-sql",
-        to: &["fluvial-base", "fluvial-certs", "fluvial-seams"],
+        to: &["fluvial-base", "fluvial-certs", "fluvial-runtime"],
         why: "it encodes rows for SQL tools, and reaches the catalog only through the hub's checks",
     },
     AllowedDependencies {
@@ -136,7 +136,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-proto",
             "fluvial-raft",
             "fluvial-certs",
-            "fluvial-seams",
+            "fluvial-runtime",
         ],
         why: "sessions meet the API and the planner only in the store",
     },
@@ -153,7 +153,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-raft",
             "fluvial-etcd",
             "fluvial-certs",
-            "fluvial-seams",
+            "fluvial-runtime",
         ],
         why: "a hub reaches its agents over the wire only, never through member-agent",
     },
@@ -161,17 +161,17 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         from: "fluvial-client",
         to: &[
             "fluvial-diagnostics",
-            "fluvial-api",
+            "fluvial-kinds",
             "fluvial-base",
             "fluvial-certs",
             "fluvial-kube",
             "fluvial-mount",
-            "fluvial-seams",
+            "fluvial-runtime",
         ],
         why: "clients use the hub's API, and a change to a decision, the hub or the agent must not recompile them",
     },
     AllowedDependencies {
-        from: "fluvial-member-commands",
+        from: "fluvial-cli-member",
         to: &[
             "fluvial-client",
             "fluvial-kube",
@@ -187,7 +187,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &[
             "fluvial-diagnostics",
             "fluvial-client",
-            "fluvial-member-commands",
+            "fluvial-cli-member",
             "fluvial-model",
             "fluvial-proto",
             "fluvial-raft",
@@ -199,13 +199,20 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-mount",
             "fluvial-operator",
             "fluvial-member-agent",
-            "fluvial-seams",
+            "fluvial-runtime",
         ],
         why: "the binary links all production crates and no test crates",
     },
     AllowedDependencies {
         from: "fluvial-simulation",
-        to: &["fluvial-model", "fluvial-seams", "fluvial-raft", "fluvial-certs", "fluvial-hub", "fluvial-member-agent"],
+        to: &[
+            "fluvial-model",
+            "fluvial-runtime",
+            "fluvial-raft",
+            "fluvial-certs",
+            "fluvial-hub",
+            "fluvial-member-agent",
+        ],
         why: "the simulation covers hubs and agents, not user-facing components",
     },
     AllowedDependencies {
@@ -347,7 +354,7 @@ fn forbidden_dependency_is_reported_with_its_reason() {
 fn the_model_stays_pure() {
     let workspace = workspace();
     let mut faults = Vec::new();
-    for pure in ["fluvial-base", "fluvial-api", "fluvial-model"] {
+    for pure in ["fluvial-base", "fluvial-kinds", "fluvial-model"] {
         let package = workspace.packages.iter().find(|package| package.name.as_str() == pure).unwrap();
         let used: BTreeSet<&str> = shipped_dependencies(package).collect();
         let banned = NOT_IN_MODEL.iter().filter(|(name, _)| used.contains(name));

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_seams::{Listener, Stream};
+use fluvial_runtime::{Listener, Stream};
 use jiff::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
@@ -90,7 +90,7 @@ pub fn serve(
         ending: ending.clone(),
         tasks: tasks.clone(),
     };
-    let accept = fluvial_seams::spawn(acceptor.run(listener));
+    let accept = fluvial_runtime::spawn(acceptor.run(listener));
     Ok(RunningServer { address, ending, tasks, accept })
 }
 

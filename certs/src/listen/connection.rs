@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use fluvial_seams::Stream;
+use fluvial_runtime::Stream;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use jiff::Timestamp;
@@ -73,7 +73,7 @@ impl Connection {
         let service = {
             let peer = peer.clone();
             hyper::service::service_fn(move |request| {
-                let answer = fluvial_seams::with_rpc_faults(handler.answer(&peer, request));
+                let answer = fluvial_runtime::with_rpc_faults(handler.answer(&peer, request));
                 async move { Ok::<_, Infallible>(answer.await) }
             })
         };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use fluvial_seams::Stream;
+use fluvial_runtime::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
 use tokio_rustls::TlsStream;
 use tokio_util::sync::CancellationToken;

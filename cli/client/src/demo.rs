@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use fluvial_api::kinds::{
+use fluvial_kinds::kinds::{
     CacheLocation, ClusterChoice, DataMigrate, Dataset, DatasetChoice, DatasetStatus, Home, MigrateMode, Mount,
     PlacementSpec, StorageSpec,
 };
@@ -70,7 +70,8 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
     show.step("source and target are compared byte by byte, independently of Fluvial")?;
     let home = home(&client).await?;
     let (folder, from) = (endpoint.folder(&home.uri)?, source.to_owned());
-    let same = fluvial_seams::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
+    let same =
+        fluvial_runtime::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
     show.done(&format!("{} files, {}, all the same", same.files, output::bytes(same.bytes)))?;
 
     show.step("three SQL queries on the catalog")?;

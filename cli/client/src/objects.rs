@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_api::resource::{KindInfo, Resource, Scope};
-use fluvial_api::tolerant::{self, JsonSchema, Unknown};
+use fluvial_kinds::resource::{KindInfo, Resource, Scope};
+use fluvial_kinds::tolerant::{self, JsonSchema, Unknown};
 use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -9,10 +9,10 @@ use std::io::{ErrorKind, Write as _};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use fluvial_api::meta::LAST_APPLIED;
-use fluvial_api::resource::{KindInfo, Resource};
 use fluvial_base::text::is_control;
 pub use fluvial_base::text::{plain, plain_lines};
+use fluvial_kinds::meta::LAST_APPLIED;
+use fluvial_kinds::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
 
 pub(crate) use self::table::full_table;

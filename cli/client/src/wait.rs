@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_api::kinds::Dataset;
-use fluvial_api::kinds::dataset::scanned;
-use fluvial_api::meta::ConditionStatus;
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::dataset::scanned;
+use fluvial_kinds::meta::ConditionStatus;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use http::Method;
@@ -96,7 +96,8 @@ pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str
     let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
     let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
     // A missing engine is often why the sources cannot be read.
-    let fallback = status.conditions.iter().find(|condition| condition.reason == fluvial_api::kinds::dataset::FALLBACK);
+    let fallback =
+        status.conditions.iter().find(|condition| condition.reason == fluvial_kinds::kinds::dataset::FALLBACK);
     let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();
     (scanned.status == ConditionStatus::False).then(|| format!("{}{fallback}", scanned.message))
 }

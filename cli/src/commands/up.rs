@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use fluvial_cli_member::engines::EngineOptions;
+use fluvial_cli_member::member::metrics::MetricsOptions;
 use fluvial_client::args::duration;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{client, output};
-use fluvial_member_commands::engines::EngineOptions;
-use fluvial_member_commands::member::metrics::MetricsOptions;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};

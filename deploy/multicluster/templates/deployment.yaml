@@ -44,7 +44,7 @@ spec:
             {{- end }}
             {{- end }}
           env:
-            - { name: RUST_LOG, value: "warn,kube_client=off,fluvial_member_commands=info" }
+            - { name: RUST_LOG, value: "warn,kube_client=off,fluvial_cli_member=info" }
           resources: {{ .Values.resources | toJson }}
           securityContext:
             allowPrivilegeEscalation: false

@@ -6,9 +6,9 @@
 //!
 //! Invariant: the object that is shown decodes to the same value as the stored one.
 
-use fluvial_api::kinds::embedded::Quantity;
-use fluvial_api::meta::LAST_APPLIED;
-use fluvial_api::resource::Kind;
+use fluvial_kinds::kinds::embedded::Quantity;
+use fluvial_kinds::meta::LAST_APPLIED;
+use fluvial_kinds::resource::Kind;
 use serde_json::{Map, Value};
 
 use super::body::drop_nulls;

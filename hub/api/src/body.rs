@@ -10,13 +10,13 @@ use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use fluvial_api::field::FieldErrors;
-use fluvial_api::field::Path;
-use fluvial_api::kinds::{BackupRepository, Dataset, Storage};
-use fluvial_api::resource::{DecodeError, Kind, Resource as _};
-use fluvial_api::{credentials, dialect, readiness};
 use fluvial_base::limits::{MAX_BODY, MAX_OBJECT_DEPTH, MAX_OPEN, bracket_beyond};
 use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::field::FieldErrors;
+use fluvial_kinds::field::Path;
+use fluvial_kinds::kinds::{BackupRepository, Dataset, Storage};
+use fluvial_kinds::resource::{DecodeError, Kind, Resource as _};
+use fluvial_kinds::{credentials, dialect, readiness};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -111,7 +111,7 @@ impl BodyFormat {
             other => Err(ApiError::UnsupportedMediaType {
                 message: format!(
                     "the body of the request was in an unknown format ({}): use application/json or application/yaml",
-                    fluvial_api::names::printable(other)
+                    fluvial_kinds::names::printable(other)
                 ),
             }),
         }
@@ -177,7 +177,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
                 fields.insert(field.to_owned(), json!(expected));
             }
             Some(Value::String(given)) => {
-                let given = fluvial_api::names::printable(given);
+                let given = fluvial_kinds::names::printable(given);
                 return Err(bad(format!("the {field} of the object ({given}) does not match the URL's ({expected})")));
             }
             Some(_) => return Err(bad(format!("{field} must be a string"))),
@@ -219,7 +219,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     }
     if [Dataset::INFO.kind, Storage::INFO.kind, BackupRepository::INFO.kind].contains(&info.kind) {
         warnings.extend(dialect::warnings(&object["spec"]));
-        warnings.extend(fluvial_api::source_warnings::warnings(&object["spec"]));
+        warnings.extend(fluvial_kinds::source_warnings::warnings(&object["spec"]));
         warnings.extend(credentials::warnings(&object["spec"]));
     }
     Ok(Incoming { object, warnings })
@@ -307,7 +307,7 @@ fn fold_secret(name: &str, kind: &Kind, object: &mut Value) -> Result<(), ApiErr
 
 #[cfg(test)]
 mod tests {
-    use fluvial_api::kinds;
+    use fluvial_kinds::kinds;
 
     use super::*;
 

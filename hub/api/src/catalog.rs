@@ -1,4 +1,4 @@
-//! ② Catalog queries: resource-limited, read-only SQL over the tables of `fluvial_api::catalog`.
+//! ② Catalog queries: resource-limited, read-only SQL over the tables of `fluvial_kinds::catalog`.
 //!
 //! Reading order: [`guard`] opens a connection restricted to the public tables, with SQLite's limits set; this file
 //! pools connections and limits time, rows and bytes; [`output`] encodes the result. [`files`] computes the tables
@@ -27,7 +27,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use fluvial_api::catalog::{Column, TABLES, Table};
+use fluvial_kinds::catalog::{Column, TABLES, Table};
 use rusqlite::Statement;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -107,7 +107,7 @@ impl QueryEngine {
     /// Whether the file index has every current version.
     pub async fn is_file_index_ready(&self) -> bool {
         let Some(files) = self.files.clone() else { return false };
-        fluvial_seams::spawn_blocking(move || files.is_ready()).await.unwrap_or(false)
+        fluvial_runtime::spawn_blocking(move || files.is_ready()).await.unwrap_or(false)
     }
 
     /// The tables and their columns.
@@ -155,7 +155,7 @@ impl QueryEngine {
             (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), sql.to_owned(), row_filter.clone());
         let files = self.files.clone();
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
-        let task = fluvial_seams::spawn_blocking(move || {
+        let task = fluvial_runtime::spawn_blocking(move || {
             let _permits = (permit, own_permit);
             // A filtered connection serves one statement, because EXPLAIN shows the secret names of its views.
             let is_shared = row_filter == RowFilter::All;

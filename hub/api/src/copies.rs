@@ -3,10 +3,10 @@
 //! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted,
 //! because the caller may have no right to list others.
 
-use fluvial_api::display::human_bytes;
-use fluvial_api::kinds::{Cluster, Dataset, Namespace, Storage};
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Storage};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use serde::Deserialize;
 
 use super::state::ApiState;

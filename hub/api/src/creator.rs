@@ -2,10 +2,10 @@
 //!
 //! Invariant: clients cannot set, change or remove the annotation.
 
-use fluvial_api::kinds::{DATA_GROUP, FLUVIAL_GROUP};
-use fluvial_api::meta::{CREATOR, OF_CREATOR};
-use fluvial_api::resource::{KindInfo, Scope};
 use fluvial_hub_core::access::Caller;
+use fluvial_kinds::kinds::{DATA_GROUP, FLUVIAL_GROUP};
+use fluvial_kinds::meta::{CREATOR, OF_CREATOR};
+use fluvial_kinds::resource::{KindInfo, Scope};
 use http::Extensions;
 use serde_json::Value;
 

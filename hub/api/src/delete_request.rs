@@ -1,8 +1,6 @@
 //! ① DELETE requests for one object or a collection: their options and responses.
 
 use axum::response::Response;
-use fluvial_api::kinds::{Dataset, Namespace, Secret};
-use fluvial_api::resource::{Kind, Writers};
 use fluvial_hub_core::admission;
 use fluvial_hub_core::copies::describe_copies;
 use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
@@ -10,6 +8,8 @@ use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
 use fluvial_hub_core::stored;
 use fluvial_hub_core::{garbage, namespaces};
+use fluvial_kinds::kinds::{Dataset, Namespace, Secret};
+use fluvial_kinds::resource::{Kind, Writers};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
@@ -58,7 +58,7 @@ pub(super) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8
         Some(other) => {
             return Err(ApiError::BadRequest(format!(
                 "propagationPolicy \"{}\" must be Background, Foreground or Orphan",
-                fluvial_api::names::printable(other)
+                fluvial_kinds::names::printable(other)
             )));
         }
     };

@@ -1,7 +1,7 @@
 //! ① Discovery: the served groups, versions and kinds, derived from the table of kinds.
 
-use fluvial_api::kinds::KINDS;
-use fluvial_api::resource::{Kind, KindInfo, Scope, Writers};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::resource::{Kind, KindInfo, Scope, Writers};
 use serde_json::{Value, json};
 
 use super::definitions;

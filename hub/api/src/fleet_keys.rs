@@ -1,9 +1,5 @@
 //! ① The Secrets of Storages and repositories: who reaches them, and when one that was moved may be deleted.
 
-use fluvial_api::access::ActionTarget;
-use fluvial_api::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_api::kinds::{BackupRepository, Dataset, KINDS, Secret, Storage};
-use fluvial_api::resource::{KindInfo, Resource as _, Scope};
 use fluvial_base::store::{ASSIGNMENTS, KeyValue};
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::is;
@@ -11,6 +7,10 @@ use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::kinds::{BackupRepository, Dataset, KINDS, Secret, Storage};
+use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
 use fluvial_raft::Consistency;
 use http::Extensions;
 use serde_json::Value;

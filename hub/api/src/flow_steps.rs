@@ -1,12 +1,12 @@
 //! ① A flow needs the rights of its steps, which the hub creates in the caller's place.
 
-use fluvial_api::access::ActionTarget;
-use fluvial_api::kinds::DataFlow;
-use fluvial_api::kinds::dataflow::DataFlowSpec;
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::DataFlow;
+use fluvial_kinds::kinds::dataflow::DataFlowSpec;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Extensions;
 use serde_json::Value;
 

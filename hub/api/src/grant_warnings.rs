@@ -1,11 +1,11 @@
 //! ① Warns users of what will stop when the AccessGrant `open` is deleted.
 
-use fluvial_api::grants::{Grants, Need, OPEN, command, listed};
-use fluvial_api::kinds::{AccessGrant, Dataset};
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::admission::places::{DECLARED_SITE, added_needs, declares_site};
 use fluvial_hub_core::stored;
+use fluvial_kinds::grants::{Grants, Need, OPEN, command, listed};
+use fluvial_kinds::kinds::{AccessGrant, Dataset};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use serde_json::Value;
 
 /// Clients limit the size of headers.

@@ -6,20 +6,20 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_api::kinds::identitygrant::{GrantOwner, GrantedLocation, IdentityGrantSpec};
-use fluvial_api::kinds::{
-    BackupRepository, Cluster, DataFlow, DataMigrate, DataMigrateSpec, Dataset, EncryptOption, IdentityGrant, Mount,
-    Storage,
-};
-use fluvial_api::loans::{Access, Borrower, Request};
-use fluvial_api::resource::{KindInfo, Resource as _};
-use fluvial_api::uri::Uri;
-use fluvial_api::{dialect, lending};
 use fluvial_base::store::Op;
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::{owned_grants, stored};
+use fluvial_kinds::kinds::identitygrant::{GrantOwner, GrantedLocation, IdentityGrantSpec};
+use fluvial_kinds::kinds::{
+    BackupRepository, Cluster, DataFlow, DataMigrate, DataMigrateSpec, Dataset, EncryptOption, IdentityGrant, Mount,
+    Storage,
+};
+use fluvial_kinds::loans::{Access, Borrower, Request};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_kinds::uri::Uri;
+use fluvial_kinds::{dialect, lending};
 use fluvial_raft::Consistency;
 use http::Extensions;
 use serde::Deserialize as _;

@@ -1,14 +1,14 @@
 //! ① Names the work that goes on after its creator was revoked or deleted. It is the namespace's, so nothing stops it.
 
 use axum::response::Response;
-use fluvial_api::access::ActionTarget;
-use fluvial_api::kinds::{CopyRule, DatasetMount, OPERATIONS, OperationPhase, SourceHook};
-use fluvial_api::meta::CREATOR;
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_base::store::KeyValue;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_hub_core::stored;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::{CopyRule, DatasetMount, OPERATIONS, OperationPhase, SourceHook};
+use fluvial_kinds::meta::CREATOR;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::Consistency;
 use http::Extensions;
 use serde::Deserialize as _;

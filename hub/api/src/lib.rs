@@ -57,14 +57,14 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, any};
-use fluvial_api::access::ActionTarget;
-use fluvial_api::kinds::FLUVIAL_GROUP;
-use fluvial_api::names::printable;
 use fluvial_hub_core::access::{Caller, Verb};
 use fluvial_hub_core::path::{self, Part, Target};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use fluvial_hub_core::{admission, shares};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::FLUVIAL_GROUP;
+use fluvial_kinds::names::printable;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -212,7 +212,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
             tracing::debug!(%error, "the mounts of ended shares are left to garbage collection");
         }
     }
-    if verb == Verb::Delete && admission::is::<fluvial_api::kinds::User>(&target.kind.info) {
+    if verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::User>(&target.kind.info) {
         Box::pin(left_running::warn_of_work(&state.objects, &parts.extensions, name, &mut response)).await;
     }
     Ok(response)

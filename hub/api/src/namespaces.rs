@@ -9,11 +9,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use fluvial_api::grants::Grants;
-use fluvial_api::kinds::{Namespace, Quota};
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_base::store::{KeyValue, Revision};
 use fluvial_hub_core::objects::follow;
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::{Namespace, Quota};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::{Store, StoreError};
 use futures::future::{BoxFuture, select_all};
 use serde_json::Value;

@@ -3,10 +3,10 @@
 
 use std::sync::LazyLock;
 
-use fluvial_api::kinds::KINDS;
-use fluvial_api::readiness;
-use fluvial_api::resource::{Kind, KindInfo, Scope};
-use fluvial_api::schema::{children, openapi};
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::readiness;
+use fluvial_kinds::resource::{Kind, KindInfo, Scope};
+use fluvial_kinds::schema::{children, openapi};
 use prost::Message;
 use serde_json::{Map, Value, json};
 

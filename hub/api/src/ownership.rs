@@ -7,10 +7,10 @@
 //! Deliberately absent: owners of the status, of finalizers and of owner references. An apply only adds to the last
 //! two.
 
-use fluvial_api::kinds::operation::AWAITS_REFERENCES;
-use fluvial_api::meta::{LAST_APPLIED, OF_CREATOR};
-use fluvial_api::names::printable;
 use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::operation::AWAITS_REFERENCES;
+use fluvial_kinds::meta::{LAST_APPLIED, OF_CREATOR};
+use fluvial_kinds::names::printable;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use serde::{Deserialize, Serialize};

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use fluvial_api::access::RBAC_GROUP;
-use fluvial_api::kinds::{ClusterRole, Namespace, Role, Secret};
-use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_kinds::access::RBAC_GROUP;
+use fluvial_kinds::kinds::{ClusterRole, Namespace, Role, Secret};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use prost::Message;
 use serde::Serialize;
 use serde_json::{Value, json};

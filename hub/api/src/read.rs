@@ -3,13 +3,13 @@
 //! Invariants: all pages of a list show one revision; a read without `resourceVersion` is linearizable.
 
 use axum::response::Response;
-use fluvial_api::readiness::{self, Server};
-use fluvial_api::resource::Kind;
 use fluvial_base::store::Revision;
 use fluvial_hub_core::objects::PAGE;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use fluvial_hub_core::stored;
+use fluvial_kinds::readiness::{self, Server};
+use fluvial_kinds::resource::Kind;
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_api::access::ActionTarget;
-use fluvial_api::kinds::{DataFlow, DataRestore};
-use fluvial_api::meta::RESTORE_SCOPE;
-use fluvial_api::resource::Resource as _;
 use fluvial_hub_core::access::{Verb, authorize};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::{DataFlow, DataRestore};
+use fluvial_kinds::meta::RESTORE_SCOPE;
+use fluvial_kinds::resource::Resource as _;
 use http::Extensions;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! ① The `/scale` subresource: an object's replica count as an `autoscaling/v1` Scale.
 
-use fluvial_api::resource::Scale;
 use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::resource::Scale;
 use serde_json::{Value, json};
 
 /// The Scale of an object.

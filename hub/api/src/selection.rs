@@ -1,11 +1,11 @@
 //! ① Label and field selectors of a list, a watch or a collection's deletion.
 
-use fluvial_api::kinds::Event;
-use fluvial_api::names::printable;
-use fluvial_api::resource::{KindInfo, Resource as _};
-use fluvial_api::selector::{LabelSelector, Labels};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::Event;
+use fluvial_kinds::names::printable;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_kinds::selector::{LabelSelector, Labels};
 use serde_json::Value;
 
 use super::options::Options;
@@ -80,7 +80,7 @@ impl Selection {
     pub fn prefix(&self, target: &Target) -> String {
         let equal =
             |pointer: &str| self.fields.iter().find(|t| t.equal && t.pointer == pointer).map(|t| t.value.as_str());
-        let namespaced = target.kind.info.scope == fluvial_api::resource::Scope::Namespaced;
+        let namespaced = target.kind.info.scope == fluvial_kinds::resource::Scope::Namespaced;
         let namespace = target.namespace.as_deref().or_else(|| equal("/metadata/namespace").filter(|_| namespaced));
         match (namespace, equal("/metadata/name")) {
             (None, Some(name)) if !namespaced => target.kind.info.key("", name),
@@ -138,7 +138,7 @@ fn unescaped(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_api::kinds::{Cluster, Dataset};
+    use fluvial_kinds::kinds::{Cluster, Dataset};
     use serde_json::json;
 
     use super::*;
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn name_selector_narrows_the_key_prefix() {
-        let kind = fluvial_api::kinds::find("fluvial.io", "clusters").unwrap();
+        let kind = fluvial_kinds::kinds::find("fluvial.io", "clusters").unwrap();
         let target = Target { kind, namespace: None, name: None, part: fluvial_hub_core::path::Part::Whole };
         let by_name = selection("fieldSelector=metadata.name%3Da", &Cluster::INFO).unwrap();
         assert_eq!(by_name.prefix(&target), "/registry/fluvial.io/clusters/a");

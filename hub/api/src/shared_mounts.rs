@@ -5,14 +5,14 @@
 //! named `NAME-SUFFIX`.
 
 use axum::body::Body;
-use fluvial_api::access::{ActionTarget, UserInfo};
-use fluvial_api::kinds::{Dataset, DatasetMount};
-use fluvial_api::resource::Resource as _;
 use fluvial_hub_core::access::{Verb, authorize};
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::shares::{MOUNTED_BY, MOUNTED_BY_GROUPS};
 use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::{ActionTarget, UserInfo};
+use fluvial_kinds::kinds::{Dataset, DatasetMount};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::Consistency;
 use http::request::Parts;
 use serde_json::{Value, json};

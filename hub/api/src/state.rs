@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use fluvial_api::resource::KindInfo;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::AdmissionError;
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::path::{Part, Target};
+use fluvial_kinds::resource::KindInfo;
 use futures::future::BoxFuture;
 use http::{Extensions, StatusCode};
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! ① `Table` and `PartialObjectMetadata` answers, from the columns in the table of kinds.
 
-use fluvial_api::display::{age, human_bytes};
-use fluvial_api::readiness::{self, Server};
-use fluvial_api::resource::{KindInfo, PrinterColumn};
+use fluvial_kinds::display::{age, human_bytes};
+use fluvial_kinds::readiness::{self, Server};
+use fluvial_kinds::resource::{KindInfo, PrinterColumn};
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use jiff::Timestamp;
@@ -130,8 +130,8 @@ pub fn metadata_list(objects: &[Value], list_metadata: &Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_api::kinds::{Placement, Storage};
-    use fluvial_api::resource::Resource as _;
+    use fluvial_kinds::kinds::{Placement, Storage};
+    use fluvial_kinds::resource::Resource as _;
 
     use super::*;
 

@@ -4,17 +4,17 @@
 //! What a job or a flow runs cannot be changed, so its creator decides. An engine also takes its options from the Dataset and
 //! from Secrets, so a runtime stops being an administrator's when anybody else writes one of the three.
 
-use fluvial_api::access::ActionTarget;
-use fluvial_api::grants::{changes_places, names_places};
-use fluvial_api::kinds::{Dataset, IdentityGrant, KINDS, Secret};
-use fluvial_api::meta::TRUSTED;
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::grants::{changes_places, names_places};
+use fluvial_kinds::kinds::{Dataset, IdentityGrant, KINDS, Secret};
+use fluvial_kinds::meta::TRUSTED;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::Consistency;
 use http::Extensions;
 use serde_json::Value;

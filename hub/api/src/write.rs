@@ -9,10 +9,6 @@
 //! metadata.
 
 use axum::response::Response;
-use fluvial_api::access::RBAC_GROUP;
-use fluvial_api::kinds::Storage;
-use fluvial_api::names::printable;
-use fluvial_api::resource::{Scope, Writers};
 use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::refused;
@@ -23,6 +19,10 @@ use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored::{self, StoredObject};
 use fluvial_hub_core::stored::{MAX_ATTEMPTS, too_busy};
+use fluvial_kinds::access::RBAC_GROUP;
+use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::names::printable;
+use fluvial_kinds::resource::{Scope, Writers};
 use fluvial_raft::Consistency;
 use http::header::WARNING;
 use http::request::Parts;

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use fluvial_api::access::{Action, ActionTarget, Refusal, UserInfo};
-use fluvial_api::kinds::ClaimProblem;
 use fluvial_certs::Identity;
+use fluvial_kinds::access::{Action, ActionTarget, Refusal, UserInfo};
+use fluvial_kinds::kinds::ClaimProblem;
 use jiff::Timestamp;
 use secrecy::{ExposeSecret as _, SecretString};
 use thiserror::Error;

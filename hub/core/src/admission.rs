@@ -10,18 +10,18 @@ pub mod places;
 mod policy;
 mod references;
 
-use fluvial_api::access::{RoleRef, SHARE_PREFIX, Subject};
-use fluvial_api::binding::{self, Binding, DatasetUids};
-use fluvial_api::kinds::cluster::CLUSTER_FINALIZER;
-use fluvial_api::kinds::datamigrate::MIGRATE_FINALIZER;
-use fluvial_api::kinds::datarestore::RESTORE_FINALIZER;
-use fluvial_api::kinds::operation::AWAITS_REFERENCES;
-use fluvial_api::kinds::{
+use fluvial_base::store::{Compare, Op};
+use fluvial_kinds::access::{RoleRef, SHARE_PREFIX, Subject};
+use fluvial_kinds::binding::{self, Binding, DatasetUids};
+use fluvial_kinds::kinds::cluster::CLUSTER_FINALIZER;
+use fluvial_kinds::kinds::datamigrate::MIGRATE_FINALIZER;
+use fluvial_kinds::kinds::datarestore::RESTORE_FINALIZER;
+use fluvial_kinds::kinds::operation::AWAITS_REFERENCES;
+use fluvial_kinds::kinds::{
     Cluster, ClusterRoleBinding, DataFlow, DataMigrate, DataRestore, Dataset, IdentityGrant, KINDS, Namespace,
     OPERATIONS, RoleBinding, User, rbac,
 };
-use fluvial_api::resource::{Kind, KindInfo, Resource, Scope};
-use fluvial_base::store::{Compare, Op};
+use fluvial_kinds::resource::{Kind, KindInfo, Resource, Scope};
 use fluvial_raft::{Consistency, StoreError};
 use futures::future::BoxFuture;
 use jiff::Timestamp;

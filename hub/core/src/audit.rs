@@ -19,11 +19,11 @@ pub mod call;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use fluvial_api::kinds::kind_of_key;
 use fluvial_base::audit::Entry;
 use fluvial_base::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
+use fluvial_kinds::kinds::kind_of_key;
 use fluvial_raft::{Consistency, Failure, Leadership, ListRequest, Listing, Store, StoreError, Watch};
 use jiff::Timestamp;
 
@@ -126,7 +126,7 @@ impl AuditAction {
     pub fn of_fleet(verb: &str, resource: &str, name: &str) -> Self {
         Self {
             verb: verb.to_owned(),
-            api_group: fluvial_api::kinds::FLUVIAL_GROUP.to_owned(),
+            api_group: fluvial_kinds::kinds::FLUVIAL_GROUP.to_owned(),
             resource: resource.to_owned(),
             name: name.to_owned(),
             ..Self::default()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_api::meta::ObjectMeta;
+use fluvial_kinds::meta::ObjectMeta;
 use jiff::Timestamp;
 
 /// A source of the current time.

@@ -1,9 +1,9 @@
 //! ① Describes the copies that stay in Storages when a dataset is deleted.
 
-use fluvial_api::display::human_bytes;
-use fluvial_api::kinds::{Dataset, Home};
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_base::audit::Entry;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::{Dataset, Home};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use jiff::Timestamp;
 use serde::Deserialize as _;
 use serde_json::Value;

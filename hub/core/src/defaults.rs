@@ -1,10 +1,10 @@
 //! ① The default objects of every fleet.
 
-use fluvial_api::default_roles;
-use fluvial_api::kinds::core::{NamespaceSpec, NamespaceStatus, SYSTEM_NAMESPACE};
-use fluvial_api::kinds::{ClusterRole, Namespace};
-use fluvial_api::resource::Resource;
 use fluvial_base::store::Txn;
+use fluvial_kinds::default_roles;
+use fluvial_kinds::kinds::core::{NamespaceSpec, NamespaceStatus, SYSTEM_NAMESPACE};
+use fluvial_kinds::kinds::{ClusterRole, Namespace};
+use fluvial_kinds::resource::Resource;
 use fluvial_raft::Consistency;
 
 use crate::admission::NAMESPACE_FINALIZER;

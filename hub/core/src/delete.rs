@@ -3,10 +3,10 @@
 //! Invariants: an object with finalizers is marked for deletion and stays until they are removed; the default and system
 //! namespaces cannot be deleted; uid and resourceVersion preconditions hold atomically with the deletion.
 
-use fluvial_api::kinds::Namespace;
-use fluvial_api::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_api::resource::{Kind, Resource as _};
 use fluvial_base::store::{Revision, Txn, TxnOutcome};
+use fluvial_kinds::kinds::Namespace;
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -111,13 +111,13 @@ fn check(subject: &Subject, expected: &Preconditions, uid: &str, revision: Revis
     if let Some(expected) = &expected.uid
         && expected != uid
     {
-        let expected = fluvial_api::names::printable(expected);
+        let expected = fluvial_kinds::names::printable(expected);
         return conflict(format!("the uid in the precondition ({expected}) does not match the object's ({uid})"));
     }
     if let Some(expected) = &expected.resource_version
         && *expected != revision.to_string()
     {
-        let expected = fluvial_api::names::printable(expected);
+        let expected = fluvial_kinds::names::printable(expected);
         return conflict(format!(
             "the resourceVersion in the precondition ({expected}) does not match the object's ({revision})"
         ));

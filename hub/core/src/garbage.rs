@@ -8,10 +8,10 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_api::kinds::{DataMigrate, DataRestore, KINDS, Namespace, UserToken};
-use fluvial_api::meta::OwnerReference;
-use fluvial_api::resource::{Kind, Resource as _, Scope};
 use fluvial_base::store::{KeyValue, Txn, TxnOutcome};
+use fluvial_kinds::kinds::{DataMigrate, DataRestore, KINDS, Namespace, UserToken};
+use fluvial_kinds::meta::OwnerReference;
+use fluvial_kinds::resource::{Kind, Resource as _, Scope};
 use fluvial_raft::Consistency;
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
@@ -244,7 +244,7 @@ fn drop_finalizer(object: &mut Value, finalizer: &str) {
 /// If the store is unavailable.
 pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max: usize) -> Result<bool, ApiError> {
     let key = Namespace::INFO.key("", name);
-    let namespaces = fluvial_api::kinds::find("", Namespace::INFO.plural);
+    let namespaces = fluvial_kinds::kinds::find("", Namespace::INFO.plural);
     let Some(kind) = namespaces else { return Ok(false) };
     // Read before the contents: a later create has the namespace's pre-deletion revision as a precondition, and fails.
     let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(true) };

@@ -1,9 +1,9 @@
 //! ① Reads the AccessGrants from the store, and gives a fleet its first one.
 
-use fluvial_api::grants::{Grants, OPEN, SEEDED_KEY};
-use fluvial_api::kinds::AccessGrant;
-use fluvial_api::resource::Resource as _;
 use fluvial_base::store::{Op, Txn};
+use fluvial_kinds::grants::{Grants, OPEN, SEEDED_KEY};
+use fluvial_kinds::kinds::AccessGrant;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
 use futures::future::BoxFuture;
 

@@ -1,9 +1,9 @@
 //! ① Keeps a namespace from inheriting anything from a deleted one of the same name.
 
-use fluvial_api::kinds::{AccessGrant, BackupRepository, IdentityGrant, Namespace};
-use fluvial_api::resource::Resource as _;
 use fluvial_base::incarnation::{DELETED_NAMESPACES, Incarnation};
 use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
+use fluvial_kinds::kinds::{AccessGrant, BackupRepository, IdentityGrant, Namespace};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::Consistency;
 
 use crate::objects::{ObjectError, Objects, Stored};

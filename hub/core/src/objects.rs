@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
-use fluvial_api::kinds::Secret;
-use fluvial_api::resource::{DecodeError, Resource};
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_kinds::kinds::Secret;
+use fluvial_kinds::resource::{DecodeError, Resource};
 use fluvial_raft::store::check_key;
 use fluvial_raft::{Consistency, ListRequest, Store, StoreError, Watch};
 use futures::FutureExt as _;

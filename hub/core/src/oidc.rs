@@ -5,17 +5,17 @@
 //! Invariants: only asymmetric signatures are accepted; a provider is contacted at most once per
 //! [`MIN_FETCH_INTERVAL`], whatever tokens arrive; its responses are limited in size and time.
 //!
-//! Deliberately absent: claim validation (`fluvial-api`), login (done by the client), and introspection.
+//! Deliberately absent: claim validation (`fluvial-kinds`), login (done by the client), and introspection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_api::kinds::clusterissuer::AUDIENCE;
-use fluvial_api::kinds::{ClusterIssuer, IdentityProvider, IdentityProviderSpec};
 use fluvial_base::causes::chain;
 use fluvial_base::proxy;
 use fluvial_certs::Identity;
+use fluvial_kinds::kinds::clusterissuer::AUDIENCE;
+use fluvial_kinds::kinds::{ClusterIssuer, IdentityProvider, IdentityProviderSpec};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -68,7 +68,7 @@ pub enum Problem {
     #[error("the bearer token is not of {expected}")]
     Subject { expected: String },
     #[error(transparent)]
-    Claims(#[from] fluvial_api::kinds::ClaimProblem),
+    Claims(#[from] fluvial_kinds::kinds::ClaimProblem),
     #[error("cannot fetch the keys of identity provider \"{name}\": {why}")]
     Unreachable { name: String, why: String },
 }

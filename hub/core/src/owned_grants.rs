@@ -2,9 +2,9 @@
 //!
 //! They have no `ownerReferences`: whoever may delete the owner could orphan them.
 
-use fluvial_api::kinds::{IdentityGrant, KINDS};
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_base::store::Txn;
+use fluvial_kinds::kinds::{IdentityGrant, KINDS};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::Consistency;
 
 use crate::objects::Objects;

@@ -1,9 +1,9 @@
 //! ① Reads a request's path: which kind, namespace, name and subresource it names. Driven by the table of kinds.
 
-use fluvial_api::access::ActionTarget;
-use fluvial_api::kinds;
-use fluvial_api::names::printable;
-use fluvial_api::resource::{Kind, Scale, Scope};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds;
+use fluvial_kinds::names::printable;
+use fluvial_kinds::resource::{Kind, Scale, Scope};
 
 use crate::status::ApiError;
 

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_api::kinds::quota::counted;
-use fluvial_api::kinds::{KINDS, Quota, QuotaStatus};
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_base::store::{Compare, Op, Txn};
+use fluvial_kinds::kinds::quota::counted;
+use fluvial_kinds::kinds::{KINDS, Quota, QuotaStatus};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::store::REMAINING_CAP;
 use fluvial_raft::{Consistency, ListRequest};
 use serde_json::Value;

@@ -9,16 +9,16 @@ mod operation;
 
 use std::collections::BTreeSet;
 
-use fluvial_api::field::Path;
-use fluvial_api::kinds::{Dataset, Namespace};
-use fluvial_api::meta::TRUSTED;
-use fluvial_api::names::NameRule;
-use fluvial_api::registration::operation::prefix as operations_prefix;
-use fluvial_api::registration::{
+use fluvial_base::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
+use fluvial_kinds::field::Path;
+use fluvial_kinds::kinds::{Dataset, Namespace};
+use fluvial_kinds::meta::TRUSTED;
+use fluvial_kinds::names::NameRule;
+use fluvial_kinds::registration::operation::prefix as operations_prefix;
+use fluvial_kinds::registration::{
     CLUSTER_LABEL, DatasetRegistration, RegistrationRecord, registration_key, registrations_prefix,
 };
-use fluvial_api::resource::{Kind, Resource};
-use fluvial_base::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
+use fluvial_kinds::resource::{Kind, Resource};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 

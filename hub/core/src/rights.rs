@@ -6,18 +6,18 @@
 //! Invariants: nothing is granted before the first sync; undecodable objects grant nothing;
 //! [`AuthorizationCache::changed`] signals every change.
 //!
-//! Deliberately absent: the decisions (`fluvial_api::access`) and certificates, which the TLS layer verifies.
+//! Deliberately absent: the decisions (`fluvial_kinds::access`) and certificates, which the TLS layer verifies.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
-use fluvial_api::access::Policy;
-use fluvial_api::kinds::rbac;
-use fluvial_api::kinds::{IdentityProvider, User, UserToken, UserTokenSpec};
-use fluvial_api::resource::Resource as _;
 use fluvial_base::store::Revision;
 use fluvial_certs::{Identity, UserSecret};
+use fluvial_kinds::access::Policy;
+use fluvial_kinds::kinds::rbac;
+use fluvial_kinds::kinds::{IdentityProvider, User, UserToken, UserTokenSpec};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::{Consistency, Store, StoreError};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -214,13 +214,13 @@ impl AuthorizationCache {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_api::kinds::UserSpec;
     use fluvial_certs::USER_SECRET_BYTES;
+    use fluvial_kinds::kinds::UserSpec;
     use secrecy::ExposeSecret as _;
 
     use super::*;
 
-    fn store<R: fluvial_api::resource::Resource>(rights: &AuthorizationCache, object: &R) {
+    fn store<R: fluvial_kinds::resource::Resource>(rights: &AuthorizationCache, object: &R) {
         let bytes = serde_json::to_vec(object).unwrap();
         rights.change(|known| known.follow(&object.key(), Some(&bytes)));
     }

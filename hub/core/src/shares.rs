@@ -2,10 +2,10 @@
 //!
 //! Invariant: the roles are read after the mounts, so a mount is never judged by rules that are older than itself.
 
-use fluvial_api::access::{Action, ActionTarget, Policy, SHARE_PREFIX, UserInfo};
-use fluvial_api::kinds::{DatasetMount, RoleBinding, User, rbac};
-use fluvial_api::resource::{Kind, KindInfo, Resource as _};
 use fluvial_base::store::KeyValue;
+use fluvial_kinds::access::{Action, ActionTarget, Policy, SHARE_PREFIX, UserInfo};
+use fluvial_kinds::kinds::{DatasetMount, RoleBinding, User, rbac};
+use fluvial_kinds::resource::{Kind, KindInfo, Resource as _};
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 

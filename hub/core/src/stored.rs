@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use fluvial_api::resource::Kind;
 use fluvial_base::causes::chain;
 use fluvial_base::store::{KeyValue, Revision};
+use fluvial_kinds::resource::Kind;
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
 

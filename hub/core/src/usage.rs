@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_api::kinds::{Dataset, Placement};
-use fluvial_api::meta::ObjectMeta;
-use fluvial_api::resource::Resource as _;
-use fluvial_api::usage::{Batch, PREFIX, Usage, prefix_of, records_readers};
 use fluvial_base::cache::DatasetKey;
 use fluvial_base::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
+use fluvial_kinds::kinds::{Dataset, Placement};
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::usage::{Batch, PREFIX, Usage, prefix_of, records_readers};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;

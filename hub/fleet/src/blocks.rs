@@ -218,7 +218,7 @@ impl Blocks {
         work: impl FnOnce(&Inner) -> Result<T, BlockError> + Send + 'static,
     ) -> Result<T, BlockError> {
         let inner = self.inner.clone();
-        fluvial_seams::blocking(move || work(&inner)).await.unwrap_or(Err(BlockError::Stopped { hash }))
+        fluvial_runtime::blocking(move || work(&inner)).await.unwrap_or(Err(BlockError::Stopped { hash }))
     }
 }
 

@@ -20,7 +20,7 @@ use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::{ConnectError, PeerConnector};
-use fluvial_seams::Stream;
+use fluvial_runtime::Stream;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rustls::ClientConfig;
@@ -104,7 +104,7 @@ pub async fn dial(address: &str, config: Arc<ClientConfig>) -> Result<TlsStream<
     let (host, _) = split_address(address).ok_or_else(wrong)?;
     let name = ServerName::try_from(host.to_owned()).map_err(|_| wrong())?;
     let connecting = async {
-        let socket = fluvial_seams::connect(address).await.map_err(failed)?;
+        let socket = fluvial_runtime::connect(address).await.map_err(failed)?;
         socket.set_nodelay(true).map_err(failed)?;
         TlsConnector::from(config).connect(name, socket).await.map_err(failed)
     };

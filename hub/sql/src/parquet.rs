@@ -139,7 +139,7 @@ impl TableWriter {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_api::catalog::TABLES;
+    use fluvial_kinds::catalog::TABLES;
     use parquet::file::reader::SerializedFileReader;
     use parquet::record::RowAccessor as _;
     use parquet::record::reader::RowIter;

@@ -20,7 +20,7 @@ use fluvial_model::route::Source;
 use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
-use fluvial_seams::failover::{Health, first_success};
+use fluvial_runtime::failover::{Health, first_success};
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde_json::json;

@@ -238,7 +238,7 @@ impl Writable {
         }
         self.check_single_writer().await?;
         // A caller who disconnects must not leave the change uncounted, or out of the audit log.
-        let task = fluvial_seams::spawn(Box::pin(async move {
+        let task = fluvial_runtime::spawn(Box::pin(async move {
             let action = self.audited(&call);
             let (code, outcome) = match remote.call(call, data).await {
                 Ok(_) => (200, Ok(())),

@@ -79,7 +79,7 @@ pub(super) async fn reading<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let permit = permit(state).await?;
-    let done = fluvial_seams::spawn_blocking(move || {
+    let done = fluvial_runtime::spawn_blocking(move || {
         let _permit = permit;
         work()
     });
@@ -182,7 +182,7 @@ pub(super) async fn stream_lines(
 ) -> Result<Response, ApiError> {
     let permit = permit(state).await?;
     let (lines, reader) = mpsc::channel::<Value>(BUFFERED_LINES);
-    fluvial_seams::spawn_blocking(move || {
+    fluvial_runtime::spawn_blocking(move || {
         let _permit = permit;
         work(&|line| lines.blocking_send(line).is_ok());
     });

@@ -78,7 +78,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         let cancel = ctx.cancel.child_token();
         let guard = cancel.clone().drop_guard();
         let (asked, blocks) = (job.clone(), ctx.blocks.clone());
-        let opened = fluvial_seams::spawn_blocking(move || open(&asked, &blocks, &handle, cancel)).await;
+        let opened = fluvial_runtime::spawn_blocking(move || open(&asked, &blocks, &handle, cancel)).await;
         let opened = opened.map_err(|_| TransferError::Cancelled { op: "restore" })??;
         let source = SourceMount { path: RelativePath::root(), location: job.repository.location.clone() };
         let mut copy = CopyJob::new(job.id, vec![source], job.target.clone());
@@ -91,7 +91,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         drop(guard);
         // Dropping a lock waits for its thread and removes its file.
         let lock = opened.lock;
-        let _ = fluvial_seams::spawn_blocking(move || drop(lock)).await;
+        let _ = fluvial_runtime::spawn_blocking(move || drop(lock)).await;
         Ok(Restored {
             snapshot: opened.snapshot,
             entry: opened.entry,

@@ -84,7 +84,7 @@ pub fn save<'a>(
         // Cancel the library's threads if this future is dropped.
         let guard = child.clone().drop_guard();
         let run = move || run(job, scratch.path(), blocks, meter, handle, child);
-        let saved = fluvial_seams::spawn_blocking(run).await;
+        let saved = fluvial_runtime::spawn_blocking(run).await;
         drop(guard);
         saved.map_err(|_| TransferError::Cancelled { op: "back up" })?
     }

@@ -55,7 +55,7 @@ impl SnapshotBackend {
         call: impl FnOnce(&Inner) -> Result<T, TransferError> + Send + 'static,
     ) -> Result<T, TransferError> {
         let inner = self.inner.clone();
-        match fluvial_seams::spawn_blocking(move || call(&inner)).await {
+        match fluvial_runtime::spawn_blocking(move || call(&inner)).await {
             Ok(result) => result,
             Err(_) => Err(TransferError::Cancelled { op: "read a snapshot" }),
         }

@@ -393,7 +393,7 @@ impl ReadAt for Arc<Remote> {
 impl Remote {
     /// Reads ahead in the background. Errors are ignored: the real read retries and reports them.
     fn read_ahead(self: Arc<Self>, from: u64, to: u64) {
-        fluvial_seams::spawn(async move {
+        fluvial_runtime::spawn(async move {
             if let Err(error) = self.fill(from, to).await {
                 tracing::debug!(%error, "readahead failed");
             }

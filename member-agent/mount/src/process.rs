@@ -272,7 +272,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             notifier,
             served,
         };
-        fluvial_seams::spawn_blocking(move || device::raise_read_ahead(&directory));
+        fluvial_runtime::spawn_blocking(move || device::raise_read_ahead(&directory));
         let served = process.serve(connection, end, claim).await;
         // Does not block: the session has already ended.
         let _ = serving.join();
@@ -316,7 +316,7 @@ async fn begin<F: Filesystem + 'static>(
     inherited: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
 ) -> io::Result<(RunningSession, Served)> {
-    let started = fluvial_seams::spawn_blocking(move || begin_session(&at, inherited, serve)).await;
+    let started = fluvial_runtime::spawn_blocking(move || begin_session(&at, inherited, serve)).await;
     let (device, session, served) =
         started.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))?;
     let notifier = session.notifier();
@@ -500,7 +500,7 @@ impl Process {
         match opener.open(&specs, &[]).await {
             Ok(targets) if is_cutover || changes_engine => {
                 let probe = probe.clone();
-                fluvial_seams::spawn_blocking(move || probe.cut_over(targets)).await.ok()?;
+                fluvial_runtime::spawn_blocking(move || probe.cut_over(targets)).await.ok()?;
             }
             Ok(targets) => probe.replace(targets),
             Err(error) if is_cutover => {
@@ -526,7 +526,7 @@ impl Process {
         self.versions.add(version.number, Arc::new(Tree::new(version.root, version.top_mode, self.nodes.clone())));
         let notifier = self.notifier.clone();
         // Invalidation can block on FUSE requests to this process, so use another thread.
-        fluvial_seams::spawn_blocking(move || {
+        fluvial_runtime::spawn_blocking(move || {
             if let Some((_, tree)) = before {
                 invalidate_root_entries(&notifier, &tree);
             }
@@ -535,7 +535,7 @@ impl Process {
 
     async fn flush_usage(&self) {
         if let Some(spool) = self.spool.clone() {
-            let _ = fluvial_seams::spawn_blocking(move || spool.write()).await;
+            let _ = fluvial_runtime::spawn_blocking(move || spool.write()).await;
         }
     }
 
@@ -544,7 +544,7 @@ impl Process {
         self.flush_usage().await;
         let (directory, number) = (self.directory.clone(), self.device_number.clone());
         let unmount = move || device::unmount_if(&directory, |line| Some(&line.device) == number.as_ref());
-        let unmounted = fluvial_seams::spawn_blocking(unmount).await;
+        let unmounted = fluvial_runtime::spawn_blocking(unmount).await;
         self.unmounted = matches!(unmounted, Ok(Ok(())));
         if let Ok(Err(error)) = unmounted {
             tracing::warn!(%error, directory = %self.directory.display(), "cannot unmount");
@@ -586,7 +586,7 @@ async fn spool_usage(served: Served, spool: Arc<Spool>) {
             served.usage().add(0, 0);
         }
         let spool = spool.clone();
-        let _ = fluvial_seams::spawn_blocking(move || spool.write_if_collected()).await;
+        let _ = fluvial_runtime::spawn_blocking(move || spool.write_if_collected()).await;
     }
 }
 

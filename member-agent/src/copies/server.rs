@@ -69,7 +69,7 @@ impl CopyService for CopyServer {
                 let orders = tokio_stream::StreamExt::map_while(messages, |order| wire::decode(&order.ok()?).ok());
                 let work = work(job, orders.boxed(), replies);
                 // It ends with the call, but only after its writes.
-                fluvial_seams::spawn(async move {
+                fluvial_runtime::spawn(async move {
                     work.await;
                     drop(permit);
                 });

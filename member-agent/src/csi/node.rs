@@ -50,7 +50,7 @@ pub(super) fn refused(error: &Error) -> Status {
 /// Runs a mount query or change on a blocking thread. It can hang on an unserved mount; the caller retries.
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
     let done =
-        fluvial_seams::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
+        fluvial_runtime::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
     done.map_err(|error| Status::internal(error.to_string()))
 }
 

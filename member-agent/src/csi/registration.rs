@@ -88,7 +88,7 @@ impl registration_server::Registration for Plugin {
 /// Proxies the connection, rewriting `:authority`, until either side closes.
 fn with_valid_authority(call: UnixStream) -> DuplexStream {
     let (ours, theirs) = tokio::io::duplex(BUFFER);
-    fluvial_seams::spawn(async move {
+    fluvial_runtime::spawn(async move {
         let ((from, mut to), (mut answers, server)) = (call.into_split(), tokio::io::split(theirs));
         let ended = tokio::select! {
             ended = rewrite_authority(from, server) => ended,

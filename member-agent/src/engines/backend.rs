@@ -39,7 +39,7 @@ pub(super) async fn check_mounted(serving: &Serving) -> Result<(), TransferError
         nix::sys::statvfs::statvfs(&directory).err() != Some(nix::errno::Errno::ENOTCONN)
             && device::devices_below(&directory).is_ok_and(|now| !now.is_empty() && now == devices)
     };
-    let is_alive = fluvial_seams::spawn_blocking(is_alive).await.unwrap_or(false);
+    let is_alive = fluvial_runtime::spawn_blocking(is_alive).await.unwrap_or(false);
     if is_alive { Ok(()) } else { Err(unreachable("its client has stopped".to_owned())) }
 }
 

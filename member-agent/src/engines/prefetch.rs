@@ -84,7 +84,7 @@ impl Prefetch<'_> {
     ) -> Result<(), TransferError> {
         let (path, is_first, length) = (range.file.clone(), range.offset == 0, range.length);
         if pass == Pass::Read
-            && let Err(error) = fluvial_seams::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
+            && let Err(error) = fluvial_runtime::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
             // The dataset is live, so a file may be deleted meanwhile.
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -116,7 +116,7 @@ impl Prefetch<'_> {
         let (mount, target) = (self.serving.directory.clone(), root.clone());
         let inspect =
             move || if is_below(&target, &mount) { target.metadata() } else { Err(io::ErrorKind::NotFound.into()) };
-        let metadata = fluvial_seams::spawn_blocking(inspect).await.map_err(io::Error::from).flatten();
+        let metadata = fluvial_runtime::spawn_blocking(inspect).await.map_err(io::Error::from).flatten();
         let is_file = metadata.map_err(|error| self.failed(&root, error))?.is_file();
         let (sender, entries) = mpsc::channel(LISTING_QUEUE);
         let ranges = ReceiverStream::new(entries).flat_map(|found: Found| {

@@ -52,7 +52,7 @@ impl Prober {
 
     async fn blocking(&self, call: impl FnOnce() -> io::Result<String> + Send + 'static) -> io::Result<String> {
         let permit = self.threads.clone().acquire_owned().await.map_err(io::Error::other)?;
-        fluvial_seams::spawn_blocking(move || (call(), permit).0).await?
+        fluvial_runtime::spawn_blocking(move || (call(), permit).0).await?
     }
 }
 

@@ -240,7 +240,7 @@ impl Engines {
     pub async fn remove(&self, uid: &str) -> io::Result<()> {
         self.stop(uid).await?;
         let directory = self.directory(uid);
-        fluvial_seams::spawn_blocking(move || directory.remove()).await??;
+        fluvial_runtime::spawn_blocking(move || directory.remove()).await??;
         self.data_changed.send_replace(());
         self.instances().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
         Ok(())

@@ -258,7 +258,7 @@ impl<'a> Supervisor<'a> {
             }
         }
         let written = plan.clone();
-        let installed = fluvial_seams::spawn_blocking(move || directory.install(&written, &salt, &cache)).await;
+        let installed = fluvial_runtime::spawn_blocking(move || directory.install(&written, &salt, &cache)).await;
         installed.map_err(io::Error::from).flatten().map_err(failed)?;
         self.directory.remove_old_secrets(&plan, self.secrets).map_err(failed)?;
         (self.report.components, self.report.folders) = (components, plan.folders.clone());

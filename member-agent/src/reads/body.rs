@@ -86,7 +86,7 @@ impl Chunks {
             let reader = self.reader.clone();
             let read =
                 async move { Ok(Bytes::from_owner(Chunk { data: reader.read(start..end).await?, _permit: permit })) };
-            self.started.push_back(AbortOnDropHandle::new(fluvial_seams::spawn(read)));
+            self.started.push_back(AbortOnDropHandle::new(fluvial_runtime::spawn(read)));
         }
     }
 

@@ -19,7 +19,7 @@ use fluvial_model::report::Problem;
 use fluvial_model::usage::Consumer;
 use fluvial_mount::usage::Counter;
 use fluvial_proto::v1::{CheckStorage, ReadFile};
-use fluvial_seams::failover::{Health, PATIENCE, first_success};
+use fluvial_runtime::failover::{Health, PATIENCE, first_success};
 use fluvial_transfer::BlockStore;
 use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
@@ -368,7 +368,7 @@ impl Reader {
                 .ok()?;
             Some(Bytes::from(data))
         };
-        Ok(fluvial_seams::spawn_blocking(read).await.unwrap_or_default())
+        Ok(fluvial_runtime::spawn_blocking(read).await.unwrap_or_default())
     }
 
     /// `None` if no node answers.

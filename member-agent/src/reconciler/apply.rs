@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::report::{CachePhase, Report};
-use fluvial_seams::PendingCalls;
+use fluvial_runtime::PendingCalls;
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
 

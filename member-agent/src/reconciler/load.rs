@@ -128,7 +128,7 @@ impl WorkContext {
             };
             (links::reachable(root, &paths, &get), paths.iter().find(is_missing).cloned())
         };
-        let (reachable, missing) = fluvial_seams::spawn_blocking(find).await.map_err(|_| WorkError::Cancelled)?;
+        let (reachable, missing) = fluvial_runtime::spawn_blocking(find).await.map_err(|_| WorkError::Cancelled)?;
         request.paths.extend(reachable.map_err(|error| WorkError::new("Internal", &error, true))?);
         Ok(missing.map(|path| {
             let message = format!("dataset \"{dataset}\" has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");

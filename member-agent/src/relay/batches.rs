@@ -39,7 +39,10 @@ pub(super) struct Batches {
 impl Batches {
     pub(super) fn start(connections: Arc<Connections>, source: u32) -> Self {
         let (queue, reads) = mpsc::channel(4 * BATCH_RANGES);
-        Self { queue, _dispatcher: AbortOnDropHandle::new(fluvial_seams::spawn(dispatch(connections, source, reads))) }
+        Self {
+            queue,
+            _dispatcher: AbortOnDropHandle::new(fluvial_runtime::spawn(dispatch(connections, source, reads))),
+        }
     }
 
     /// Reads a range of at most [`CHUNK`] bytes.

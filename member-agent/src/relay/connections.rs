@@ -125,10 +125,10 @@ impl Connections {
             return;
         }
         let connections = self.clone();
-        fluvial_seams::spawn(async move { connections.serves_batches().await });
+        fluvial_runtime::spawn(async move { connections.serves_batches().await });
         for channel in further {
             let opening = open(RelayServiceClient::new(channel), self.operation.clone(), self.open.clone());
-            fluvial_seams::spawn(self.closed.clone().run_until_cancelled_owned(opening));
+            fluvial_runtime::spawn(self.closed.clone().run_until_cancelled_owned(opening));
         }
     }
 

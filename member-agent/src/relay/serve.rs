@@ -235,7 +235,7 @@ impl RelayService for Relays {
         source.backend.take_skipped();
         let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
         let backend = source.backend.clone();
-        let listing = AbortOnDropHandle::new(fluvial_seams::spawn(async move { backend.list(detail, sender).await }));
+        let listing = AbortOnDropHandle::new(fluvial_runtime::spawn(async move { backend.list(detail, sender).await }));
         let pages = futures::stream::try_unfold(Some((source, receiver, listing)), move |state| async move {
             let Some((source, mut receiver, listing)) = state else { return Ok(None) };
             let mut page = Vec::with_capacity(PAGE);

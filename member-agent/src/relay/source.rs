@@ -109,7 +109,7 @@ impl Source {
         let (results, contents): (Vec<_>, Vec<_>) = reads.map(|read| read.unwrap_or_else(failed)).unzip().await;
         let contents = <[Bytes; 1]>::try_from(contents).map_or_else(|many| many.concat().into(), |[only]| only);
         let mut frames =
-            fluvial_seams::spawn_blocking(|| frames::encode(contents)).await.map_err(|_| shutting_down())?;
+            fluvial_runtime::spawn_blocking(|| frames::encode(contents)).await.map_err(|_| shutting_down())?;
         frames[0].results = results;
         Ok(Box::pin(stream::iter(frames).map(move |frame| {
             let _held = &memory;

@@ -23,7 +23,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Unmounts any Fluvial mounts at `folder`, then runs `how`.
 async fn change(folder: &Path, how: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) -> Result<(), Error> {
     let owned = folder.to_owned();
-    let done = fluvial_seams::spawn_blocking(move || {
+    let done = fluvial_runtime::spawn_blocking(move || {
         while device::mounted_at(&owned)?.is_some_and(|line| line.fs_type == FS_TYPE) {
             device::unmount(&owned)?;
         }

@@ -97,7 +97,7 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
     }
     let read = move || processes::log::read(&processes.log(&operation), offset, length);
     let read =
-        fluvial_seams::spawn_blocking(read).await.map_err(|_| failed("the agent is shutting down".to_owned()))?;
+        fluvial_runtime::spawn_blocking(read).await.map_err(|_| failed("the agent is shutting down".to_owned()))?;
     let (begins, text) = read.map_err(|error| failed(error.to_string()))?;
     Ok([&begins.to_be_bytes()[..], &text].concat().into())
 }

@@ -67,5 +67,5 @@ pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(
 async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, identity::Error> + Send + 'static,
 ) -> Result<T, RenewalError> {
-    fluvial_seams::blocking(call).await.map_err(|_| RenewalError::Ending)?.map_err(RenewalError::Identity)
+    fluvial_runtime::blocking(call).await.map_err(|_| RenewalError::Ending)?.map_err(RenewalError::Identity)
 }

@@ -17,7 +17,7 @@ use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::agent_message::Message as Outbound;
 use fluvial_proto::v1::hub_message::Message as Inbound;
 use fluvial_proto::v1::{Ack, AgentMessage, Assign, Heartbeat, Hello, HubMessage, Synced, Welcome, WorkReport};
-use fluvial_seams::known_bug;
+use fluvial_runtime::known_bug;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, Sleep};
@@ -222,7 +222,7 @@ impl Session<'_> {
             Some(Inbound::RenewAfterMs(wait)) => self.renew_after = Some(Duration::from_millis(wait)),
             Some(Inbound::Denied(denied)) => {
                 let denials = self.uplink.denied.clone();
-                fluvial_seams::blocking(move || denials.add(&denied)).await.map_err(|_| SessionError::Closed)?;
+                fluvial_runtime::blocking(move || denials.add(&denied)).await.map_err(|_| SessionError::Closed)?;
             }
             Some(Inbound::Nodes(nodes)) => match serde_json::from_slice::<Vec<Node>>(&nodes) {
                 // Only nodes accept a node list from upstream.

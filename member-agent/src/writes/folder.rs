@@ -62,7 +62,7 @@ struct Temporary {
 }
 
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Problem> {
-    let done = fluvial_seams::spawn_blocking(call).await;
+    let done = fluvial_runtime::spawn_blocking(call).await;
     done.unwrap_or_else(|_| Err(io::Error::other("the agent is shutting down"))).map_err(io_problem)
 }
 

@@ -52,7 +52,7 @@ impl Uploads {
         let upload =
             Upload { draft: target.create(path, new).await?, size: new.size, written: 0, early: BTreeMap::new() };
         let (sender, chunks) = mpsc::channel(CHUNKS_IN_FLIGHT);
-        fluvial_seams::spawn(async move {
+        fluvial_runtime::spawn(async move {
             upload.run(chunks).await;
             drop(place);
         });

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
-use fluvial_seams::PendingCalls;
+use fluvial_runtime::PendingCalls;
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::copy::forget;
 use fluvial_transfer::kept::Keep;

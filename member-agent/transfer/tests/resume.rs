@@ -80,7 +80,7 @@ async fn resume_copies_only_the_remainder() {
         let part = if to_s3 { 8 << 20 } else { 1 << 20 };
         let ctx = bench.context();
         let mut progress = ctx.progress.subscribe();
-        let calls = fluvial_seams::PendingCalls::default();
+        let calls = fluvial_runtime::PendingCalls::default();
         let run = tokio::spawn(calls.track(copy(job.clone(), ctx.clone())));
         progress.wait_for(|progress| progress.bytes_done > 12 << 20).await.unwrap();
         run.abort();

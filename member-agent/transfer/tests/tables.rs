@@ -241,7 +241,7 @@ async fn a_cancelled_pass_keeps_the_previous_commit_also_with_delete_before() {
         }
         !cancel.is_cancelled()
     };
-    let calls = fluvial_seams::PendingCalls::default();
+    let calls = fluvial_runtime::PendingCalls::default();
     let ended = calls.track(lake.run(CopyJob { mode, ..lake.job() }, context, hook)).await;
     assert!(calls.wait(std::time::Duration::from_secs(60)).await);
     assert!(!ended.is_ok_and(|report| report.is_complete()));

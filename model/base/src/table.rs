@@ -1,4 +1,4 @@
-//! ② How the catalog's SQL tables and their rows are described. The tables themselves are in `fluvial-api`.
+//! ② How the catalog's SQL tables and their rows are described. The tables themselves are in `fluvial-kinds`.
 
 use std::collections::BTreeMap;
 

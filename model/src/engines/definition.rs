@@ -88,7 +88,7 @@ impl Definition {
             _ if mounts.iter().any(|mount| mount.endpoint.needs_filter()) => {
                 Err(format!("{} does not apply a source's include, exclude or followLinks", self.name))
             }
-            _ if mounts.iter().any(|mount| fluvial_api::lending::is_agent(&mount.endpoint.options)) => {
+            _ if mounts.iter().any(|mount| fluvial_kinds::lending::is_agent(&mount.endpoint.options)) => {
                 Err(format!("{} is not given the agent's identity (credentials=agent)", self.name))
             }
             _ if Endpoint::are_nested(mounts.iter().map(|mount| &mount.endpoint)) => {

@@ -118,7 +118,7 @@ impl<'a> Boundary<'a> {
         let access = self.folder_access(cluster);
         let Some(own) = access.granted().filter(|_| !work.directory.is_empty()) else { return };
         let is_here =
-            |other: &str| other == fluvial_api::lending::ALL || folders::share_machine(cluster, other, self.clusters);
+            |other: &str| other == fluvial_kinds::lending::ALL || folders::share_machine(cluster, other, self.clusters);
         let stores = stores.filter(|(other, _)| is_here(other)).filter_map(|(_, uri)| Uri::parse(uri).ok());
         let granted = self.scope.grants.specs.values().flat_map(|spec| &spec.folders).filter(|it| is_here(&it.cluster));
         let others = granted

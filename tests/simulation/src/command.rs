@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Args, Parser, Subcommand};
-use fluvial_seams::simulation::Bug;
+use fluvial_runtime::simulation::Bug;
 
 use crate::runner::{self, Report, Runner};
 use crate::world::Options;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fluvial_hub::objects::Objects;
 use fluvial_hub::run::{Hub, HubConfig, HubStore, RunningHub};
 use fluvial_raft::RaftStore;
-use fluvial_seams::Listener;
+use fluvial_runtime::Listener;
 use tokio::runtime::Handle;
 
 use crate::network::Network;

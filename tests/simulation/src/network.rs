@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use fluvial_seams::Stream as Carried;
-use fluvial_seams::simulation::{Bytes, Connecting, Lost, RpcFaults};
+use fluvial_runtime::Stream as Carried;
+use fluvial_runtime::simulation::{Bytes, Connecting, Lost, RpcFaults};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::figures::Figures;
@@ -376,7 +376,7 @@ pub struct Incoming {
     node: u64,
 }
 
-impl fluvial_seams::simulation::Incoming for Incoming {
+impl fluvial_runtime::simulation::Incoming for Incoming {
     fn address(&self) -> SocketAddr {
         address(self.node)
     }

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use fluvial_seams::simulation::Bug;
+use fluvial_runtime::simulation::Bug;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;

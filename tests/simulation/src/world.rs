@@ -15,7 +15,7 @@ use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Store as _;
 use fluvial_raft::simulation::{self as raft, Observer, Probe, Seen};
-use fluvial_seams::simulation::{self, Bug, Connecting, RpcFaults, Simulation};
+use fluvial_runtime::simulation::{self, Bug, Connecting, RpcFaults, Simulation};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 

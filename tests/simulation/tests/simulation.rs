@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use fluvial_seams::simulation::Bug;
+use fluvial_runtime::simulation::Bug;
 use fluvial_simulation::runner::{Report, Runner};
 use fluvial_simulation::world::Options;
 

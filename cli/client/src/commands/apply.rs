@@ -11,9 +11,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::KINDS;
-use fluvial_api::meta::LAST_APPLIED;
-use fluvial_api::resource::Scope;
+use fluvial_kinds::kinds::KINDS;
+use fluvial_kinds::meta::LAST_APPLIED;
+use fluvial_kinds::resource::Scope;
 use http::Method;
 use kube::Client;
 use kube::core::Status;

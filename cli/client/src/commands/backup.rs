@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::dataset::history::split_reference;
-use fluvial_api::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
-use fluvial_api::resource::Resource;
+use fluvial_kinds::kinds::dataset::history::split_reference;
+use fluvial_kinds::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
+use fluvial_kinds::resource::Resource;
 use kube::Client;
 
 use super::{migrate, operation};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
-use fluvial_api::kinds::Storage;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use serde_json::{Value, json};
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::cluster::REQUESTED_BY;
-use fluvial_api::kinds::{CacheLocation, Cluster, Storage};
-use fluvial_api::resource::Resource;
+use fluvial_kinds::kinds::cluster::REQUESTED_BY;
+use fluvial_kinds::kinds::{CacheLocation, Cluster, Storage};
+use fluvial_kinds::resource::Resource;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use clap_complete::Shell;
-use fluvial_api::kinds::OPERATIONS;
+use fluvial_kinds::kinds::OPERATIONS;
 
 use super::hubs;
 use crate::kinds::Kinds;

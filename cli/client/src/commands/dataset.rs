@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::dataset::annotations;
-use fluvial_api::kinds::{Dataset, DatasetSpec, Mount};
-use fluvial_api::meta::DESCRIPTION;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::dataset::annotations;
+use fluvial_kinds::kinds::{Dataset, DatasetSpec, Mount};
+use fluvial_kinds::meta::DESCRIPTION;
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::json;
@@ -262,7 +262,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
 
 #[cfg(test)]
 mod tests {
-    use fluvial_api::kinds::DatasetStatus;
+    use fluvial_kinds::kinds::DatasetStatus;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use fluvial_api::meta::LAST_APPLIED;
+use fluvial_kinds::meta::LAST_APPLIED;
 use kube::Client;
 use serde_json::{Map, Value};
 

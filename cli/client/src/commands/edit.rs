@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use fluvial_api::meta::LAST_APPLIED;
+use fluvial_kinds::meta::LAST_APPLIED;
 use http::Method;
 use kube::Client;
 use serde_json::{Map, Value, json};

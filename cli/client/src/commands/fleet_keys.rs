@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use fluvial_api::kinds::core::SYSTEM_NAMESPACE;
-use fluvial_api::kinds::{BackupRepository, Secret, Storage};
-use fluvial_api::resource::{KindInfo, Resource as _};
 use fluvial_base::health::{Finding, Severity};
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::kinds::{BackupRepository, Secret, Storage};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
-use fluvial_api::kinds::dataflow::StepStatus;
-use fluvial_api::kinds::{DataFlow, DataFlowStatus};
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::dataflow::StepStatus;
+use fluvial_kinds::kinds::{DataFlow, DataFlowStatus};
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use fluvial_api::kinds::Dataset;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
 

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Args, Subcommand};
-use fluvial_api::kinds::identitygrant::{GrantedLocation, IdentityGrantSpec};
-use fluvial_api::kinds::{Cluster, IdentityGrant};
-use fluvial_api::lending::ALL;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::identitygrant::{GrantedLocation, IdentityGrantSpec};
+use fluvial_kinds::kinds::{Cluster, IdentityGrant};
+use fluvial_kinds::lending::ALL;
+use fluvial_kinds::resource::Resource as _;
 
 use crate::{client, objects, output};
 

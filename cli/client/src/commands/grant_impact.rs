@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use fluvial_api::grants::OPEN;
-use fluvial_api::kinds::AccessGrant;
-use fluvial_api::resource::Resource as _;
 use fluvial_base::health::{Finding, Severity};
+use fluvial_kinds::grants::OPEN;
+use fluvial_kinds::kinds::AccessGrant;
+use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde::Deserialize;
 

@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::{SecretKeySelector, SourceHook, SourceHookSpec};
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::{SecretKeySelector, SourceHook, SourceHookSpec};
+use fluvial_kinds::resource::Resource as _;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::json;
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use fluvial_api::kinds::{DataLoad, DataLoadSpec, DataLoadStatus, DatasetRef, LoadTarget, LoadTier, OperationPhase};
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::{DataLoad, DataLoadSpec, DataLoadStatus, DatasetRef, LoadTarget, LoadTier, OperationPhase};
+use fluvial_kinds::resource::Resource as _;
 
 use super::dataset::name_and_version;
 use super::operation;
@@ -98,7 +98,7 @@ fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {
         return output::value(&serde_json::to_value(&status.clusters).context("writing the plan")?, form);
     }
     let headings = ["CLUSTER", "CACHED", "TOTAL", "FILES", "NOTE"].map(str::to_owned);
-    let line = |load: &fluvial_api::kinds::ClusterLoad| {
+    let line = |load: &fluvial_kinds::kinds::ClusterLoad| {
         let progress = &load.progress;
         vec![
             load.cluster.clone(),

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::{Cluster, DataMigrate, DataMigrateSpec, Dataset, MigrateMode, OperationPhase, Site, Storage};
-use fluvial_api::resource::Resource as _;
-use fluvial_api::uri::Uri;
+use fluvial_kinds::kinds::{
+    Cluster, DataMigrate, DataMigrateSpec, Dataset, MigrateMode, OperationPhase, Site, Storage,
+};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use futures::StreamExt as _;
 use kube::Client;
 use serde_json::json;
@@ -178,7 +180,7 @@ async fn confirm(count: usize) -> Result<()> {
         bail!("nothing is changed: to carry out this plan, run the command again with --yes");
     }
     eprint!("Verify these copies, and make them the sources of {count} datasets? [y/N] ");
-    let line = fluvial_seams::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+    let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
         "y" | "yes" => Ok(()),
         _ => bail!("cancelled: nothing is changed"),

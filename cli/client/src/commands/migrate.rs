@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use fluvial_api::kinds::dataset::history::{reference_problem, split_reference};
-use fluvial_api::kinds::{
+use fluvial_kinds::kinds::dataset::history::{reference_problem, split_reference};
+use fluvial_kinds::kinds::{
     DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationStatus,
     StorageRef,
 };
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 

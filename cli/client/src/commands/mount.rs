@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::dataset::annotations;
-use fluvial_api::kinds::{
+use fluvial_base::manifest::Digest;
+use fluvial_kinds::kinds::dataset::annotations;
+use fluvial_kinds::kinds::{
     CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
     DatasetMountStatus,
 };
-use fluvial_api::resource::Resource as _;
-use fluvial_base::manifest::Digest;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_mount::device::{FS_TYPE, MountLine, mount_point, mounted_at, mounted_below};
 use fluvial_mount::guard::is_guard;
 use fluvial_mount::machine;

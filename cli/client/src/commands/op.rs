@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_api::display::age;
-use fluvial_api::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, OPERATIONS};
-use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_kinds::display::age;
+use fluvial_kinds::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, OPERATIONS};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use jiff::Timestamp;
 use kube::Client;

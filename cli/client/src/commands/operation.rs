@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::datamigrate::FOLLOWING;
-use fluvial_api::kinds::{DataProcess, OPERATIONS, OperationPhase, OperationStatus, Trigger};
-use fluvial_api::resource::{KindInfo, Resource};
 use fluvial_diagnostics::traces;
+use fluvial_kinds::kinds::datamigrate::FOLLOWING;
+use fluvial_kinds::kinds::{DataProcess, OPERATIONS, OperationPhase, OperationStatus, Trigger};
+use fluvial_kinds::resource::{KindInfo, Resource};
 use http::Method;
 use kube::Client;
 use serde_json::Value;

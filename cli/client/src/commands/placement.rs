@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::{
+use fluvial_base::cache::CachePhase;
+use fluvial_kinds::kinds::{
     CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
 };
-use fluvial_api::resource::Resource as _;
-use fluvial_api::selector::LabelSelector;
-use fluvial_base::cache::CachePhase;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::selector::LabelSelector;
 use http::Method;
 use jiff::Timestamp;
 use kube::Client;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::dataprocess::{JobProcessor, MountedDataset, ScriptProcessor};
-use fluvial_api::kinds::embedded::{EnvVar, PodSpec, Volume, VolumeMount};
-use fluvial_api::kinds::{DataProcess, DataProcessSpec, Operation as _, Processor};
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::dataprocess::{JobProcessor, MountedDataset, ScriptProcessor};
+use fluvial_kinds::kinds::embedded::{EnvVar, PodSpec, Volume, VolumeMount};
+use fluvial_kinds::kinds::{DataProcess, DataProcessSpec, Operation as _, Processor};
+use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
 

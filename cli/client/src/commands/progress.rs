@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
-use fluvial_api::kinds::{OperationPhase, Progress as Done};
+use fluvial_kinds::kinds::{OperationPhase, Progress as Done};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 

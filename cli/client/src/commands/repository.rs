@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_api::dialect::UNTRIMMED_PASSWORD;
-use fluvial_api::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
-use fluvial_api::kinds::{
+use fluvial_kinds::dialect::UNTRIMMED_PASSWORD;
+use fluvial_kinds::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
+use fluvial_kinds::kinds::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
 };
-use fluvial_api::meta::ConditionStatus;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use secrecy::ExposeSecret as _;
@@ -308,7 +308,7 @@ fn more(problems: &[String]) -> String {
 fn table(status: &BackupRepositoryStatus) -> String {
     let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
     let short = |text: &str| text.chars().take(8).collect::<String>();
-    let row = |snapshot: &fluvial_api::kinds::SnapshotInfo| {
+    let row = |snapshot: &fluvial_kinds::kinds::SnapshotInfo| {
         let what = if snapshot.dataset.is_empty() { snapshot.paths.join(", ") } else { snapshot.dataset.clone() };
         vec![
             short(&snapshot.id),

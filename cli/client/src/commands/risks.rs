@@ -3,7 +3,7 @@
 //! Invariant: all of it comes from SQL, so it shows only what the user may list, and nothing from a hub that is too old for it.
 
 use anyhow::{Context as _, Result};
-use fluvial_api::catalog::attention;
+use fluvial_kinds::catalog::attention;
 use jiff::Timestamp;
 use kube::Client;
 use serde_json::Value;

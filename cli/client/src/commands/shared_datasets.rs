@@ -1,7 +1,7 @@
 //! Lists datasets for a user who may not list them, but may get some: the catalog knows which.
 
 use anyhow::{Context as _, Result};
-use fluvial_api::selector::LabelSelector;
+use fluvial_kinds::selector::LabelSelector;
 use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
 use serde_json::{Value, json};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use fluvial_api::catalog::attention;
-use fluvial_api::display::age;
-use fluvial_api::kinds::BackupRepository;
-use fluvial_api::meta::ConditionStatus;
+use fluvial_kinds::catalog::attention;
+use fluvial_kinds::display::age;
+use fluvial_kinds::kinds::BackupRepository;
+use fluvial_kinds::meta::ConditionStatus;
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use serde_json::{Value, json};

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::{Storage, StorageSpec};
-use fluvial_api::resource::Resource as _;
 use fluvial_base::backends::{self, Backend};
+use fluvial_kinds::kinds::{Storage, StorageSpec};
+use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 
 use super::dataset::location_uri;

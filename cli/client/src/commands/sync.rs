@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::builder::Resettable;
 use clap::{Args, Id};
-use fluvial_api::kinds::datamigrate::Follow;
-use fluvial_api::kinds::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::kinds::datamigrate::Follow;
+use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
 
 use super::lost_sources::{self, Place};
 use super::migrate::{self, CopyArgs};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::{JoinPolicy, JoinToken};
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::{JoinPolicy, JoinToken};
+use fluvial_kinds::resource::Resource as _;
 use serde_json::{Value, json};
 
 use super::delete;

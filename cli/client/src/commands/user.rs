@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::{User, UserSpec};
-use fluvial_api::resource::Resource as _;
 use fluvial_certs::{KeyPair, kubeconfig};
+use fluvial_kinds::kinds::{User, UserSpec};
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 //!
 //! The kind's schema says where one is meant, so a label `on` stays text.
 
-use fluvial_api::kinds::KINDS;
+use fluvial_kinds::kinds::KINDS;
 use serde_json::Value;
 
 /// Converts them in an object of one of the hub's kinds.
@@ -10,7 +10,7 @@ pub(super) fn convert(object: &mut Value) {
     // Making a schema takes longer than reading most manifests.
     if let Some(kind) = KINDS.iter().find(|kind| object["kind"] == kind.info.kind).filter(|_| has_candidate(object)) {
         let mut schema = (kind.schema)().to_value();
-        fluvial_api::schema::openapi(&mut schema);
+        fluvial_kinds::schema::openapi(&mut schema);
         follow(&schema, object);
     }
 }

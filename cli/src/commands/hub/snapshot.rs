@@ -85,7 +85,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             Ok(())
         }
         Command::Inspect { file, output } => {
-            let contents = fluvial_seams::spawn_blocking(move || snapshot::inspect(&file)).await??;
+            let contents = fluvial_runtime::spawn_blocking(move || snapshot::inspect(&file)).await??;
             match output {
                 output::Form::Table => output::print(&table(&contents)),
                 form => output::value(&described(&contents), form),
@@ -136,7 +136,7 @@ pub(super) async fn restore(
         (restored, _) => restored,
     };
     // Restoring does blocking I/O and is CPU-heavy.
-    Ok(fluvial_seams::spawn_blocking(restore).await??)
+    Ok(fluvial_runtime::spawn_blocking(restore).await??)
 }
 
 fn summary(contents: &Contents) -> String {

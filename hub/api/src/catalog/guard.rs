@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_api::catalog::TABLES;
-use fluvial_api::names::printable;
+use fluvial_kinds::catalog::TABLES;
+use fluvial_kinds::names::printable;
 use fluvial_raft::database::DATABASE_VFS;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};

@@ -1,6 +1,6 @@
 //! ② Adds what would be right to SQLite's error messages.
 
-use fluvial_api::catalog::{TABLES, Table};
+use fluvial_kinds::catalog::{TABLES, Table};
 
 /// How other databases and their shells are asked for their tables.
 const LISTING_COMMANDS: &[&str] = &["show", "desc", ".", "\\"];

@@ -9,10 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_api::access::Reach;
-use fluvial_api::catalog::{Rows, TABLES, Table};
 use fluvial_hub_core::access::{Caller, Verb};
 use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_kinds::access::Reach;
+use fluvial_kinds::catalog::{Rows, TABLES, Table};
 use rusqlite::Connection;
 
 /// Table-valued functions that read only their arguments; `labels` are JSON text.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arrow_array::Array as _;
-use fluvial_api::kinds::cluster::CLOUD_LABEL;
+use fluvial_kinds::kinds::cluster::CLOUD_LABEL;
 use rusqlite::Connection;
 use serde_json::json;
 

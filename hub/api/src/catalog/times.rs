@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use fluvial_api::catalog::{ColumnType, TABLES};
+use fluvial_kinds::catalog::{ColumnType, TABLES};
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::Offset;

@@ -1,7 +1,7 @@
 //! Roles, bindings and access reviews in Kubernetes' protobuf, as `kubectl create rolebinding` and `kubectl auth` send
 //! them.
 
-use fluvial_api::access::{PolicyRule, RoleRef, Subject};
+use fluvial_kinds::access::{PolicyRule, RoleRef, Subject};
 use prost::Message;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use fluvial_api::meta::TRUSTED;
 use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::grants::seed;
+use fluvial_kinds::meta::TRUSTED;
 use http::header::WARNING;
 use serde_json::{Value, json};
 

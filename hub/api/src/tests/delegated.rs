@@ -17,7 +17,7 @@ async fn allow(hub: &Hub, resource: &str) {
         .await
         .ok(201);
     hub.post(&format!("{RBAC}/clusterrolebindings"), &binding(resource, resource, "ann")).await.ok(201);
-    let ann = fluvial_api::access::UserInfo { user: "ann", groups: &[] };
+    let ann = fluvial_kinds::access::UserInfo { user: "ann", groups: &[] };
     hub.settled(|rights| rights.policy().rules(ann, "").any(|rule| rule.resources == [resource])).await;
 }
 

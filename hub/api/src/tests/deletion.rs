@@ -1,10 +1,10 @@
 //! Delete: finalizers, preconditions, owners, namespaces.
 
-use fluvial_api::kinds::{UserToken, UserTokenSpec};
-use fluvial_api::resource::Resource as _;
 use fluvial_base::store::Txn;
 use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::garbage::{Collected, collect_garbage};
+use fluvial_kinds::kinds::{UserToken, UserTokenSpec};
+use fluvial_kinds::resource::Resource as _;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 

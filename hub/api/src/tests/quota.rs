@@ -1,9 +1,9 @@
 //! Counting the objects of a namespace.
 
-use fluvial_api::kinds::Dataset;
-use fluvial_api::resource::Resource as _;
 use fluvial_base::store::{Op, Txn};
 use fluvial_hub_core::quota::count;
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::Consistency;
 use fluvial_raft::store::REMAINING_CAP;
 

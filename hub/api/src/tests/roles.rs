@@ -1,10 +1,10 @@
 //! The effect of user-written roles, bindings and quotas.
 
 use axum::body::Body;
-use fluvial_api::access::{Action, ActionTarget, UserInfo};
 use fluvial_certs::Identity;
 use fluvial_hub_core::access::Caller;
 use fluvial_hub_core::rights::AuthorizationCache;
+use fluvial_kinds::access::{Action, ActionTarget, UserInfo};
 use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt as _;

@@ -1,8 +1,8 @@
 //! The SQL tables about datasets, and who sees their rows.
 
-use fluvial_api::access::UserInfo;
-use fluvial_api::catalog::TABLES;
-use fluvial_api::meta::CREATOR;
+use fluvial_kinds::access::UserInfo;
+use fluvial_kinds::catalog::TABLES;
+use fluvial_kinds::meta::CREATOR;
 use serde_json::{Value, json};
 
 use super::harness::*;

@@ -1,6 +1,6 @@
 //! Which jobs and runtimes the hub records as an administrator's.
 
-use fluvial_api::meta::TRUSTED;
+use fluvial_kinds::meta::TRUSTED;
 use serde_json::{Value, json};
 
 use super::harness::*;

@@ -1,10 +1,10 @@
 //! ① What all admission checks share: where an object comes from, their result and error, and matching a kind.
 
-use fluvial_api::binding::DatasetUids;
-use fluvial_api::field::FieldErrors;
-use fluvial_api::kinds::Namespace;
-use fluvial_api::resource::{DecodeError, KindInfo, Resource};
 use fluvial_base::store::{Compare, Op, Revision};
+use fluvial_kinds::binding::DatasetUids;
+use fluvial_kinds::field::FieldErrors;
+use fluvial_kinds::kinds::Namespace;
+use fluvial_kinds::resource::{DecodeError, KindInfo, Resource};
 use fluvial_raft::StoreError;
 use thiserror::Error;
 

@@ -4,9 +4,9 @@
 //!
 //! Deliberately absent: a precondition on the grants. The planner stops what was admitted just before one was narrowed.
 
-use fluvial_api::grants::{self, declared_sites, is_exempt_value, labels_of};
-use fluvial_api::kinds::{BackupRepository, Cluster, Namespace, Storage};
-use fluvial_api::resource::KindInfo;
+use fluvial_kinds::grants::{self, declared_sites, is_exempt_value, labels_of};
+use fluvial_kinds::kinds::{BackupRepository, Cluster, Namespace, Storage};
+use fluvial_kinds::resource::KindInfo;
 use fluvial_raft::Consistency;
 use serde_json::Value;
 

@@ -3,10 +3,10 @@
 //! Invariant: a rule judges only what a write adds, so an operation that would no longer be admitted can still be paused
 //! and cancelled.
 
-use fluvial_api::kinds::{BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, Storage};
-use fluvial_api::registration::operation::{HubOperation, Target};
-use fluvial_api::registration::{SHARED_WITH, cluster_of, is_shared_with};
-use fluvial_api::resource::{KindInfo, Resource};
+use fluvial_kinds::kinds::{BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, Storage};
+use fluvial_kinds::registration::operation::{HubOperation, Target};
+use fluvial_kinds::registration::{SHARED_WITH, cluster_of, is_shared_with};
+use fluvial_kinds::resource::{KindInfo, Resource};
 use fluvial_raft::Consistency;
 use serde_json::Value;
 

@@ -1,15 +1,15 @@
 //! ① Checks a new object against those that it refers to, and a migration against the others of its dataset.
 
-use fluvial_api::field::{Cause, FieldErrors, Path};
-use fluvial_api::grants::{Grants, is_exempt};
-use fluvial_api::kinds::{
+use fluvial_base::store::{Compare, Op};
+use fluvial_kinds::field::{Cause, FieldErrors, Path};
+use fluvial_kinds::grants::{Grants, is_exempt};
+use fluvial_kinds::kinds::{
     BackupRepository, Cluster, DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Dataset,
     Operation as _, Storage,
 };
-use fluvial_api::meta::ObjectMeta;
-use fluvial_api::names::printable;
-use fluvial_api::resource::{KindInfo, Resource, Scope};
-use fluvial_base::store::{Compare, Op};
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::names::printable;
+use fluvial_kinds::resource::{KindInfo, Resource, Scope};
 use fluvial_raft::{Consistency, ListRequest};
 use serde_json::Value;
 

@@ -2,9 +2,9 @@
 
 use axum::body::Body;
 use axum::http::{Method, Response, Uri};
-use fluvial_api::kinds::Secret;
-use fluvial_api::names::printable;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::Secret;
+use fluvial_kinds::names::printable;
+use fluvial_kinds::resource::Resource as _;
 use jiff::Timestamp;
 use tonic::Code;
 

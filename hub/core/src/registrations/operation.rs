@@ -3,12 +3,12 @@
 //! Invariant: a cluster can neither change nor see an operation it did not register, whatever its name. Admission decides
 //! what it may register.
 
-use fluvial_api::kinds::{DataBackup, DataLoad, DataMigrate, OperationKind, OperationPhase};
-use fluvial_api::meta::{ObjectMeta, TRUSTED};
-use fluvial_api::registration::RegistrationRecord;
-use fluvial_api::registration::operation::{HubOperation, OperationRegistration, RegisteredOperation, key};
-use fluvial_api::resource::Kind;
 use fluvial_base::store::{Compare, Op, Txn};
+use fluvial_kinds::kinds::{DataBackup, DataLoad, DataMigrate, OperationKind, OperationPhase};
+use fluvial_kinds::meta::{ObjectMeta, TRUSTED};
+use fluvial_kinds::registration::RegistrationRecord;
+use fluvial_kinds::registration::operation::{HubOperation, OperationRegistration, RegisteredOperation, key};
+use fluvial_kinds::resource::Kind;
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 use serde_json::Value;

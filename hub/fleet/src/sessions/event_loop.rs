@@ -270,7 +270,7 @@ impl Session {
                     "the agent refused an assignment"
                 );
             }
-            Some(FromAgent::Ack(ack)) => fluvial_seams::acknowledged(&self.cluster, &ack.id, ack.generation),
+            Some(FromAgent::Ack(ack)) => fluvial_runtime::acknowledged(&self.cluster, &ack.id, ack.generation),
             Some(FromAgent::Reply(reply)) => control.answer(reply),
             Some(FromAgent::Hello(_)) => return Err(Status::invalid_argument("a second hello")),
             // Ignore unknown messages from newer agents.

@@ -18,7 +18,7 @@ use fluvial_model::store::{Event, KeyValue, Revision};
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_message::Message;
 use fluvial_raft::{Consistency, ListRequest, StoreError, Watch};
-use fluvial_seams::known_bug;
+use fluvial_runtime::known_bug;
 
 /// A newly opened feed: its watch, initial queue and sync mode.
 pub(super) struct Feed {

@@ -17,7 +17,7 @@ use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_message::Message;
 use fluvial_raft::{Consistency, StoreError};
-use fluvial_seams::known_bug;
+use fluvial_runtime::known_bug;
 use futures::StreamExt as _;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;

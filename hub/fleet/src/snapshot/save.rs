@@ -97,7 +97,7 @@ impl Saver {
         let first = self.objects.store.list(first).await?;
         let (chunks, taken) = mpsc::channel(CHUNKS);
         let (saver, runtime) = (self.clone(), Handle::current());
-        fluvial_seams::spawn_blocking(move || {
+        fluvial_runtime::spawn_blocking(move || {
             let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
             if let Err(error) = saver.write(writer, (derivation, key), epoch, first, &runtime, permit) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot download was interrupted");

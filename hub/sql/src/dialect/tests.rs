@@ -1,6 +1,6 @@
 //! Translation and type prediction. The real clients are in `tests/tests/sql_clients.rs`.
 
-use fluvial_api::catalog::TABLES;
+use fluvial_kinds::catalog::TABLES;
 use proptest::prelude::*;
 
 use super::command::{Command, Select};

@@ -105,7 +105,7 @@ impl Session {
             return Err(SqlError::new(state::INSUFFICIENT_RESOURCES, "the system tables are busy: try again"));
         };
         let (context, settings) = (self.context.clone(), self.settings.all());
-        let task = fluvial_seams::spawn_blocking(move || {
+        let task = fluvial_runtime::spawn_blocking(move || {
             let _permit = permit;
             system::run(&query, &context, &settings)
         });

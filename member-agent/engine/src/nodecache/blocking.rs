@@ -7,7 +7,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     op: &'static str,
     call: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
 ) -> Result<T, EngineError> {
-    match fluvial_seams::spawn_blocking(call).await {
+    match fluvial_runtime::spawn_blocking(call).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(EngineError::Stopped { op }),

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_base::manifest::{RelativePath, Root};
-use fluvial_seams::failover::Health;
+use fluvial_runtime::failover::Health;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -21,7 +21,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
         return;
     }
     let (weak, mut stopped) = (Arc::downgrade(shared), shared.stopped.subscribe());
-    *task = Some(fluvial_seams::spawn(async move {
+    *task = Some(fluvial_runtime::spawn(async move {
         loop {
             tokio::select! {
                 biased;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
-use fluvial_seams::failover::{Health, first_success};
+use fluvial_runtime::failover::{Health, first_success};
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::{TransferError, read_digest};
 use tokio::sync::OnceCell;

@@ -346,7 +346,7 @@ impl Partial {
             let _permit = permit;
             partial.finish(&context, whole)
         });
-        let finishing = fluvial_seams::spawn(finishing);
+        let finishing = fluvial_runtime::spawn(finishing);
         if wanted.len() < self.parts().parts.len() {
             return Ok(());
         }

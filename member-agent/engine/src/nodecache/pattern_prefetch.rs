@@ -60,7 +60,7 @@ fn fetch(shared: &Arc<Shared>, uid: &str, root: Root, accesses: Vec<Access>) {
     }
     let (shared, uid) = (shared.clone(), uid.to_owned());
     let mut stopped = shared.stopped.subscribe();
-    fluvial_seams::spawn(async move {
+    fluvial_runtime::spawn(async move {
         let one = |access: Access| {
             let (shared, uid) = (&shared, &uid);
             async move {

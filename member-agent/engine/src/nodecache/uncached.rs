@@ -108,7 +108,7 @@ impl Direct {
                 continue;
             }
             let inner = self.inner.clone();
-            fluvial_seams::spawn(async move {
+            fluvial_runtime::spawn(async move {
                 // A failed readahead is harmless: a real read retries and gets the error.
                 if let Err(error) = inner.piece(&piece).await {
                     tracing::debug!(error = &error as &dyn std::error::Error, "readahead failed");

@@ -65,6 +65,6 @@ impl Registrar {
         let Ok(marker) = memfd_create("marker", MFdFlags::MFD_CLOEXEC) else { return };
         let Ok(last) = BackingId::create_raw(&self.device, &marker) else { return };
         let device = self.device.clone();
-        fluvial_seams::spawn_blocking(move || (1..=last).rev().for_each(|number| raw::unregister(&device, number)));
+        fluvial_runtime::spawn_blocking(move || (1..=last).rev().for_each(|number| raw::unregister(&device, number)));
     }
 }

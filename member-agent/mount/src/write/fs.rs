@@ -114,7 +114,7 @@ impl WritableFs {
     ) {
         let shared = self.shared.clone();
         let _runtime = self.runtime.enter();
-        fluvial_seams::spawn_blocking(move || {
+        fluvial_runtime::spawn_blocking(move || {
             reply.wait_for_interrupted(&inodes);
             call(&shared, &reply);
         });

@@ -71,7 +71,7 @@ impl WorkContext {
         };
         blocks::push_report(&self.link, &self.blocks, &saved.files).await?;
         let (store, root) = (self.blocks.clone(), saved.root);
-        let listed_as = fluvial_seams::spawn_blocking(move || without_digests(root, &store)).await.ok().flatten();
+        let listed_as = fluvial_runtime::spawn_blocking(move || without_digests(root, &store)).await.ok().flatten();
         let mut written = WrittenSnapshot {
             listed_as: listed_as.map(|root| root.to_string()),
             snapshot: snapshot_info(saved.snapshot),
@@ -242,7 +242,7 @@ async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
     let cancelled = |_| fluvial_transfer::TransferError::Cancelled { op: "use a repository" };
-    fluvial_seams::spawn_blocking(call).await.map_err(cancelled)?
+    fluvial_runtime::spawn_blocking(call).await.map_err(cancelled)?
 }
 
 fn retention(keep: &Retention) -> fluvial_backup::Retention {

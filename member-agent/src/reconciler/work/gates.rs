@@ -116,7 +116,7 @@ impl WorkContext {
             return Ok(Vec::new());
         }
         let check = check.clone();
-        let found = fluvial_seams::spawn_blocking(move || {
+        let found = fluvial_runtime::spawn_blocking(move || {
             uris.iter().map(|uri| identify_checked(&check, uri)).collect::<Result<Vec<_>, _>>()
         });
         found.await.map_err(|_| WorkError::Cancelled)?.map_err(|message| {

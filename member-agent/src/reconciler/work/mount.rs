@@ -33,7 +33,7 @@ async fn refusal(work: &MountWork) -> Result<Option<Problem>, WorkError> {
     }
     let (access, directory) = (work.folder_access.clone(), PathBuf::from(&work.directory));
     let check = move || folders::check_users_mount_point(&access, &directory).err();
-    fluvial_seams::spawn_blocking(check).await.map_err(|_| WorkError::Cancelled)
+    fluvial_runtime::spawn_blocking(check).await.map_err(|_| WorkError::Cancelled)
 }
 
 impl WorkContext {

@@ -52,7 +52,7 @@ impl WorkContext {
             return kubernetes.reconcile_process(work, has_started).await.map_err(WorkError::Problem);
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
-        let looked = fluvial_seams::spawn_blocking(move || processes.reconcile(&work, elapsed))
+        let looked = fluvial_runtime::spawn_blocking(move || processes.reconcile(&work, elapsed))
             .await
             .map_err(|_| WorkError::Cancelled)?;
         looked.map_err(WorkError::Problem)
@@ -65,7 +65,7 @@ impl WorkContext {
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
         let paused =
-            fluvial_seams::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
+            fluvial_runtime::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
         paused.map_err(|error| WorkError::new("Internal", &error, true))
     }
 
@@ -76,7 +76,7 @@ impl WorkContext {
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
         let removed =
-            fluvial_seams::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
+            fluvial_runtime::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
         removed.map_err(|error| WorkError::new("Internal", &error, true))
     }
 }

@@ -24,7 +24,7 @@ impl WorkContext {
         let (Task::Mirror { previous_root, .. }, Some((expected, max))) = (work.task(), limit) else { return Ok(()) };
         let roots = (self.pulled(previous_root.as_deref()).await?, self.pulled(Some(expected)).await?);
         let ((Some(before), Some(after)), blocks) = (roots, self.blocks.getter()) else { return Ok(()) };
-        let counted = fluvial_seams::spawn_blocking(move || {
+        let counted = fluvial_runtime::spawn_blocking(move || {
             let mut lost = 0_u64;
             let mut count = |difference: Difference| {
                 lost += u64::from(difference.ignoring_unknown_digests().is_some_and(|it| is_loss(&it)));

@@ -73,7 +73,7 @@ impl WorkContext {
         }
         lock(&self.surveys).insert(id.clone(), Survey { found, next_page: number + 1 });
         let context = Arc::downgrade(self);
-        fluvial_seams::spawn(async move {
+        fluvial_runtime::spawn(async move {
             tokio::time::sleep(IDLE_TIMEOUT).await;
             if let Some(context) = context.upgrade() {
                 lock(&context.surveys).retain(|known, survey| *known != id || survey.next_page != number + 1);
@@ -95,7 +95,7 @@ impl WorkContext {
         Box::pin(self.admit_target(DatasetKey::default(), &endpoint, &mut secrets)).await.map_err(into_problem)?;
         let storage = locate::location(&endpoint, &secrets).map_err(into_problem)?;
         let (context, (sender, found)) = (self.clone(), mpsc::channel(CONCURRENCY));
-        fluvial_seams::spawn(async move {
+        fluvial_runtime::spawn(async move {
             let survey = async {
                 let candidates = survey::candidates(&storage).await.map_err(into_problem)?;
                 let look = |candidate| Box::pin(context.look_at(&storage, candidate, dry_run));
@@ -169,7 +169,7 @@ impl WorkContext {
         let names = described.roots();
         let roots: Vec<Root> = names.iter().filter_map(|root| root.parse().ok()).collect();
         let (to_check, in_store) = (roots.clone(), store.clone());
-        let checked = fluvial_seams::spawn_blocking(move || survey::check_manifests(&to_check, &in_store)).await;
+        let checked = fluvial_runtime::spawn_blocking(move || survey::check_manifests(&to_check, &in_store)).await;
         let totals = checked.map_err(|_| "the agent is shutting down")?.map_err(invalid)?;
         names
             .iter()

@@ -48,7 +48,7 @@ impl Calls {
     /// Runs a call to completion even if the caller is dropped. Returns `None` on runtime shutdown.
     pub(super) async fn finish<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let under_way = self.begin();
-        joined(fluvial_seams::spawn(async move {
+        joined(fluvial_runtime::spawn(async move {
             let done = call.await;
             drop(under_way);
             done

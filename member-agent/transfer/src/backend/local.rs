@@ -182,7 +182,7 @@ impl LocalBackend {
 pub(crate) async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
 ) -> Result<T, TransferError> {
-    let done = joined(fluvial_seams::spawn_blocking(call)).await;
+    let done = joined(fluvial_runtime::spawn_blocking(call)).await;
     done.unwrap_or(Err(TransferError::Cancelled { op: "run a blocking call" }))
 }
 

@@ -105,14 +105,14 @@ async fn resolve_in_time(mounts: &Mounts, path: PathBuf) -> PathBuf {
         return path;
     }
     let spelt = path.clone();
-    let mut call = fluvial_seams::spawn_blocking(move || resolve(&spelt));
+    let mut call = fluvial_runtime::spawn_blocking(move || resolve(&spelt));
     if let Ok(resolved) = tokio::time::timeout(RESOLVE_LIMIT, &mut call).await {
         return resolved.unwrap_or(path);
     }
     tracing::warn!(path = %path.display(), "the file system does not answer, so links in this path are not followed");
     // A link may have led to the one that hangs, and the root file system is not given up for that.
     if mount_point.parent().is_some() && stalled().insert(mount_point.clone()) {
-        fluvial_seams::spawn(async move {
+        fluvial_runtime::spawn(async move {
             let _ = call.await;
             stalled().remove(&mount_point);
         });
@@ -127,7 +127,7 @@ pub(super) async fn overlapping<'a>(target: &Place, neighbours: &'a [Neighbour])
     }
     let path = Path::new("/").join(&target.path);
     // Resolving comes first, since it triggers automatic mounts.
-    let own = fluvial_seams::spawn_blocking(move || (resolve(&path), Mounts::read()));
+    let own = fluvial_runtime::spawn_blocking(move || (resolve(&path), Mounts::read()));
     let (real, mounts) = own.await.ok()?;
     let own = mounts.places(&real);
     for neighbour in neighbours {

@@ -314,7 +314,7 @@ pub async fn interrupted(bench: &Bench, job: &CopyJob, longest: u64) -> (CopyRep
     for _ in 0..30 {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let pause = Duration::from_micros((random >> 33) % (longest * 1000));
-        let calls = fluvial_seams::PendingCalls::default();
+        let calls = fluvial_runtime::PendingCalls::default();
         match calls.track(tokio::time::timeout(pause, copy(job.clone(), bench.context()))).await {
             Ok(report) => drop(report.unwrap()),
             Err(_) => dropped += 1,

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use fluvial_api::kinds::dataset::annotations;
-use fluvial_api::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
-use fluvial_api::meta::LAST_APPLIED;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::dataset::annotations;
+use fluvial_kinds::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
+use fluvial_kinds::meta::LAST_APPLIED;
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde_json::json;
@@ -159,7 +159,7 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
 /// Fails if something is tied to the dataset that cannot follow it to another name.
 async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     let (namespace, name) = (&dataset.metadata.namespace, dataset.metadata.name.as_str());
-    if let Some(cluster) = fluvial_api::registration::cluster_of(dataset) {
+    if let Some(cluster) = fluvial_kinds::registration::cluster_of(dataset) {
         bail!("it is defined in the Kubernetes cluster \"{cluster}\"");
     }
     for mount in objects::list::<DatasetMount>(client, namespace).await? {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_api::kinds::dataset::history::split_reference;
-use fluvial_api::kinds::dataset::{annotations, scanned};
-use fluvial_api::kinds::{Dataset, DatasetStatus};
-use fluvial_api::meta::ConditionStatus;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::dataset::history::split_reference;
+use fluvial_kinds::kinds::dataset::{annotations, scanned};
+use fluvial_kinds::kinds::{Dataset, DatasetStatus};
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::Value;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! What `dataset set-source` does beyond the spec, and what it cannot do after a cutover.
 
-use fluvial_api::kinds::dataset::Cutover;
-use fluvial_api::kinds::{Dataset, DatasetSpec, HomeState, Mount};
+use fluvial_kinds::kinds::dataset::Cutover;
+use fluvial_kinds::kinds::{Dataset, DatasetSpec, HomeState, Mount};
 
 /// What the command line has asked for, whether or not it changes the spec.
 #[derive(Debug, Clone, Copy)]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use fluvial_api::kinds::dataset::history::split_reference;
+use fluvial_kinds::kinds::dataset::history::split_reference;
 use kube::Client;
 
 use self::download::Download;

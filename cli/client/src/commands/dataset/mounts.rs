@@ -6,9 +6,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::Mount;
-use fluvial_api::uri::{Uri, UriError, redacted};
 use fluvial_base::backends::{self, Backend};
+use fluvial_kinds::kinds::Mount;
+use fluvial_kinds::uri::{Uri, UriError, redacted};
 
 /// Which files of the sources belong to the dataset.
 #[derive(Debug, Args)]

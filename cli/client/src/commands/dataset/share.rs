@@ -4,9 +4,9 @@
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use fluvial_api::access::{RBAC_GROUP, SHARE_PREFIX, Subject};
-use fluvial_api::kinds::{DATA_GROUP, Dataset, FLUVIAL_GROUP, Role, RoleBinding, User};
-use fluvial_api::resource::{KindInfo, Resource as _};
+use fluvial_kinds::access::{RBAC_GROUP, SHARE_PREFIX, Subject};
+use fluvial_kinds::kinds::{DATA_GROUP, Dataset, FLUVIAL_GROUP, Role, RoleBinding, User};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

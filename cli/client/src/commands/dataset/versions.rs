@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use fluvial_api::kinds::dataset::history::{Lineage, Run, VersionId, VersionInfo};
+use fluvial_kinds::kinds::dataset::history::{Lineage, Run, VersionId, VersionInfo};
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};

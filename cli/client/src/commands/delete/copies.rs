@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_api::kinds::dataset::{self, IN_USE, UNTRACKED};
-use fluvial_api::kinds::{DataMigrate, Dataset, MigrateMode};
-use fluvial_api::resource::Resource as _;
-use fluvial_api::uri::Uri;
+use fluvial_kinds::kinds::dataset::{self, IN_USE, UNTRACKED};
+use fluvial_kinds::kinds::{DataMigrate, Dataset, MigrateMode};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
 use http::Method;
 use kube::Client;
 use serde::Deserialize;
@@ -130,7 +130,7 @@ async fn confirm_removal(copies: &[Row]) -> Result<bool> {
         eprintln!("  {namespace}/{dataset}: {} ({})", output::plain(uri), output::bytes(*bytes));
     }
     eprint!("[k]eep the files, [r]emove them permanently, or [c]ancel? ");
-    let line = fluvial_seams::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+    let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
         "k" | "keep" => Ok(false),
         "r" | "remove" => Ok(true),

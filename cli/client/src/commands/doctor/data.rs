@@ -1,8 +1,8 @@
 //! The checks of the data: lost places, work that is held up, and the ages of the last backup, check and hub snapshot.
 
 use anyhow::Result;
-use fluvial_api::display::age;
 use fluvial_base::health::{Finding, Severity};
+use fluvial_kinds::display::age;
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use serde_json::Value;

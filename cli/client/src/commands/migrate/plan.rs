@@ -1,11 +1,11 @@
 //! Prints the result of a migration's dry run.
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_api::display::amount;
-use fluvial_api::kinds::datamigrate::{Leg, LegKind, MigratePlan, Requests};
-use fluvial_api::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Site};
-use fluvial_api::resource::Resource as _;
 use fluvial_base::transfer::Changes;
+use fluvial_kinds::display::amount;
+use fluvial_kinds::kinds::datamigrate::{Leg, LegKind, MigratePlan, Requests};
+use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Site};
+use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::json;
 

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::{ArgGroup, Args};
-use fluvial_api::grants::OPEN;
-use fluvial_api::kinds::{
+use fluvial_kinds::grants::OPEN;
+use fluvial_kinds::kinds::{
     AccessGrant, AccessGrantSpec, BackupRepository, Cluster, GrantedFolder, GrantedPath, Namespace, Storage,
 };
-use fluvial_api::lending::ALL;
-use fluvial_api::names::{NameRule, printable};
-use fluvial_api::resource::Resource;
-use fluvial_api::selector::LabelSelector;
+use fluvial_kinds::lending::ALL;
+use fluvial_kinds::names::{NameRule, printable};
+use fluvial_kinds::resource::Resource;
+use fluvial_kinds::selector::LabelSelector;
 use http::Method;
 use kube::Client;
 

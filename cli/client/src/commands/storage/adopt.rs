@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_api::kinds::Storage;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use fluvial_api::kinds::Storage;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::resource::Resource as _;
 use futures::StreamExt as _;
 use kube::Client;
 use serde::{Deserialize, Serialize};

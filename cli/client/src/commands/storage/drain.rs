@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use fluvial_api::kinds::Storage;
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use serde::Deserialize;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use fluvial_api::kinds::{Cluster, Storage};
-use fluvial_api::resource::Resource as _;
+use fluvial_kinds::kinds::{Cluster, Storage};
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
 use secrecy::SecretString;

@@ -59,7 +59,7 @@ pub(super) async fn run(
     let derivation = Derivation::fresh();
     let key = {
         let derivation = derivation.clone();
-        fluvial_seams::spawn_blocking(move || derivation.derive(&password)).await??
+        fluvial_runtime::spawn_blocking(move || derivation.derive(&password)).await??
     };
     let is_stale = if let Some(data_dir) = data_dir {
         // On a port of its own, it is seen by no agent or client.

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use fluvial_api::catalog::Table;
-use fluvial_api::catalog::files::{ChangeRow, FILE_CHANGES, VersionName};
-use fluvial_api::kinds::DatasetStatus;
-use fluvial_api::kinds::dataset::history::Version;
 use fluvial_base::manifest::diff::Differences;
 use fluvial_base::manifest::{Change, Difference, Entry, HashError, ReadError, Root};
+use fluvial_kinds::catalog::Table;
+use fluvial_kinds::catalog::files::{ChangeRow, FILE_CHANGES, VersionName};
+use fluvial_kinds::kinds::DatasetStatus;
+use fluvial_kinds::kinds::dataset::history::Version;
 
 use super::heads::Head;
 use super::plan::Conditions;

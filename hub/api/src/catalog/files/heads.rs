@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use fluvial_api::catalog::files::VersionName;
-use fluvial_api::kinds::Dataset;
-use fluvial_api::resource::Resource as _;
 use fluvial_base::store::Revision;
+use fluvial_kinds::catalog::files::VersionName;
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::CatalogReader;
 use rusqlite::{OptionalExtension as _, Row};
 

@@ -38,7 +38,7 @@ pub fn run_indexer(index: Arc<FileIndex>) -> BoxFuture<'static, ()> {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let stopped = Arc::clone(&stop.0);
-            let pass = fluvial_seams::spawn_blocking(move || (indexer.pass(&stopped), indexer));
+            let pass = fluvial_runtime::spawn_blocking(move || (indexer.pass(&stopped), indexer));
             let Ok((outcome, returned)) = pass.await else { return };
             indexer = returned;
             if let Err(error) = outcome {

@@ -4,7 +4,7 @@
 
 use std::ffi::c_int;
 
-use fluvial_api::catalog::Table;
+use fluvial_kinds::catalog::Table;
 use rusqlite::types::ValueRef;
 use rusqlite::vtab::{Filters, IndexConstraintOp as Op, IndexInfo};
 use serde::{Deserialize, Serialize};

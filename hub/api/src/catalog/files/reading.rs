@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
-use fluvial_api::catalog::files::VersionName;
-use fluvial_api::kinds::{Dataset, DatasetStatus};
-use fluvial_api::resource::Resource as _;
 use fluvial_base::manifest::{BlockHash, Entry, Item, Node, ReadError, decode};
 use fluvial_base::store::Revision;
+use fluvial_kinds::catalog::files::VersionName;
+use fluvial_kinds::kinds::{Dataset, DatasetStatus};
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::CatalogReader;
 use rusqlite::ffi;
 

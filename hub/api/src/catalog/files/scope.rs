@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use fluvial_api::kinds::DatasetStatus;
-use fluvial_api::kinds::dataset::history::{UnknownVersion, Version};
-use fluvial_api::names::printable;
+use fluvial_kinds::kinds::DatasetStatus;
+use fluvial_kinds::kinds::dataset::history::{UnknownVersion, Version};
+use fluvial_kinds::names::printable;
 
 use super::heads::{self, DatasetName, Head};
 use super::plan::{Condition, Conditions, Test};

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use fluvial_api::catalog::Table;
-use fluvial_api::catalog::files::{FILES, FileRow, VersionName};
 use fluvial_base::manifest::{BlockHash, Digest, Entry, Item, Node, PageEntry, ReadError};
+use fluvial_kinds::catalog::Table;
+use fluvial_kinds::catalog::files::{FILES, FileRow, VersionName};
 use regex::Regex;
 
 use super::heads::Head;

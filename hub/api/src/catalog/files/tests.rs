@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_api::catalog::PROJECTION;
-use fluvial_api::kinds::Dataset;
-use fluvial_api::resource::Resource as _;
 use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, TreeBuilder};
 use fluvial_base::store::{Op, Txn};
+use fluvial_kinds::catalog::PROJECTION;
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::{RaftStore, Store as _, database, single_node};
 use serde_json::{Value, json};
 

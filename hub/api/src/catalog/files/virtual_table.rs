@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_api::catalog::{Cell, Column, ColumnType, ComputedRow, Table};
+use fluvial_kinds::catalog::{Cell, Column, ColumnType, ComputedRow, Table};
 use rusqlite::Connection;
 use rusqlite::types::Null;
 use rusqlite::vtab::{

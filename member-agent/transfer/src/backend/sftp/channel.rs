@@ -44,7 +44,7 @@ impl Channel {
         let (queue, mut queued) = mpsc::channel(QUEUE);
         let channel = Self { queue, failure: Arc::default() };
         let failure = channel.failure.clone();
-        fluvial_seams::spawn(async move {
+        fluvial_runtime::spawn(async move {
             let waiting = Mutex::default();
             if let Err(error) = carry(stream, &mut queued, &waiting).await {
                 failure.get_or_init(|| error);

@@ -111,7 +111,7 @@ impl Login {
         let passphrase = self.passphrase.clone();
         let decode = move || decode_key(text.expose_secret(), passphrase.as_ref().map(|secret| secret.expose_secret()));
         let decode = || async {
-            joined(fluvial_seams::spawn_blocking(decode)).await.unwrap_or(Err(Error::Lost("the agent stops".into())))
+            joined(fluvial_runtime::spawn_blocking(decode)).await.unwrap_or(Err(Error::Lost("the agent stops".into())))
         };
         self.decoded_key.get_or_try_init(decode).await.cloned().map(Some)
     }

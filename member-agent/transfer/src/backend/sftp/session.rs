@@ -283,7 +283,7 @@ impl Drop for Handle<'_> {
     fn drop(&mut self) {
         if self.is_open && tokio::runtime::Handle::try_current().is_ok() {
             let (channel, close) = (self.session.channel.clone(), self.request(Call::Close));
-            fluvial_seams::spawn(async move { drop(channel.call(close, Answer::Status).await) });
+            fluvial_runtime::spawn(async move { drop(channel.call(close, Answer::Status).await) });
         }
     }
 }

@@ -63,7 +63,7 @@ impl Sessions {
         nodes.shuffle(&mut rand::rng());
         for node in nodes {
             let context = self.context.clone();
-            self.by_node.entry(node.clone()).or_insert_with(|| fluvial_seams::spawn(context.keep_asking(node)));
+            self.by_node.entry(node.clone()).or_insert_with(|| fluvial_runtime::spawn(context.keep_asking(node)));
         }
         self.by_node.len()
     }
