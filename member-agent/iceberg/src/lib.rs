@@ -1,0 +1,1 @@
+//! ⑤ Rewrites the metadata of Iceberg tables for a new location.
