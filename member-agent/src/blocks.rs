@@ -118,6 +118,16 @@ fn children(hash: BlockHash, bytes: &[u8]) -> Result<Vec<BlockHash>, Error> {
 /// # Errors
 /// If a block is missing locally, or the hub rejects one.
 pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
+    let started = std::time::Instant::now();
+    push_missing(link, blocks, root).await?;
+    // The hub may have dropped an old version meanwhile, with blocks that this one shares.
+    if started.elapsed() > CALL_TIMEOUT {
+        push_missing(link, blocks, root).await?;
+    }
+    Ok(())
+}
+
+async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
     const OP: &str = "push blocks";
     let mut lacking = missing(link, blocks, root).await?;
     // Discovered top-down, sent bottom-up, so an interrupted push leaves mostly complete subtrees.

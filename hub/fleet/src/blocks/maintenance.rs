@@ -2,29 +2,38 @@
 //!
 //! A version is referenced while its root appears anywhere in the store: in a dataset, home, cache, assignment or
 //! report. When a dataset changes, this hub fetches its missing blocks, so losing one hub loses no version. A periodic
-//! sweep deletes unreachable blocks untouched for [`GRACE_PERIOD`].
+//! [sweep](mod@super::sweep) deletes unreachable blocks; it comes early when many versions have been dropped.
 //!
 //! Invariants: a block reachable from a stored root is never deleted; a block confirmed to an agent as present stays
 //! for days ([`Blocks::incomplete`] touches it), which covers the report of its root in flight.
 
-use std::collections::HashSet;
-use std::time::Duration;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use fluvial_hub_core::objects::{Objects, visit_all};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::manifest::Root;
+use fluvial_model::kinds::{DataMigrate, Dataset};
+use fluvial_model::manifest::{BlockHash, Root};
+use fluvial_model::report::REPORTS;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
 use futures::future::BoxFuture;
 use thiserror::Error;
+use tokio::time::Instant;
 
+use super::sweep::{DROPPED_GRACE_PERIOD, Roots, is_older};
 use super::{BlockError, Blocks};
 
-/// Grace period for unreachable blocks: far longer than any source scan takes to be reported.
-pub const GRACE_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// Interval between sweeps, each of which reads every block, and the delay before the first.
 const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(600);
+/// This many dropped versions start a sweep before its time.
+const WORTH_A_SWEEP: usize = 100;
+/// The least pause between two sweeps. A slow one is followed by a pause of this many times its duration.
+const MIN_PAUSE: Duration = Duration::from_secs(60);
+const PAUSE_FACTOR: u32 = 50;
+/// Dropped versions that are remembered. The blocks of further ones stay as long as unreported blocks.
+const MAX_DROPPED: usize = 500_000;
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(5);
 /// The bytes that precede a root in a stored value: the end of the field name.
@@ -56,36 +65,65 @@ pub(crate) fn named_roots(value: &[u8]) -> impl Iterator<Item = (Root, bool)> + 
     })
 }
 
+/// When an object last stopped naming each root. A restart forgets this, and the blocks then stay as long as unreported ones.
+#[derive(Default)]
+struct Dropped(Mutex<HashMap<BlockHash, SystemTime>>);
+
+impl Dropped {
+    fn roots(&self) -> MutexGuard<'_, HashMap<BlockHash, SystemTime>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note(&self, before: &[Root], after: &[Root], now: SystemTime) {
+        let mut roots = self.roots();
+        if roots.len() < MAX_DROPPED {
+            roots.extend(before.iter().filter(|root| !after.contains(root)).map(|root| (root.block(), now)));
+        }
+    }
+
+    fn expired(&self, now: SystemTime) -> usize {
+        self.roots().values().filter(|time| is_older(**time, DROPPED_GRACE_PERIOD, now)).count()
+    }
+
+    fn forget_expired(&self, now: SystemTime) {
+        self.roots().retain(|_, time| !is_older(*time, DROPPED_GRACE_PERIOD, now));
+    }
+}
+
 /// Runs replication and garbage collection forever.
 pub fn run_maintenance(blocks: Blocks, objects: Objects) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut next_sweep = tokio::time::Instant::now() + FIRST_SWEEP_DELAY;
-        loop {
-            let followed = tokio::time::timeout_at(next_sweep, follow(&blocks, &objects)).await;
-            if let Ok(Err(error)) = followed {
-                tracing::debug!(error = &error as &dyn std::error::Error, "the dataset version watch failed");
-                tokio::time::sleep(RETRY).await;
-                continue;
-            }
-            match collect_blocks(&blocks, &objects, GRACE_PERIOD).await {
-                Ok(0) => {}
-                Ok(removed) => tracing::info!(removed, "removed blocks that no version references any more"),
-                Err(error) => {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks");
-                }
-            }
-            next_sweep = tokio::time::Instant::now() + POLL_INTERVAL;
-        }
+        let dropped = Dropped::default();
+        tokio::join!(
+            keep_following(&objects, Dataset::INFO.prefix(), Some(&blocks), &dropped),
+            keep_following(&objects, DataMigrate::INFO.prefix(), None, &dropped),
+            keep_following(&objects, REPORTS.to_owned(), None, &dropped),
+            keep_sweeping(&blocks, &objects, &dropped),
+        );
     })
 }
 
-/// Watches datasets and fetches the missing blocks of new versions.
-async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), SweepError> {
-    let mut watch = objects.store.watch(&Dataset::INFO.prefix(), objects.store.revision()).await?;
+async fn keep_following(objects: &Objects, prefix: String, replica: Option<&Blocks>, dropped: &Dropped) {
+    while let Err(error) = follow(objects, &prefix, replica, dropped).await {
+        tracing::debug!(prefix, error = &error as &dyn std::error::Error, "the watch for versions failed");
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Notes the roots that leave the values below `prefix`, and fetches the missing blocks of new ones into `replica`.
+async fn follow(
+    objects: &Objects,
+    prefix: &str,
+    replica: Option<&Blocks>,
+    dropped: &Dropped,
+) -> Result<(), SweepError> {
+    let mut watch = objects.store.watch(prefix, objects.store.revision()).await?;
     loop {
         for event in watch.next().await? {
             let roots = event.value.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
             let before = event.previous.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
+            dropped.note(&before, &roots, SystemTime::now());
+            let Some(blocks) = replica else { continue };
             for root in roots.into_iter().filter(|root| !before.contains(root)) {
                 if !blocks.complete(root.block()).await? {
                     tracing::debug!(%root, "no hub has all blocks of this version");
@@ -95,27 +133,39 @@ async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), SweepError> {
     }
 }
 
-/// Fetches the missing blocks of all versions and deletes unreachable blocks untouched for `keep`. Returns the number
-/// deleted.
-async fn collect_blocks(blocks: &Blocks, objects: &Objects, keep: Duration) -> Result<usize, SweepError> {
-    let mut roots = HashSet::new();
+async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
+    let mut due = Instant::now() + FIRST_SWEEP_DELAY;
+    loop {
+        tokio::time::sleep(MIN_PAUSE).await;
+        let started = Instant::now();
+        if started < due && dropped.expired(SystemTime::now()) < WORTH_A_SWEEP {
+            continue;
+        }
+        match collect_blocks(blocks, objects, dropped).await {
+            Ok(removed) => tracing::debug!(removed, "removed the blocks that no version references any more"),
+            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks"),
+        }
+        due = Instant::now() + POLL_INTERVAL;
+        tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(POLL_INTERVAL)).await;
+    }
+}
+
+/// Fetches the missing blocks of all versions and deletes unneeded blocks. Returns the number deleted.
+async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -> Result<usize, SweepError> {
+    let (mut stored, now) = (HashSet::new(), SystemTime::now());
     // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {
-        roots.extend(page.iter().flat_map(|kv| roots_in(&kv.value)).map(|root| root.block()));
+        stored.extend(page.iter().flat_map(|kv| roots_in(&kv.value)).map(|root| root.block()));
     })
     .await?;
-    Ok(blocks.remove_all_but(roots.into_iter().collect(), keep).await?)
+    let roots = Roots { stored: stored.into_iter().collect(), dropped: dropped.roots().clone(), now };
+    let removed = blocks.sweep(roots).await?;
+    dropped.forget_expired(now);
+    Ok(removed)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-    use std::fs;
-    use std::path::Path;
-    use std::time::SystemTime;
-
-    use fluvial_model::manifest::{BlockHash, Entry, File, RelativePath, TreeBuilder};
-
     use super::*;
 
     #[test]
@@ -137,67 +187,15 @@ mod tests {
         assert!(roots_in(b"\"root\":\"").is_empty());
     }
 
-    /// A version with `directories` of files each of this size.
-    async fn version(blocks: &Blocks, directories: u64, size: u64) -> (BlockHash, Vec<BlockHash>) {
-        let mut made = Vec::new();
-        let mut builder = TreeBuilder::new(|hash: BlockHash, data: Vec<u8>| {
-            made.push((hash, data));
-            Ok::<(), Infallible>(())
-        });
-        for directory in 0..directories {
-            let path = RelativePath::parse(&format!("d{directory:03}/f")).unwrap();
-            let file = File { size: size + directory, mtime_ns: 0, mode: 0o644, digest: None };
-            builder.push(&path, Entry::File(file)).unwrap();
-        }
-        let root = builder.finish().unwrap().root.block();
-        for (hash, data) in &made {
-            blocks.put(*hash, data.clone().into()).await.unwrap();
-        }
-        (root, made.into_iter().map(|(hash, _)| hash).collect())
-    }
-
-    fn age(directory: &Path) {
-        let long_ago = SystemTime::now() - 2 * GRACE_PERIOD;
-        for entry in fs::read_dir(directory).unwrap().flatten() {
-            for file in fs::read_dir(entry.path()).unwrap().flatten() {
-                fs::File::open(file.path()).unwrap().set_modified(long_ago).unwrap();
-            }
-        }
-    }
-
-    #[tokio::test]
-    async fn unreachable_blocks_are_deleted_after_the_grace_period() {
-        let directory = tempfile::tempdir().unwrap();
-        let blocks = Blocks::open(directory.path()).unwrap();
-        let (wanted, needed) = version(&blocks, 20, 100).await;
-        let (asked_for, asked) = version(&blocks, 20, 5000).await;
-        let (_, needless) = version(&blocks, 20, 9000).await;
-        assert_eq!(blocks.remove_all_but(vec![wanted], GRACE_PERIOD).await.unwrap(), 0, "all are young");
-        age(directory.path());
-        assert_eq!(blocks.incomplete(vec![asked_for]).await.unwrap(), []);
-        let removed = blocks.remove_all_but(vec![wanted], GRACE_PERIOD).await.unwrap();
-        let only: Vec<_> = needless.iter().filter(|hash| !needed.contains(hash) && !asked.contains(hash)).collect();
-        assert!(!only.is_empty());
-        assert_eq!(removed, only.len());
-        for hash in needed.iter().chain(&asked) {
-            assert!(blocks.get_local(*hash).await.unwrap().is_some());
-        }
-        for hash in only {
-            assert!(blocks.get_local(*hash).await.unwrap().is_none());
-        }
-    }
-
-    #[tokio::test]
-    async fn version_with_a_missing_block_is_incomplete() {
-        let directory = tempfile::tempdir().unwrap();
-        let blocks = Blocks::open(directory.path()).unwrap();
-        let (root, all) = version(&blocks, 20, 100).await;
-        assert!(blocks.complete(root).await.unwrap());
-        let lost = all.iter().find(|hash| **hash != root).unwrap();
-        let name = lost.to_string();
-        fs::remove_file(directory.path().join(&name[..2]).join(&name[2..])).unwrap();
-        let anew = Blocks::open(directory.path()).unwrap();
-        assert_eq!(anew.incomplete(vec![root]).await.unwrap(), [root]);
-        assert!(!anew.complete(root).await.unwrap());
+    #[test]
+    fn a_root_counts_as_dropped_until_a_sweep_has_seen_it_expired() {
+        let (dropped, start) = (Dropped::default(), SystemTime::UNIX_EPOCH);
+        let [old, kept, new] = ["a", "b", "c"].map(|digit| digit.repeat(DIGITS).parse::<Root>().unwrap());
+        dropped.note(&[old, kept], &[kept, new], start);
+        let later = start + 2 * DROPPED_GRACE_PERIOD;
+        dropped.note(&[new], &[], later);
+        assert_eq!([dropped.expired(start), dropped.expired(later)], [0, 1]);
+        dropped.forget_expired(later);
+        assert_eq!(*dropped.roots(), HashMap::from([(new.block(), later)]));
     }
 }
