@@ -46,6 +46,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left."
           description: "Free some space or enlarge it. A hub with a full disk stops until there is room."
+      - alert: FluvialDiskAlmostOutOfInodes
+        expr: fluvial_disk_available_inodes < 0.1 * fluvial_disk_inodes and fluvial_disk_available_inodes < 1e6
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanize }} inodes left."
+          description: "Delete files that are not needed, or enlarge it. Without inodes, no new version can be stored."
       - alert: FluvialCertificateNotRenewed
         expr: fluvial_certificate_expiration_timestamp_seconds - time() < 6 * 3600
         for: 10m

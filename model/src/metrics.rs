@@ -64,6 +64,8 @@ impl Scrape {
         if let Some(disk) = disk {
             self.sample(&families::DISK_AVAILABLE, &[], disk.available_bytes);
             self.sample(&families::DISK_SIZE, &[], disk.size_bytes);
+            self.sample(&families::DISK_AVAILABLE_INODES, &[], disk.available_inodes);
+            self.sample(&families::DISK_INODES, &[], disk.inodes);
         }
     }
 

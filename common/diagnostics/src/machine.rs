@@ -16,7 +16,8 @@ pub async fn disk(path: &Path) -> Option<Disk> {
     let found = tokio::time::timeout(DISK_TIMEOUT, found).await.ok()?.ok()?.ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
     let (available_bytes, size_bytes) = (bytes(found.blocks_available()), bytes(found.blocks()));
-    Some(Disk { path: path.display().to_string(), available_bytes, size_bytes })
+    let (available_inodes, inodes) = (found.files_available(), found.files());
+    Some(Disk { path: path.display().to_string(), available_bytes, size_bytes, available_inodes, inodes })
 }
 
 /// The machine of this process, with the disks of `directories`. One that `serves_mounts` needs FUSE.

@@ -151,6 +151,11 @@ fn block_status(error: &BlockError) -> Status {
         BlockError::TooLarge { .. } | BlockError::Mismatch { .. } | BlockError::Name { .. } => {
             Status::invalid_argument(error.to_string())
         }
+        BlockError::Write { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => {
+            const FULL: &str = "the hub's disk has no space or no inodes left for manifests; see `fluvial doctor`";
+            tracing::error!("{FULL}");
+            Status::resource_exhausted(FULL)
+        }
         _ => {
             tracing::error!(error = error as &dyn std::error::Error, "cannot store or read a block");
             Status::internal(error.to_string())

@@ -13,6 +13,9 @@ const CLOCK_ERROR: SignedDuration = SignedDuration::from_mins(5);
 const FULL_BYTES: u64 = 32 << 20;
 /// With this much left, a disk is not nearly full, however large it is.
 const AMPLE_BYTES: u64 = 10 << 30;
+/// The same two limits for inodes.
+const FULL_INODES: u64 = 100;
+const AMPLE_INODES: u64 = 1_000_000;
 
 /// What a process has measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +56,9 @@ pub struct Disk {
     pub path: String,
     pub available_bytes: u64,
     pub size_bytes: u64,
+    pub available_inodes: u64,
+    /// 0 if the file system sets no limit, or the process is too old to say.
+    pub inodes: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -120,7 +126,15 @@ impl Machine {
                 );
             }
         }
-        for Disk { path, available_bytes: left, size_bytes: size } in &self.disks {
+        for Disk { path, available_bytes: left, size_bytes: size, available_inodes, inodes } in &self.disks {
+            if *available_inodes < (inodes / 10).min(AMPLE_INODES) {
+                add(
+                    if *available_inodes < FULL_INODES { Error } else { Warning },
+                    "disk",
+                    format!("the disk of {path} has {available_inodes} inodes left of {inodes}"),
+                    "delete files that are not needed, or enlarge it",
+                );
+            }
             if *size == 0 {
                 add(
                     Error,
@@ -188,8 +202,10 @@ mod tests {
 
     #[test]
     fn each_fault_is_found_and_a_sound_machine_has_none() {
-        let disks =
-            |mib: u64, of: u64| vec![Disk { path: "/d".into(), available_bytes: mib << 20, size_bytes: of << 20 }];
+        let disks = |mib: u64, of: u64| {
+            vec![Disk { path: "/d".into(), available_bytes: mib << 20, size_bytes: of << 20, ..Disk::default() }]
+        };
+        let inodes = |available_inodes| vec![Disk { available_inodes, inodes: 655_360, ..disks(900, 1000).remove(0) }];
         let sound = || Machine {
             version: "1".into(),
             kernel: "6.12.0-rc1".into(),
@@ -208,6 +224,8 @@ mod tests {
             (Machine { time: at(101), ..sound() }, (Error, "certificate")),
             (Machine { disks: disks(900, 10_000), ..sound() }, (Warning, "disk")),
             (Machine { disks: disks(20, 100), ..sound() }, (Error, "disk")),
+            (Machine { disks: inodes(60_000), ..sound() }, (Warning, "disk")),
+            (Machine { disks: inodes(0), ..sound() }, (Error, "disk")),
             (Machine { disks: disks(0, 0), ..sound() }, (Error, "disk")),
             (Machine { unreachable: vec!["hub:1".into()], ..sound() }, (Warning, "reachability")),
             (Machine { disconnected_nodes: [("n1".into(), at(0))].into(), ..sound() }, (Warning, "nodes")),

@@ -87,7 +87,7 @@ impl KindInfo {
     #[must_use]
     pub fn prefix(&self) -> String {
         let group = if self.group.is_empty() { "core" } else { self.group };
-        format!("/registry/{group}/{}/", self.plural)
+        ["/registry/", group, "/", self.plural, "/"].concat()
     }
 
     /// The store key prefix of the kind in one namespace.

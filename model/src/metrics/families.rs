@@ -27,6 +27,10 @@ families! {
         "Free space on the disk of the data directory."
     DISK_SIZE: Gauge "fluvial_disk_size_bytes" []
         "The size of that disk."
+    DISK_AVAILABLE_INODES: Gauge "fluvial_disk_available_inodes" []
+        "Free inodes on that disk."
+    DISK_INODES: Gauge "fluvial_disk_inodes" []
+        "All inodes of that disk; 0 if it has no limit."
 }
 
 families! {

@@ -138,9 +138,8 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
     };
     // The agent's disk is the one of this machine, which may be nearly full.
     let firing = || {
-        let alerts = query(
-            r#"ALERTS{alertstate="firing"} unless ALERTS{alertname="FluvialDiskAlmostFull",job="fluvial-agents"}"#,
-        )?;
+        let alerts =
+            query(r#"ALERTS{alertstate="firing"} unless ALERTS{alertname=~"FluvialDisk.*",job="fluvial-agents"}"#)?;
         Ok::<BTreeSet<_>, String>(
             alerts.iter().map(|alert| alert["metric"]["alertname"].as_str().unwrap().to_owned()).collect(),
         )
