@@ -389,7 +389,7 @@ fn take_cutover(
     } else {
         home_state::may_have_changed(home);
         home.keeping.excluded_as_source = Some(described.excluded_paths().collect());
-        notes.push("it was the dataset's source, and is a mirror now, which the next sync overwrites".to_owned());
+        notes.push("it was the dataset's source, and is a copy now, which the next sync overwrites".to_owned());
     }
 }
 
@@ -398,7 +398,7 @@ fn source_advice(inputs: &Inputs<'_>, status: &DatasetStatus, description: &Desc
     let lost = format!("if it is lost, run `fluvial cutover --source-lost --to {}`", inputs.storage.metadata.name);
     match (&status.cutover, &status.source_cluster) {
         (Some(cutover), _) if cutover.storage.is_empty() => Some(format!(
-            "its source is the mirror {} since a cutover: adopt that Storage too, or {lost}",
+            "its source is the copy {} since a cutover: adopt that Storage too, or {lost}",
             cutover.source.mount_point
         )),
         (Some(_), _) => None,

@@ -274,7 +274,7 @@ impl Description {
         require(self.sources.len() <= MAX_MOUNTS, || format!("it has more than {MAX_MOUNTS} sources"))?;
         self.remove_privileges();
         if let Some(cutover) = &self.cutover {
-            Uri::parse(&cutover.source.mount_point).map_err(|error| format!("the mirror of its cutover: {error}"))?;
+            Uri::parse(&cutover.source.mount_point).map_err(|error| format!("the copy of its cutover: {error}"))?;
             let filter = cutover.filtered_source(&self.sources).filter();
             filter.compile().map_err(|error| format!("the patterns of its cutover: {error}"))?;
         }

@@ -163,7 +163,7 @@ impl Sources {
                 Err(format!("the source of \"{path}\" sets readOnly"))
             }
             Some(found) => Ok(found),
-            None if self.hides(path) => Err(format!("\"{path}\" is somebody else's in the dataset's mirror")),
+            None if self.hides(path) => Err(format!("\"{path}\" is somebody else's in the dataset's copy")),
             None => {
                 let places: Vec<_> = self.targets.endpoints.iter().map(|source| source.path.as_str()).collect();
                 Err(format!("\"{path}\" is in none of its sources, which are at {}", places.join(", ")))
@@ -180,7 +180,7 @@ impl Sources {
         if inside.is_root() {
             Err(format!("\"/{}\" is the top directory of a source; name something in it", path.as_str()))
         } else if self.hidden.iter().any(|hidden| hidden.strip_prefix(path).is_some()) {
-            Err(format!("\"{path}\" also holds other people's files in the dataset's mirror"))
+            Err(format!("\"{path}\" also holds other people's files in the dataset's copy"))
         } else {
             Ok((endpoint, inside))
         }

@@ -476,7 +476,7 @@ fn rejected_writable_mount_suggests_a_fix() {
     let patch = serde_json::json!({ "spec": { "mounts": [{ "mountPoint": uri, "name": "set", "path": "/" }] } });
     api.kubectl(&["patch", "dataset", "set", "--type", "merge", "-p", &patch.to_string()]).unwrap();
     let output = refused(&api, "set", "a", "three");
-    assert!(output.contains("homes are never written") && output.contains("\"store\""), "{output}");
+    assert!(output.contains("copies are never written") && output.contains("\"store\""), "{output}");
     let yaml = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: web}, spec: {accessModes:                 [ReadWriteMany], mounts: [{mountPoint: 'https://example.com/x', name: x}]}}";
     api.apply(yaml).unwrap();
     let output = refused(&api, "web", "a", "four");

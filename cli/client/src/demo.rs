@@ -96,7 +96,7 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
 
 const QUERIES: [&str; 3] = [
     "select name, state, platform, agent_version from clusters order by name",
-    "select 'home' as what, dataset, cluster, bytes, uri as at from homes union all \
+    "select 'copy' as what, dataset, cluster, bytes, uri as at from homes union all \
      select 'cache', dataset, cluster, cached_bytes, engine from cache_locations",
     "select name, phase, from_cluster, to_cluster, files_done, bytes_done, round(bytes_per_second / 1e6, 1) as mb_per_s \
      from operations",
@@ -106,7 +106,7 @@ async fn make_storages(client: &Client, source: &Path, endpoint: &Endpoint) -> R
     // This Storage assigns the source to one cluster. Both agents run on this machine, so either could read it.
     let disk = StorageSpec { uri: file_uri(source)?, cluster: ONPREM.into(), ..StorageSpec::default() };
     retry::create(|| storage::create(client, DISK, disk.clone(), SplitOptions::default())).await?;
-    let cloud = StorageSpec { uri: format!("s3://{BUCKET}/homes"), cluster: CLOUD.into(), ..StorageSpec::default() };
+    let cloud = StorageSpec { uri: format!("s3://{BUCKET}/copies"), cluster: CLOUD.into(), ..StorageSpec::default() };
     let (access_key, secret_key) = endpoint.keys();
     let text = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     let open = BTreeMap::from([("endpoint", &*endpoint.url()), ("region", "us-east-1")].map(text));
@@ -157,8 +157,8 @@ async fn home(client: &Client) -> Result<Home> {
     let dataset = objects::get::<Dataset>(client, NAMESPACE, DATASET).await?.context("the dataset is gone")?;
     let DatasetStatus { root, homes, .. } = dataset.status.unwrap_or_default();
     let home =
-        homes.into_iter().find(|home| home.storage == STORE).context("the catalog lists no home in the cloud")?;
-    ensure!(root.as_ref() == Some(&home.root), "the home in the cloud does not match the dataset's version");
+        homes.into_iter().find(|home| home.storage == STORE).context("the catalog lists no copy in the cloud")?;
+    ensure!(root.as_ref() == Some(&home.root), "the copy in the cloud does not match the dataset's version");
     Ok(home)
 }
 

@@ -145,7 +145,7 @@ mod tests {
         let table = table(&Storage::INFO, std::slice::from_ref(&object), &json!({}), Include::Nothing, now);
         let names: Vec<&str> =
             table["columnDefinitions"].as_array().unwrap().iter().map(|c| c["name"].as_str().unwrap()).collect();
-        assert_eq!(names, ["Name", "Cluster", "Uri", "Homes", "Used", "Age", "Outage"]);
+        assert_eq!(names, ["Name", "Cluster", "Uri", "Copies", "Used", "Age", "Outage"]);
         assert_eq!(table["rows"], json!([{ "cells": ["s", "a", "file:///x", 2, 7, "40s", ""] }]));
     }
 

@@ -266,7 +266,7 @@ impl Registrar<'_> {
                     self.cluster,
                     namespace,
                     name,
-                    "the dataset has homes, so it stays registered without its cluster"
+                    "the dataset has copies, so it stays registered without its cluster"
                 );
                 return Ok(());
             }

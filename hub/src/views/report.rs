@@ -44,7 +44,7 @@ async fn read<R: Resource>(state: &ViewsState, Path((namespace, name)): Name) ->
 fn excluded_row(path: &str) -> Value {
     let whose =
         if RESERVED.contains(&path) { "the name is reserved for Fluvial" } else { "somebody else put it there" };
-    json!(ReportedFile::new(path, Reason::Foreign, format!("in the mirror, and left out of the dataset: {whose}")))
+    json!(ReportedFile::new(path, Reason::Foreign, format!("in the copy, and left out of the dataset: {whose}")))
 }
 
 /// A row of a cutover's last pass, which does not know what has become of the files that Fluvial did not write.
@@ -57,7 +57,7 @@ fn after_cutover(mut row: Map<String, Value>, excluded: Option<&[String]>) -> Op
         return None;
     }
     row.insert("reason".to_owned(), json!(Reason::Added));
-    row.insert("message".to_owned(), json!("written to the mirror as the source, so it is in the dataset again"));
+    row.insert("message".to_owned(), json!("written to the copy as the source, so it is in the dataset again"));
     Some(row)
 }
 

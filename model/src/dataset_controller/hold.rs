@@ -102,7 +102,7 @@ pub(crate) fn breakage(
             return Some(why);
         }
         if is_read_only(after) && !is_read_only(before) {
-            return Some("one of the sources sets readOnly, so the whole mirror would be read-only".to_owned());
+            return Some("one of the sources sets readOnly, so the whole copy would be read-only".to_owned());
         }
         let has_owners = route::mount_endpoints(before).iter().chain(&endpoints).any(|it| it.uri.is_folder());
         return (has_owners && Path::new(&mount.spec.directory).starts_with(JOB_MOUNTS))

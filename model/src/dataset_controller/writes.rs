@@ -173,7 +173,7 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
         ));
     }
     if endpoints.is_empty() {
-        return Err("the dataset has no source to write to: homes in Storages are never written".to_owned());
+        return Err("the dataset has no source to write to: copies in Storages are never written".to_owned());
     }
     if let Some(mirror) = dataset.cutover().map(|cutover| &cutover.source) {
         if serde_json::json!(mirror.exclude).to_string().len() > MAX_HIDDEN_BYTES {
@@ -194,7 +194,7 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
         let within = |uri: &str| Uri::parse(uri).is_ok_and(|home| home.contains(&endpoint.uri));
         if let Some(home) = status.homes.iter().find(|home| within(&home.uri)) {
             return Err(format!(
-                "{} is inside a home in Storage \"{}\", and homes are never written",
+                "{} is inside a copy in Storage \"{}\", and copies are never written",
                 endpoint.uri, home.storage
             ));
         }

@@ -30,7 +30,7 @@ const NAMED: usize = 5;
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
-        let message = format!("{} holds the dataset's files: sync, then create a dataset on the mirror", engine.name);
+        let message = format!("{} holds the dataset's files: sync, then create a dataset on the copy", engine.name);
         return state.fail("Unsupported", &message);
     }
     if let Some(storage) = state.storage()
@@ -249,7 +249,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     let earlier = state.home_of(work).and_then(|home| home.keeping.excluded_as_source.clone());
     let Some((mut excluded, adopted)) = divide(result, earlier.as_deref()) else {
         let message = format!(
-            "the mirror has too many other files to leave out of the dataset; move them away{}",
+            "the copy has too many other files to leave out of the dataset; move them away{}",
             state.remarks(false)
         );
         return state.fail("ForeignFiles", &message);
@@ -257,8 +257,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     let status = switched(state, dataset, storage, &work.target.uri, &excluded);
     let source = status.cutover.as_ref().map(|cutover| cutover.filtered_source(&dataset.spec.mounts));
     if let Some(Err(error)) = source.map(|source| source.filter().compile()) {
-        let message =
-            format!("the dataset's patterns and the other files in the mirror are too many together: {error}");
+        let message = format!("the dataset's patterns and the other files in the copy are too many together: {error}");
         return state.fail("ForeignFiles", &message);
     }
     if let Err(next) = check_mounts(state, dataset, &status) {
@@ -313,10 +312,10 @@ fn describe(
         notes.extend((dropped > 0).then(|| format!("{dropped} without some of their metadata")));
     }
     if !excluded.is_empty() {
-        notes.push(format!("{} paths in the mirror are left out of the dataset: {}", excluded.len(), named(excluded)));
+        notes.push(format!("{} paths in the copy are left out of the dataset: {}", excluded.len(), named(excluded)));
     }
     if !adopted.is_empty() {
-        notes.push(format!("what was written to the mirror as the source is in the dataset again: {}", named(adopted)));
+        notes.push(format!("what was written to the copy as the source is in the dataset again: {}", named(adopted)));
     }
     if !notes.is_empty() {
         notes.push(format!("see `fluvial op report {operation}`"));
@@ -332,7 +331,7 @@ fn describe(
     }
     notes.push(format!("to go back: fluvial cutover {name} --undo"));
     format!(
-        "source and mirror are equal ({files} files, root {root:.12}), and the dataset now reads from {}{}; {}",
+        "source and copy are equal ({files} files, root {root:.12}), and the dataset now reads from {}{}; {}",
         work.target.uri,
         protection::warning(state, work),
         notes.join("; ")
@@ -385,7 +384,7 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.wait(why);
     }
     let message = format!(
-        "the dataset reads from the sources in its spec again{}; changes made in the mirror since the cutover were not \
+        "the dataset reads from the sources in its spec again{}; changes made in the copy since the cutover were not \
          copied back: the next sync overwrites the files that both have, and new files stay there for the next cutover",
         state.remarks(true)
     );

@@ -83,9 +83,7 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     let path = into.path.trim_matches('/');
     let mut excluded = dataset.cutover().into_iter().flat_map(Cutover::excluded_paths);
     if let Some(excluded) = excluded.find(|excluded| below(path, excluded).is_some()) {
-        return Err(format!(
-            "/{excluded} is in the dataset's mirror, but not part of the dataset; choose another path"
-        ));
+        return Err(format!("/{excluded} is in the dataset's copy, but not part of the dataset; choose another path"));
     }
     // The deepest mount that contains the path owns it.
     let mounts = dataset.readable_sources().into_iter();

@@ -34,7 +34,7 @@ pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &St
         [] if namespace == "default" => join(name),
         [] => join(&format!("{namespace}.{name}")),
         _ => Err(format!(
-            "the dataset has several mirrors in Storage {}: {}; choose one with --path",
+            "the dataset has several synced copies in Storage {}: {}; choose one with --path",
             to.name,
             uris.join(", ")
         )),

@@ -52,7 +52,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     let verify = match home.as_ref().map(|home| home.state) {
         Some(HomeState::Removing) => {
-            return state.wait(format!("waiting until the previous mirror at {uri} is removed"));
+            return state.wait(format!("waiting until the previous copy at {uri} is removed"));
         }
         Some(HomeState::Damaged) => MigrateVerify::ReadBack,
         _ => spec.verify,

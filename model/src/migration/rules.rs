@@ -92,7 +92,7 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
     match refusal {
         Refusal::EmptySource => {
             let message = format!(
-                "the source has no files, and the mirror has {}; if the source is on a volume, mount it; to empty the mirror, \
+                "the source has no files, and the copy has {}; if the source is on a volume, mount it; to empty the copy, \
                  use --allow-empty, since --max-delete alone does not allow that",
                 plan.previous_files
             );

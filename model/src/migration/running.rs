@@ -116,7 +116,7 @@ fn removed_cluster(inputs: &Inputs<'_>, cluster: &str, work: &MigrateWork, stop:
 fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     if matches!(work.task(), Task::Mirror { .. }) {
         interrupt_mirror(state, work, report.kept);
-        return state.cancel("stopped; the mirror stays, and the next sync continues it");
+        return state.cancel("stopped; the copy stays, and the next sync continues it");
     }
     if let Some(continued) = state.home_of(work) {
         home_state::retired(continued);

@@ -262,7 +262,7 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
         _ if !request.spec.storages.includes(&storage.metadata) => NOT_SELECTED,
         _ if storage.spec.draining => "it is being drained",
         _ if homes.any(|home| state.dataset.has_source_in(home)) => "its copy is the dataset's source",
-        Some(home) if home.keeping.fills_storage => "its mirror takes up all of it, so it can keep no tagged version",
+        Some(home) if home.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
         Some(home) if let Some(Hold::Conflict(why)) = Hold::of(home) => return Some(why),
         _ => return None,
     };

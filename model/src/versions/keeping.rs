@@ -63,18 +63,15 @@ pub(crate) fn keeping_in(dataset: &Dataset, home: &Home, version: &Version) -> O
     } else if dataset.has_source_in(home) {
         format!("the copy in {storage} is the dataset's source, whose writers set nothing aside: {}", elsewhere())
     } else if home.keeping.fills_storage {
-        format!(
-            "the mirror takes up all of Storage {storage}, which leaves no place for earlier files: {}",
-            elsewhere()
-        )
+        format!("the copy takes up all of Storage {storage}, which leaves no place for earlier files: {}", elsewhere())
     } else if home.kept.contains(root) || (home.state == HomeState::Ready && home.keeping.pass.is_none()) {
         return Some(Keeping::Kept(vec![storage.clone()]));
     } else if let Some(operation) = &home.keeping.pass {
         return Some(Keeping::Pending(format!(
-            "{operation} is updating the mirror in {storage}; the end of its pass shows whether it had replaced any file yet"
+            "{operation} is updating the copy in {storage}; the end of its pass shows whether it had replaced any file yet"
         )));
     } else {
-        format!("an unfinished sync has changed the mirror in {storage}: the next sync keeps what is left of it")
+        format!("an unfinished sync has changed the copy in {storage}: the next sync keeps what is left of it")
     }))
 }
 

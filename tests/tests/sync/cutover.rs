@@ -62,7 +62,7 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     assert_eq!(status(api)["files"], 112);
     run(api, "dataset cat d:2027/a", 0, "2027/a");
     for line in ["op report again", "dataset report d"] {
-        let rows = run(api, line, 0, "Foreign     theirs: in the mirror, and left out of the dataset");
+        let rows = run(api, line, 0, "Foreign     theirs: in the copy, and left out of the dataset");
         assert!(!rows.contains("Foreign     2027") && !rows.contains("Added       _catalog"), "{rows}");
     }
 

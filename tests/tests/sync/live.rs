@@ -95,7 +95,7 @@ fn sources_in_use_are_synced_through_a_kill_and_cut_over_once_they_stand_still()
     }
     assert_eq!(minio.uploads(), Vec::<String>::new());
     for (dataset, storage) in [("folder", "az"), ("bucket", "s3")] {
-        run(&api, &format!("cutover {dataset} --to {storage}"), 0, "source and mirror are equal");
+        run(&api, &format!("cutover {dataset} --to {storage}"), 0, "source and copy are equal");
         run(&api, &format!("dataset rescan {dataset}"), 0, "nothing changed");
     }
 }

@@ -78,7 +78,7 @@ pub enum Command {
         #[command(flatten)]
         namespace: Namespace,
     },
-    /// Cancel an operation. A migration's partial copy is removed; a mirror stays, and loaded files stay cached.
+    /// Cancel an operation. A migration's partial copy is removed; a sync's stays, and loaded files stay cached.
     Cancel {
         name: String,
         #[command(flatten)]
@@ -148,7 +148,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let what = match info.kind {
                 kind if kind == DataLoad::INFO.kind => "data already loaded stays cached",
                 kind if kind == DataProcess::INFO.kind => "its process is stopped",
-                _ => "its partial output is removed, unless it is a mirror",
+                _ => "its partial output is removed, unless it is a sync",
             };
             output::print(&format!("operation \"{name}\" is being cancelled: {what}"))
         }

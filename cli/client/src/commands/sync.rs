@@ -31,7 +31,7 @@ pub struct Sync {
     /// The pause between the passes of --follow. Default: five times as long as the last pass took, from 10s to 10m.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
     interval: Option<Duration>,
-    /// Overwrite a mirror that another fleet has claimed, that was a deleted dataset's source, or that has changed since the
+    /// Overwrite a copy that another fleet has claimed, that was a deleted dataset's source, or that has changed since the
     /// snapshot of a restored hub.
     #[arg(long, conflicts_with = "schedule")]
     take_over: bool,
@@ -120,7 +120,7 @@ pub struct Cutover {
 /// What a pass may do to a mirror.
 #[derive(Debug, Args)]
 struct MirrorArgs {
-    /// Let a source without files empty the mirror.
+    /// Let a source without files empty the copy.
     #[arg(long)]
     allow_empty: bool,
     /// Stop rather than replace or take over a file that Fluvial did not write.

@@ -43,8 +43,7 @@ fn record_manifest(shared: &Shared, root: Root) -> Result<(), TransferError> {
     }
     let (mut at_target, mut page) = (Rows::of(&shared.at_target), Vec::new());
     for entry in walk(root, shared.blocks.getter()) {
-        let (path, entry) =
-            entry.map_err(|source| TransferError::Manifest { op: "read a mirror's manifest", source })?;
+        let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "read a copy's manifest", source })?;
         let is_same_kind = |there: &Listed| there.entry.is_directory() == entry.is_directory();
         let Some(there) = at_target.seek(&path)?.filter(is_same_kind) else { continue };
         // The journal may also be ahead of the manifest, if the result of a pass was lost.

@@ -47,7 +47,7 @@ table! {
 }
 
 table! {
-    SOURCES = "sources", "Where each dataset is read from: its sources or, after a cutover, its mirror.",
+    SOURCES = "sources", "Where each dataset is read from: its sources or, after a cutover, its copy.",
     rows: [Rows::DATASET],
     indexes: [[namespace, dataset]],
     fn source_row(meta: &ObjectMeta, status: &DatasetStatus, source: &Mount, site: Option<&Site>) {

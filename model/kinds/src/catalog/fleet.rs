@@ -28,14 +28,14 @@ table! {
 }
 
 table! {
-    STORAGES = "storages", "The places that hold homes and mirrors.",
+    STORAGES = "storages", "The places that hold copies.",
     rows: [Rows::fleet(FLUVIAL_GROUP, "storages").named("name")],
     indexes: [[name]],
     fn storage_row(storage: &Storage, status: &StorageStatus) {
         name: Text "The Storage's name." = &storage.metadata.name;
         cluster: Text "The cluster that reaches it." = &storage.spec.cluster;
         uri: Text "Its location." = redacted(&storage.spec.uri);
-        homes: Integer "The number of homes and mirrors in it." = status.homes;
+        homes: Integer "The number of copies in it." = status.homes;
         used_bytes: Integer "Their size." = status.used_bytes;
         price_per_gb_month: Real "The price of keeping 10^9 bytes for a month." = storage.spec.price_per_gb_month;
         labels: Text "Its labels, as a JSON object." = json(&storage.metadata.labels);

@@ -94,13 +94,13 @@ table! {
         namespace: Text "The sync's namespace." = &sync.metadata.namespace;
         name: Text "Its name." = &sync.metadata.name;
         dataset: Text "Its dataset." = sync.dataset().map_or("", |(_, name)| name);
-        storage: Text "The mirror's Storage, or several with commas." = sync.targets().collect::<Vec<_>>().join(",");
-        uri: Text "The mirror's location." = redacted(&plan.to_uri);
+        storage: Text "The copy's Storage, or several with commas." = sync.targets().collect::<Vec<_>>().join(",");
+        uri: Text "The copy's location." = redacted(&plan.to_uri);
         passes: Integer "The number of passes." = follow.passes;
         failures: Integer "How many failed in a row; at least 1 while a pass is held up."
             = follow.failures.max(status.problem.is_some().into());
-        synced_at: Time "When the mirror last matched the source." = follow.synced_time;
-        lag_seconds: Integer "How far the mirror is behind." = follow.lag_seconds;
+        synced_at: Time "When the copy last matched the source." = follow.synced_time;
+        lag_seconds: Integer "How far the copy is behind." = follow.lag_seconds;
         message: Text "What it is doing." = &status.message;
         problem: Text "What holds it up; null if nothing does." = problem(status);
         problem_since: Time "When that began." = status.problem.as_ref().map(|problem| problem.since);

@@ -395,7 +395,7 @@ impl DataMigrate {
             errors.invalid(&at.key("uri"), &outside.uri, "cannot be written to");
         }
         if self.spec.mode != MigrateMode::Copy {
-            errors.push(&Path::root("spec").key("mode"), "must be copy: a dataset has no home outside of Storages");
+            errors.push(&Path::root("spec").key("mode"), "must be copy: a dataset can only be moved into a Storage");
         }
     }
 

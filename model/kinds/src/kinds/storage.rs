@@ -22,7 +22,7 @@ use crate::uri::Uri;
 pub const DRAINED: &str = "Drained";
 
 object!(
-    /// A location that can hold homes, the replicas of record of datasets.
+    /// A location that can hold copies of datasets.
     Storage,
     StorageSpec,
     StorageStatus
@@ -32,7 +32,7 @@ object!(
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
-    /// The location; a home of dataset `NS/NAME` is made at `URI/NS/NAME/VERSION`.
+    /// The location; a migration copies the dataset `NS/NAME` to `URI/NS/NAME/VERSION`.
     #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
     pub uri: String,
     /// The cluster that the storage belongs to. For `file://`, no other cluster can reach it, and it cannot be changed.
@@ -56,7 +56,7 @@ pub struct StorageSpec {
     /// Price of keeping a GB for a month.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_month: Option<f64>,
-    /// The maximum total size of the homes in this storage, as a number or a quantity such as `10Ti`.
+    /// The maximum total size of the copies in this storage, as a number or a quantity such as `10Ti`.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::embedded::bytes")]
     #[schemars(with = "Option<super::embedded::Quantity>")]
     pub capacity_bytes: Option<u64>,
@@ -80,7 +80,7 @@ impl StorageSpec {
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageStatus {
     pub observed_generation: i64,
-    /// Bytes of all homes here.
+    /// Bytes of all copies here.
     pub used_bytes: u64,
     pub homes: u64,
     /// Where it is, if its spec or its address says so. Otherwise it is where its cluster is.
@@ -131,7 +131,7 @@ impl Resource for Storage {
         columns: &[
             PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
             PrinterColumn { name: "Uri", kind: "string", pointer: "/spec/uri", priority: 0 },
-            PrinterColumn { name: "Homes", kind: "integer", pointer: "/status/homes", priority: 0 },
+            PrinterColumn { name: "Copies", kind: "integer", pointer: "/status/homes", priority: 0 },
             PrinterColumn { name: "Used", kind: "integer", pointer: "/status/usedBytes", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
             PrinterColumn { name: "Outage", kind: "string", pointer: "/status/outage/message", priority: 1 },

@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
     let before = choices(client).await;
     client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &json!({ "spec": { "drain": true } })))).await?;
     output::print(&format!(
-        "cluster \"{name}\" takes no new work, and Placements drop their caches there; homes in its storages stay. \
+        "cluster \"{name}\" takes no new work, and Placements drop their caches there; copies in its storages stay. \
          To use it again: fluvial cluster drain {name} --undo"
     ))?;
     match Box::pin(outcome(client, name, before)).await {

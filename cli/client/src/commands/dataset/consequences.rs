@@ -28,7 +28,7 @@ pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<Strin
         .collect();
     if !mirrors.is_empty() && may_leave_out_more(&dataset.spec.mounts, mounts) {
         warnings.push(format!(
-            "the next pass of a sync removes the files that the new patterns leave out from the mirrors ({}); only tagged \
+            "the next pass of a sync removes the files that the new patterns leave out from the copies ({}); only tagged \
              versions keep them there, and `fluvial sync --dry-run` names them",
             mirrors.join(", ")
         ));

@@ -26,7 +26,7 @@ const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 pub enum Command {
     /// List the versions of a dataset, with their tags and where their bytes are.
     Versions(Target),
-    /// Name a version, by default the current one. Mirrors and homes that have it then keep its bytes.
+    /// Name a version, by default the current one. Copies that have it then keep its bytes.
     Tag {
         #[command(flatten)]
         target: Target,
