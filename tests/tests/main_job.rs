@@ -16,6 +16,7 @@ fn demo_runs_on_any_folder_and_cleans_up() {
     let deep = source.join("a-folder-with-a-long-name-as-packages-have-them/".repeat(6));
     fs::create_dir_all(&deep).unwrap();
     fs::write(deep.join("at the end.bin"), tree::bytes(1, 20 << 20)).unwrap();
+    std::os::unix::fs::symlink("../tmp", source.join("outside")).unwrap();
     let temporary = folder.path().join("tmp");
     fs::create_dir(&temporary).unwrap();
 
@@ -25,7 +26,7 @@ fn demo_runs_on_any_folder_and_cleans_up() {
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{text}\n{errors}");
     assert!(text.contains("61 files") && text.contains("all the same"), "{text}");
-    assert!(text.contains("[9/9]") && text.contains("done in"), "{text}");
+    assert!(text.contains("1 left out") && text.contains("[9/9]") && text.contains("done in"), "{text}");
     assert!(!errors.contains("ERROR"), "{errors}");
     assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo should remove its files");
 }

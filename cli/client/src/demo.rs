@@ -55,9 +55,17 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
 
     show.step(&format!("the dataset \"{DATASET}\" is created from {}", source.display()))?;
     let mount = Mount { mount_point: file_uri(source)?, path: "/".into(), ..Mount::default() };
-    let request = || dataset::CreateParams { name: DATASET.into(), mounts: vec![mount.clone()], ..Default::default() };
+    let request = || dataset::CreateParams {
+        name: DATASET.into(),
+        mounts: vec![mount.clone()],
+        options: SplitOptions { plain: [("skip_unsupported".into(), "true".into())].into(), ..Default::default() },
+        ..Default::default()
+    };
     retry::create(|| dataset::create(&client, NAMESPACE, request())).await?;
-    let listed = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
+    let mut listed = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
+    if let Some(report) = listed.report.take() {
+        show.note(&output::plain(&report.line()))?;
+    }
     show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short(listed.root.as_deref())))?;
 
     show.step("a Placement caches it in one cluster that can read it")?;

@@ -18,7 +18,7 @@ pub(super) struct Same {
 
 /// Checks that `one` and `other` contain the same files with the same contents.
 ///
-/// Symlinks and empty directories are ignored, since object stores cannot represent them.
+/// Symlinks and empty directories are ignored, since object stores cannot represent them. So are names that are not UTF-8.
 ///
 /// # Errors
 /// At the first difference, with the path.
@@ -49,6 +49,9 @@ fn files(root: &Path) -> Result<Vec<PathBuf>> {
             let entry = entry.with_context(shown)?;
             let kind = entry.file_type().with_context(shown)?;
             let path = folder.join(entry.file_name());
+            if path.to_str().is_none() {
+                continue;
+            }
             if kind.is_dir() {
                 folders.push(path);
             } else if kind.is_file() {
