@@ -12,7 +12,7 @@ use fluvial_model::manifest::RelativePath;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService as _;
 use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::backend::{StorageBackend, Tag};
+use fluvial_transfer::backend::{Reader, Tag};
 use fluvial_transfer::copy::{Mode, copy_between};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, SourceMount, TransferError};
@@ -45,7 +45,7 @@ fn noise(length: usize) -> Vec<u8> {
 /// A relay to the directory `source` in `folder`.
 struct Bed {
     folder: PathBuf,
-    relay: Arc<dyn StorageBackend>,
+    relay: Arc<dyn Reader>,
     calls: Arc<Mutex<Vec<String>>>,
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend};
+use fluvial_transfer::backend::{Attributes, Detail, Found, LISTING_QUEUE, StorageBackend};
 use fluvial_transfer::{Location, TransferError};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -181,7 +181,7 @@ impl Files {
                     parts => parts.concat().into(),
                 };
                 let file = File { size: data.len() as u64, mtime_ns: 0, mode: 0o600, digest: None };
-                handle.block_on(root.put(&relative(&path)?, &file, data)).map(drop)
+                handle.block_on(root.put(&relative(&path)?, &file, &Attributes::default(), data)).map(drop)
             }
         }
     }

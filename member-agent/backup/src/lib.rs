@@ -1,7 +1,7 @@
 //! Dataset backup and restore with restic-compatible repositories (⑤, applied by the reconciler).
 //!
 //! Repositories use restic format 2, via `rustic_core` over [`files`]. [`save()`] writes a snapshot, reading the
-//! dataset's backends without a mount. [`restore()`] exposes a snapshot as a [`fluvial_transfer::backend::StorageBackend`] and
+//! dataset's backends without a mount. [`restore()`] exposes a snapshot as a [`fluvial_transfer::backend::Reader`] and
 //! copies from it, so restores are resumed, verified and committed like any copy.
 //!
 //! Invariants: a snapshot has each listed file in one of its states, or names it in its report; everything it references

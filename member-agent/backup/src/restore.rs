@@ -10,6 +10,7 @@ use std::sync::Arc;
 use fluvial_base::file_report::Summary;
 use fluvial_base::incarnation::Incarnation;
 use fluvial_base::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
+use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, CopyReport, Location, SourceMount, TransferError};
@@ -86,7 +87,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         copy.streams = job.streams;
         copy.memory = job.memory;
         let target = job.target.open_target()?;
-        let mount = OpenMount { path: RelativePath::root(), backend: Arc::new(opened.backend) };
+        let mount = OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(opened.backend)) };
         let copied = Box::pin(copy_between(copy, ctx, vec![mount], target)).await;
         drop(guard);
         // Dropping a lock waits for its thread and removes its file.

@@ -5,11 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath, Selection};
-use fluvial_transfer::backend::{
-    Attributes, Capabilities, Detail, Found, PartLimits, StorageBackend, Tag, TargetState,
-};
-use fluvial_transfer::{Access, TransferError};
+use fluvial_base::manifest::{RelativePath, Selection};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::{Detail, Found, Tag};
 use rustic_core::TreeId;
 use rustic_core::repofile::Node;
 use tokio::sync::mpsc;
@@ -149,22 +148,14 @@ fn tag_of(node: &Node) -> Tag {
     Tag(format!("{}-{time}-{mode:o}-{}-{}", node.meta.size, node.node_type, hasher.finalize().to_hex()))
 }
 
-/// The error for write operations, which are never called on a source.
-fn read_only<T>(backend: &str) -> Result<T, TransferError> {
-    Err(TransferError::ReadOnly { op: "write", backend: backend.to_owned(), path: String::new() })
-}
-
 #[async_trait]
-impl StorageBackend for SnapshotBackend {
+impl Source for SnapshotBackend {
     fn name(&self) -> &str {
         &self.inner.name
     }
 
-    async fn probe(&self, access: Access) -> Result<(), TransferError> {
-        match access {
-            Access::Read => Ok(()),
-            Access::Write => read_only(&self.inner.name),
-        }
+    async fn probe(&self) -> Result<(), TransferError> {
+        Ok(())
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
@@ -200,65 +191,5 @@ impl StorageBackend for SnapshotBackend {
     ) -> Result<Bytes, TransferError> {
         let (path, tag) = (path.clone(), tag.cloned());
         self.run(move |inner| inner.read(&path, tag.as_ref(), offset, length)).await
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        Capabilities::TREE
-    }
-
-    fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1, most: u64::MAX }
-    }
-
-    async fn put(&self, _: &RelativePath, _: &File, _: Bytes) -> Result<Tag, TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn begin(&self, _: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn can_continue(&self, _: &RelativePath, _: &str) -> Result<bool, TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn put_part(&self, _: &RelativePath, _: &str, _: u32, _: u64, _: Bytes) -> Result<String, TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn complete(&self, _: &RelativePath, _: &str, _: &File, _: &[String]) -> Result<Tag, TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn abort(&self, _: &RelativePath, _: &str) -> Result<(), TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn make_directory(&self, _: &RelativePath, _: bool) -> Result<(), TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn make_symlink(&self, _: &RelativePath, _: &str) -> Result<Tag, TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn sync(&self, _: &[RelativePath]) -> Result<(), TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn remove(&self, _: &RelativePath) -> Result<(), TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn remove_all(&self) -> Result<(), TransferError> {
-        read_only(&self.inner.name)
-    }
-
-    async fn target_state(&self) -> Result<TargetState, TransferError> {
-        Ok(TargetState::Visible)
-    }
-
-    async fn commit(&self) -> Result<(), TransferError> {
-        read_only(&self.inner.name)
     }
 }

@@ -11,7 +11,7 @@ use fluvial_backup::{BackupError, Retention, Save, Saved, save};
 use fluvial_base::file_report::{self, ReportedFile, Summary};
 use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::backend::readonly::{ReadOnly, Source};
-use fluvial_transfer::backend::{Capabilities, Detail, Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Capabilities, Detail, Found, Reader, Tag};
 use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
 
@@ -22,7 +22,7 @@ const LARGE: usize = 5 << 20;
 
 /// A directory that calls a hook before each read, with its offset, and before each lookup.
 struct Hooked<H> {
-    inner: Arc<dyn StorageBackend>,
+    inner: Arc<dyn Reader>,
     detail: Detail,
     hook: H,
 }

@@ -10,7 +10,7 @@ use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_mount::device;
 use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::backend::readonly::Source;
-use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend as _, Tag};
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, Reader as _, Tag};
 use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
 

@@ -9,7 +9,7 @@ use fluvial_model::manifest::{BlockHash, Entry, RelativePath};
 use fluvial_model::peer_cache::RANGE_BYTES;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::local::LocalBackend;
-use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend as _};
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, Reader as _};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use tokio::sync::{mpsc, watch};

@@ -7,7 +7,7 @@ use fluvial_engine::PART_BYTES;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::reads::DatasetVersion;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::{Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Found, Reader, Tag};
 use fluvial_transfer::listing::OpenMount;
 use quick_cache::sync::Cache;
 
@@ -36,7 +36,7 @@ impl Sources {
     }
 
     /// The deepest source above a path, and the path in it.
-    pub(super) fn locate(&self, path: &RelativePath) -> Result<(&dyn StorageBackend, RelativePath), ReadError> {
+    pub(super) fn locate(&self, path: &RelativePath) -> Result<(&dyn Reader, RelativePath), ReadError> {
         let above = self.mounts.iter().filter_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)));
         let deepest = above.max_by_key(|(mount, _)| mount.path.depth());
         let (mount, below) =

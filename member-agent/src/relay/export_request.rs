@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fluvial_model::manifest::RelativePath;
-use fluvial_transfer::backend::StorageBackend;
+use fluvial_transfer::backend::Reader;
 use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::{Location, Selection, SourceMount};
 use serde::{Deserialize, Serialize};
@@ -36,11 +36,7 @@ impl ExportRequest {
     }
 
     /// Opens `folder`, for which the path stands. Followed links must stay below `link_boundary`.
-    pub(super) fn open(
-        &self,
-        folder: &Path,
-        link_boundary: Option<PathBuf>,
-    ) -> Result<Arc<dyn StorageBackend>, Status> {
+    pub(super) fn open(&self, folder: &Path, link_boundary: Option<PathBuf>) -> Result<Arc<dyn Reader>, Status> {
         let Some(selection) = self.selection.clone() else {
             return Ok(Arc::new(LocalBackend::new(folder.to_owned()).protecting()));
         };

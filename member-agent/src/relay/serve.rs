@@ -13,7 +13,7 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::backend::relay::ChunkRequest;
-use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag};
 use fluvial_transfer::chunks::Chunker;
 use futures::TryStreamExt as _;
 use tokio::sync::mpsc;
@@ -36,7 +36,7 @@ const PAGE: usize = 1000;
 /// What is served for one migration.
 struct Serving {
     peer: String,
-    sources: Vec<Arc<dyn StorageBackend>>,
+    sources: Vec<Arc<dyn Reader>>,
     over: CancellationToken,
     buffers: Buffers,
 }
@@ -51,7 +51,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    fn open(&self, request: &ExportRequest) -> Result<Arc<dyn StorageBackend>, Status> {
+    fn open(&self, request: &ExportRequest) -> Result<Arc<dyn Reader>, Status> {
         let asked = &request.path;
         if !self.given.contains(asked) {
             return Err(Status::permission_denied(format!("this pod does not give access to {asked}")));
@@ -76,7 +76,7 @@ pub enum StaticExports {
 }
 
 impl StaticExports {
-    fn open(&self, request: &ExportRequest) -> Option<Result<Arc<dyn StorageBackend>, Status>> {
+    fn open(&self, request: &ExportRequest) -> Option<Result<Arc<dyn Reader>, Status>> {
         let asked = &request.path;
         match self {
             Self::Nothing => None,
@@ -136,7 +136,7 @@ impl Relays {
 
     /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.
     #[must_use]
-    pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn StorageBackend>>) -> Served {
+    pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn Reader>>) -> Served {
         let serving = Arc::new(Serving {
             peer: peer.to_owned(),
             sources,

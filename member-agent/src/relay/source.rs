@@ -8,7 +8,7 @@ use fluvial_model::manifest::RelativePath;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::{Detail, Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Detail, Found, Reader, Tag};
 use fluvial_transfer::chunks::{Chunker, STEP};
 use futures::{StreamExt as _, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -59,7 +59,7 @@ impl Buffers {
 
 /// One source that the caller may read.
 pub(super) struct Source {
-    pub backend: Arc<dyn StorageBackend>,
+    pub backend: Arc<dyn Reader>,
     pub over: CancellationToken,
     pub buffers: Buffers,
 }

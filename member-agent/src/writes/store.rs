@@ -238,7 +238,7 @@ impl Draft for Object {
         let Self { store: Store { backend, .. }, path, file, upload, receipts, buffer, .. } = self;
         let written = match upload {
             Some(upload) => backend.complete(path, upload, file, receipts).await,
-            None => backend.put(path, file, std::mem::take(buffer).into()).await,
+            None => backend.put(path, file, &Attributes::default(), std::mem::take(buffer).into()).await,
         };
         written.map(drop).map_err(failed)
     }

@@ -1,10 +1,12 @@
-//! The storage backend trait: a tree that can be listed, read and written.
+//! The backend traits: [`Reader`] lists and reads a tree, and [`StorageBackend`] also writes it. No method has a default,
+//! so a wrapper that leaves one out does not compile.
 //!
 //! One contract suite (`tests/contract.rs`) covers every implementation. Paths are relative to the backend's root;
 //! entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never mixed.
 
 pub mod advice;
 mod attributes;
+pub mod bucket;
 pub(crate) mod calls;
 mod checksum_probe;
 mod dal;
@@ -46,11 +48,14 @@ use crate::location::Access;
 /// Listing channel capacity: a few S3 pages (1,000 entries of about 200 bytes each).
 pub const LISTING_QUEUE: usize = 4096;
 
-/// A storage backend holding a file tree.
+/// A file tree that can be listed and read.
 #[async_trait]
-pub trait StorageBackend: Send + Sync + 'static {
+pub trait Reader: Send + Sync + 'static {
     /// A display name without secrets.
     fn name(&self) -> &str;
+
+    /// What callers may rely on; usually those of the backend's row in [`fluvial_base::backends`].
+    fn capabilities(&self) -> Capabilities;
 
     /// Checks that the backend allows this access.
     async fn probe(&self, access: Access) -> Result<(), TransferError>;
@@ -59,71 +64,26 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// [`TransferError::NotFound`]. Returns `Ok` early if the receiver is dropped.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
 
-    /// Like [`StorageBackend::list`] with [`Detail::Tags`], for the paths that begin with one of `prefixes`, of which none begins
+    /// Like [`Reader::list`] with [`Detail::Tags`], for the paths that begin with one of `prefixes`, of which none begins
     /// with another. Returns `false` if only a full listing can show them.
-    async fn list_prefixes(&self, _prefixes: &[&str], _found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
-        Ok(false)
-    }
+    async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError>;
 
     /// What listings have left out or found unreadable since the last call. A file that exists but cannot be read is
     /// both listed and named here; so is a directory whose contents are unknown.
-    fn take_skipped(&self) -> Vec<ReportedFile> {
-        Vec::new()
-    }
-
-    /// The mode of a directory or of the root, if the backend records one.
-    async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
-        Ok(None)
-    }
-
-    /// Sets a new directory's mode. If the backend records none, only the manifest has it.
-    async fn set_directory_mode(&self, _path: &RelativePath, _mode: u32) -> Result<(), TransferError> {
-        Ok(())
-    }
-
-    /// The concrete backend, by which another of its type recognizes it as the source of a server-side copy or a link.
-    fn as_any(&self) -> Option<&dyn Any> {
-        None
-    }
-
-    /// The relay, if this source is read through the agent of another cluster.
-    fn as_relay(&self) -> Option<&dyn relay::Relay> {
-        None
-    }
+    fn take_skipped(&self) -> Vec<ReportedFile>;
 
     /// Returns an entry's full metadata, or [`TransferError::NotFound`]. Implicit directories may be reported as not
     /// found.
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
 
-    /// Like [`StorageBackend::stat`], with the metadata that a copy takes even if [`Capabilities::has_listed_metadata`].
-    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        self.stat(path).await
-    }
+    /// Like [`Reader::stat`], with the metadata that a copy takes even if [`Capabilities::has_listed_metadata`].
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError>;
 
-    /// Reads a whole file of about `size` bytes, with the [`StorageBackend::stat`] result for exactly that version.
-    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
-        let found = self.stat(path).await?;
-        let data = self.read(path, Some(&found.tag), 0, size).await?;
-        Ok((found, data))
-    }
+    /// The mode of a directory or of the root, if the backend records one.
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError>;
 
-    /// What callers may rely on; usually those of the backend's row in [`fluvial_base::backends`].
-    fn capabilities(&self) -> Capabilities;
-
-    /// Reads the data and metadata of a file listed with `tag` and `size`. Fails with [`TransferError::Changed`] if the
-    /// version differs.
-    async fn read_listed(
-        &self,
-        path: &RelativePath,
-        tag: &Tag,
-        size: u64,
-    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
-        let found = self.stat(path).await?;
-        if found.tag != *tag {
-            return Err(TransferError::Changed { backend: self.name().to_owned(), path: path.to_string() });
-        }
-        Ok((found.entry, self.attributes(path).await?, self.read(path, Some(tag), 0, size).await?))
-    }
+    /// A file's content headers, user metadata and tags.
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError>;
 
     /// Reads `length` bytes from `offset`; fewer at end of file. With a `tag`, any other version fails with
     /// [`TransferError::Changed`].
@@ -135,106 +95,93 @@ pub trait StorageBackend: Send + Sync + 'static {
         length: u64,
     ) -> Result<Bytes, TransferError>;
 
-    /// Opens a regular file and describes what was opened; `None` if the backend has no files on this machine.
-    async fn open_local(&self, _path: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
-        Ok(None)
-    }
+    /// Reads a whole file of about `size` bytes, with the [`Reader::stat`] result for exactly that version.
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError>;
 
-    /// A file's content headers, user metadata and tags.
-    async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
-        Ok(Attributes::default())
-    }
+    /// Reads the data and metadata of a file listed with `tag` and `size`. Fails with [`TransferError::Changed`] if the
+    /// version differs.
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError>;
+
+    /// The digest of the version `tag`, if it can be had without transferring the contents.
+    async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError>;
+
+    /// Opens a regular file and describes what was opened; `None` if the backend has no files on this machine.
+    async fn open_local(&self, path: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError>;
+
+    /// The concrete backend, by which another of its type recognizes it as the source of a server-side copy or a link.
+    fn as_any(&self) -> Option<&dyn Any>;
+
+    /// The relay, if this source is read through the agent of another cluster.
+    fn as_relay(&self) -> Option<&dyn relay::Relay>;
+
+    /// What only an object store can be asked.
+    fn as_bucket(&self) -> Option<&dyn bucket::Bucket>;
+}
+
+/// A file tree that can also be written.
+#[async_trait]
+pub trait StorageBackend: Reader {
+    /// Sets a new directory's mode. If the backend records none, only the manifest has it.
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError>;
 
     /// The mode and time that Fluvial has stored with an object, which its tag need not cover. `None` if another tool wrote
     /// it, and where files have a mode and time of their own.
-    async fn written_as(&self, _path: &RelativePath) -> Result<Option<File>, TransferError> {
-        Ok(None)
-    }
+    async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError>;
 
     /// A sentence on what writes leave out of these attributes or respell, and on what could not be read. Ask after the
     /// write: only that shows whether the store refuses tags.
-    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
-        (*attributes != Attributes::default())
-            .then(|| "only object stores keep content headers, user metadata and tags".to_owned())
-    }
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String>;
 
     /// Why this path cannot be written here. Makes no request.
-    fn refuses_name(&self, _path: &RelativePath) -> Option<String> {
-        None
-    }
-
-    /// The digest of the version `tag`, if it can be had without transferring the contents.
-    async fn remote_digest(
-        &self,
-        _path: &RelativePath,
-        _tag: &Tag,
-        _size: u64,
-    ) -> Result<Option<Digest>, TransferError> {
-        Ok(None)
-    }
+    fn refuses_name(&self, path: &RelativePath) -> Option<String>;
 
     /// Multipart upload constraints: minimum part size and maximum count.
     fn part_limits(&self) -> PartLimits;
 
     /// Writes a small file atomically (for a copy target, as of the commit).
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError>;
-
-    /// Like [`StorageBackend::put`], with attributes, and also reports whether the backend verified the data.
-    async fn put_checked(
+    async fn put(
         &self,
         path: &RelativePath,
         file: &File,
-        _attributes: &Attributes,
+        attributes: &Attributes,
         data: Bytes,
-    ) -> Result<Written, TransferError> {
-        Ok(Written { tag: self.put(path, file, data).await?, checked: false })
-    }
+    ) -> Result<Written, TransferError>;
 
     /// Whether [`Self::copy_server_side`] is expected to work from a backend. It makes no request; plans rely on it.
-    fn copies_from(&self, _from: &dyn StorageBackend) -> bool {
-        false
-    }
+    fn copies_from(&self, from: &dyn Reader) -> bool;
 
     /// Copies a file server-side from another backend in the same store, where it is listed at `below` with `tag` and
     /// matches `file`, including its digest. Returns `None`, without writing, if that is not possible.
     async fn copy_server_side(
         &self,
-        _path: &RelativePath,
-        _file: &File,
-        _from: &dyn StorageBackend,
-        _below: &RelativePath,
-        _tag: &Tag,
-    ) -> Result<Option<Written>, TransferError> {
-        Ok(None)
-    }
+        path: &RelativePath,
+        file: &File,
+        from: &dyn Reader,
+        below: &RelativePath,
+        tag: &Tag,
+    ) -> Result<Option<Written>, TransferError>;
 
     /// Makes `path` another name of a file of `from`. Returns whether that was possible.
-    async fn hard_link(
-        &self,
-        _path: &RelativePath,
-        _from: &dyn StorageBackend,
-        _file: &Found,
-    ) -> Result<bool, TransferError> {
-        Ok(false)
-    }
+    async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError>;
 
     /// Gives `to` the contents of the version `tag` of `from` without a transfer, with this mode, time and attributes.
     /// `from` may remain. Returns `None` if that is not possible, which includes that the version is gone.
     async fn rename(
         &self,
-        _from: &RelativePath,
-        _tag: &Tag,
-        _to: &RelativePath,
-        _file: &File,
-        _attributes: &Attributes,
-    ) -> Result<Option<Written>, TransferError> {
-        Ok(None)
-    }
+        from: &RelativePath,
+        tag: &Tag,
+        to: &RelativePath,
+        file: &File,
+        attributes: &Attributes,
+    ) -> Result<Option<Written>, TransferError>;
 
     /// Gives an existing file the mode and time of `file` where that needs no rewrite, and returns its tag.
-    async fn adopt(&self, _path: &RelativePath, tag: &Tag, _file: &File) -> Result<Tag, TransferError> {
-        Ok(tag.clone())
-    }
+    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError>;
 
     /// Starts a multipart upload and returns its id.
     async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError>;
@@ -259,18 +206,7 @@ pub trait StorageBackend: Send + Sync + 'static {
         upload: &str,
         file: &File,
         receipts: &[String],
-    ) -> Result<Tag, TransferError>;
-
-    /// Like [`StorageBackend::complete`], and also reports whether the backend verified every part.
-    async fn complete_checked(
-        &self,
-        path: &RelativePath,
-        upload: &str,
-        file: &File,
-        receipts: &[String],
-    ) -> Result<Written, TransferError> {
-        Ok(Written { tag: self.complete(path, upload, file, receipts).await?, checked: false })
-    }
+    ) -> Result<Written, TransferError>;
 
     /// Aborts a multipart upload. Succeeds if it does not exist. An object store also takes the placeholders of [`uploads`].
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError>;
@@ -278,14 +214,8 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Creates a directory. `empty` means that it will have no entries.
     async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError>;
 
-    /// Makes a symbolic link.
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError>;
-
-    /// Like [`StorageBackend::make_symlink`], and also reports whether the link is verified. If not, reading the path returns
-    /// its target.
-    async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
-        Ok(Written { tag: self.make_symlink(path, target).await?, checked: true })
-    }
+    /// Makes a symbolic link. If it is not checked, reading the path returns its target.
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError>;
 
     /// Makes what was written to these files durable.
     async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError>;
@@ -293,10 +223,8 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Removes one file, link or empty directory. Succeeds if it does not exist.
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError>;
 
-    /// Removes the temporary files of killed runs that [`StorageBackend::list`] came across on this instance.
-    async fn remove_leftovers(&self) -> Result<(), TransferError> {
-        Ok(())
-    }
+    /// Removes the temporary files of killed runs that [`Reader::list`] came across on this instance.
+    async fn remove_leftovers(&self) -> Result<(), TransferError>;
 
     /// Removes the whole tree, including its root. Succeeds if it does not exist.
     async fn remove_all(&self) -> Result<(), TransferError>;
@@ -305,32 +233,38 @@ pub trait StorageBackend: Send + Sync + 'static {
     async fn target_state(&self) -> Result<TargetState, TransferError>;
 
     /// Waits for the calls that an abandoned run has left behind, as [`StorageBackend::target_state`] does.
-    async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
-        self.target_state().await.map(drop)
-    }
+    async fn wait_for_pending_calls(&self) -> Result<(), TransferError>;
 
     /// Makes everything durable and visible at once.
     async fn commit(&self) -> Result<(), TransferError>;
 }
 
-impl dyn StorageBackend {
-    /// This backend as a `T`, if [`StorageBackend::as_any`] exposes one.
+/// [`Reader::read_listed`] in two calls, for files without attributes.
+async fn read_if_listed(
+    from: &dyn Reader,
+    path: &RelativePath,
+    tag: &Tag,
+    size: u64,
+) -> Result<(Entry, Attributes, Bytes), TransferError> {
+    let found = from.stat(path).await?;
+    if found.tag != *tag {
+        return Err(TransferError::Changed { backend: from.name().to_owned(), path: path.to_string() });
+    }
+    Ok((found.entry, Attributes::default(), from.read(path, Some(tag), 0, size).await?))
+}
+
+impl dyn Reader {
+    /// This backend as a `T`, if [`Reader::as_any`] exposes one.
     #[must_use]
-    fn downcast_ref<T: StorageBackend>(&self) -> Option<&T> {
+    fn downcast_ref<T: Reader>(&self) -> Option<&T> {
         self.as_any()?.downcast_ref::<T>()
     }
 
     /// The detail that a listing has without a request for each file. With [`Detail::Tags`],
-    /// [`StorageBackend::read_listed`] returns the remaining metadata together with the data.
+    /// [`Reader::read_listed`] returns the remaining metadata together with the data.
     #[must_use]
     pub fn source_detail(&self) -> Detail {
         if self.capabilities().has_directories() { Detail::Full } else { Detail::Tags }
-    }
-
-    /// The detail needed for verification: only version tokens, if they identify everything written.
-    #[must_use]
-    pub fn verify_detail(&self) -> Detail {
-        self.source_detail()
     }
 
     /// Whether files have [`Attributes`] here.
@@ -347,5 +281,19 @@ impl dyn StorageBackend {
             ContentTags::Md5 => is_md5_tag(tag),
             ContentTags::All => !tag.0.is_empty(),
         }
+    }
+}
+
+impl dyn StorageBackend {
+    /// The detail needed for verification: only version tokens, if they identify everything written.
+    #[must_use]
+    pub fn verify_detail(&self) -> Detail {
+        <dyn Reader>::source_detail(self)
+    }
+
+    /// Whether files have [`Attributes`] here.
+    #[must_use]
+    pub fn keeps_attributes(&self) -> bool {
+        <dyn Reader>::keeps_attributes(self)
     }
 }

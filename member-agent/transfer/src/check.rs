@@ -134,7 +134,7 @@ impl Check<'_> {
         for directory in [RelativePath::root(), self.path("")] {
             self.attempt(Call::Write, None, backend.make_directory(&directory, false)).await;
         }
-        let put = || backend.put_checked(&path, &file, &plain, DATA);
+        let put = || backend.put(&path, &file, &plain, DATA);
         if let Some(written) = self.attempt(Call::Write, Some(&path), put()).await {
             self.supports(Call::Checksums, written.checked);
             let tag = self.attempt(Call::Replace, None, put()).await.unwrap_or(written).tag;
@@ -182,7 +182,7 @@ impl Check<'_> {
             ..Attributes::default()
         };
         let has_tags = backend.dropped_attributes(&sent).is_none();
-        self.attempt(Call::WriteTags, Some(&path), backend.put_checked(&path, &file, &sent, DATA)).await?;
+        self.attempt(Call::WriteTags, Some(&path), backend.put(&path, &file, &sent, DATA)).await?;
         let dropped = backend.dropped_attributes(&sent);
         if !has_tags {
             self.supports(Call::WriteTags, false);

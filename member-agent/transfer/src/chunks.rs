@@ -9,7 +9,7 @@ use fastcdc::v2020::FastCDC;
 use fluvial_base::manifest::Digest;
 
 use crate::TransferError;
-use crate::backend::StorageBackend;
+use crate::backend::Reader;
 use crate::backend::local::blocking;
 use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
 
@@ -54,7 +54,7 @@ impl Chunker {
     ///
     /// # Errors
     /// Backend errors; [`TransferError::Changed`] if the file ends before the range does.
-    pub async fn step(mut self, backend: &dyn StorageBackend) -> Result<Option<(Chunks, Self)>, TransferError> {
+    pub async fn step(mut self, backend: &dyn Reader) -> Result<Option<(Chunks, Self)>, TransferError> {
         let ChunkRequest { path, tag, range, .. } = &self.request;
         if range.is_empty() {
             return Ok(None);
@@ -107,7 +107,7 @@ impl Chunker {
 ///
 /// # Errors
 /// As [`Chunker::new`] and [`Chunker::step`].
-pub async fn read_chunks(backend: &dyn StorageBackend, request: &ChunkRequest) -> Result<Chunks, TransferError> {
+pub async fn read_chunks(backend: &dyn Reader, request: &ChunkRequest) -> Result<Chunks, TransferError> {
     let (mut all, mut chunker) = (Chunks::default(), Chunker::new(request.clone())?);
     while let Some((step, next)) = chunker.step(backend).await? {
         all.append(step, request);

@@ -17,8 +17,8 @@ use fluvial_base::manifest::{BlockHash, File, RelativePath, Root, decode, short_
 use futures::future::BoxFuture;
 
 use self::object::{MAX_OBJECT_BYTES, Object, PART_BYTES};
-use crate::backend::StorageBackend;
 use crate::backend::local::blocking;
+use crate::backend::{Attributes, StorageBackend};
 use crate::listing::for_each_file;
 use crate::{BlockStore, Location, TransferError};
 
@@ -117,9 +117,9 @@ impl Entry<'_> {
         let (path, data) = (self.path(part)?, object.encode());
         let mtime_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or_default();
         let file = File { size: data.len() as u64, mtime_ns, mode: 0o600, digest: None };
-        match self.backend.put(&path, &file, data.clone()).await {
+        match self.backend.put(&path, &file, &Attributes::default(), data.clone()).await {
             // The removal of another copy has just removed a directory on the way.
-            Err(TransferError::NotFound { .. }) => self.backend.put(&path, &file, data).await?,
+            Err(TransferError::NotFound { .. }) => self.backend.put(&path, &file, &Attributes::default(), data).await?,
             written => written?,
         };
         self.backend.sync(&[path]).await

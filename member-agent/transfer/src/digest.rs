@@ -5,14 +5,14 @@ use fluvial_base::manifest::{Digest, RelativePath};
 
 use crate::TransferError;
 use crate::backend::local::blocking;
-use crate::backend::{StorageBackend, Tag};
+use crate::backend::{Reader, Tag};
 
 /// Reads one version of a file from front to back, and returns its digest.
 ///
 /// # Errors
 /// Backend errors.
 pub async fn read_digest(
-    backend: &dyn StorageBackend,
+    backend: &dyn Reader,
     path: &RelativePath,
     tag: &Tag,
     size: u64,

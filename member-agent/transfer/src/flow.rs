@@ -28,7 +28,7 @@ pub(crate) use self::bottleneck::Step;
 use self::ranges::Ranges;
 use self::window::{Ticket, Window};
 use crate::TransferError;
-use crate::backend::StorageBackend;
+use crate::backend::Reader;
 use crate::signals::{self, Signal};
 
 /// Memory permits are counted in units of this size.
@@ -70,7 +70,7 @@ pub(crate) enum End {
 }
 
 impl End {
-    pub(crate) fn of(backend: &dyn StorageBackend) -> Self {
+    pub(crate) fn of(backend: &dyn Reader) -> Self {
         match backend.capabilities() {
             _ if backend.as_relay().is_some() => Self::Relay,
             it if it.is_local => Self::Local,

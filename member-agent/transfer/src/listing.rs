@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
 use crate::backend::local::blocking;
-use crate::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag};
 use crate::{BlockStore, Location, TransferError};
 
 /// The entries of a listing one by one.
@@ -48,7 +48,7 @@ pub struct OpenMount {
     /// Where its tree appears.
     pub path: RelativePath,
     /// Where its data are.
-    pub backend: Arc<dyn StorageBackend>,
+    pub backend: Arc<dyn Reader>,
 }
 
 impl OpenMount {

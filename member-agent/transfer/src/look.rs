@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
 use crate::TransferError;
-use crate::backend::{Detail, Found, StorageBackend};
+use crate::backend::{Detail, Found, Reader};
 use crate::location::{Access, Location};
 
 /// How long one request may take. A store's own retries take longer, and would only delay the news.
@@ -34,7 +34,7 @@ pub async fn in_time<T>(
 }
 
 /// The first file that a listing shows.
-async fn any_file(backend: &dyn StorageBackend) -> Result<Option<RelativePath>, TransferError> {
+async fn any_file(backend: &dyn Reader) -> Result<Option<RelativePath>, TransferError> {
     let (sender, mut entries) = mpsc::channel::<Found>(1);
     let first = async move {
         while let Some(found) = entries.recv().await {
@@ -51,7 +51,7 @@ async fn any_file(backend: &dyn StorageBackend) -> Result<Option<RelativePath>, 
     }
 }
 
-async fn look_at(storage: &Location, root: &dyn StorageBackend, copy: LookedAt) -> Result<LookedAt, TransferError> {
+async fn look_at(storage: &Location, root: &dyn Reader, copy: LookedAt) -> Result<LookedAt, TransferError> {
     let known = copy.file.as_ref().map(|file| format!("{}/{file}", copy.path));
     if let Some(path) = known.and_then(|path| RelativePath::parse(path.trim_start_matches('/')).ok()) {
         match in_time(root.name(), root.stat(&path)).await {

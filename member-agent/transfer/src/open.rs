@@ -7,7 +7,6 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use crate::TransferError;
-use crate::backend::StorageBackend;
 use crate::backend::hf::HuggingFace;
 use crate::backend::local::LocalBackend;
 use crate::backend::objects::Objects;
@@ -16,6 +15,7 @@ use crate::backend::s3::S3Backend;
 use crate::backend::sftp::Sftp;
 use crate::backend::web::Web;
 use crate::backend::webhdfs::WebHdfs;
+use crate::backend::{Reader, StorageBackend};
 use crate::listing::OpenMount;
 use crate::location::{Access, Location, SourceMount};
 use crate::protected::{Protected, REASON, real_path};
@@ -25,7 +25,7 @@ use crate::protected::{Protected, REASON, real_path};
 /// # Errors
 /// The most specific error that the backend gives: not found, refused, read-only, no such bucket, unreachable.
 pub fn probe<'a>(location: &'a Location, access: Access) -> BoxFuture<'a, Result<(), TransferError>> {
-    async move { location.open()?.probe(access).await }.boxed()
+    async move { location.open_reader()?.probe(access).await }.boxed()
 }
 
 impl SourceMount {
@@ -34,28 +34,46 @@ impl SourceMount {
     /// # Errors
     /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
-        let backend: Arc<dyn StorageBackend> = match self.location.split()? {
+        let backend: Arc<dyn Reader> = match self.location.split()? {
             ("s3" | "cos" | "obs", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
             ("file", rest) if self.location.selection.is_home => {
                 Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
             ("file", rest) => Arc::new(LocalBackend::open(&self.location, rest)?.with_acls(true)),
             ("sftp", rest) => Arc::new(Sftp::source(&self.location, rest)?),
-            _ => self.location.open()?,
+            _ => self.location.open_reader()?,
         };
         Ok(OpenMount { path: self.path.clone(), backend })
     }
 }
 
 impl Location {
-    /// Opens the backend without contacting it.
-    ///
-    /// # Errors
-    /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
-    pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+    fn check(&self) -> Result<(), TransferError> {
         self.check_options().map_err(|why| self.bad(why))?;
         let mut servers = self.option("endpoint").into_iter().chain([self.uri.as_str()]);
-        servers.try_for_each(crate::metadata_services::check).map_err(|why| self.bad(why))?;
+        servers.try_for_each(crate::metadata_services::check).map_err(|why| self.bad(why))
+    }
+
+    /// Opens any backend for reading, without contacting it.
+    ///
+    /// # Errors
+    /// As [`Location::open`].
+    pub fn open_reader(&self) -> Result<Arc<dyn Reader>, TransferError> {
+        self.check()?;
+        match self.split()? {
+            ("hf", rest) => Ok(Arc::new(ReadOnly(HuggingFace::new(self, rest)?))),
+            ("webhdfs", rest) => Ok(Arc::new(ReadOnly(WebHdfs::new(self, rest)?))),
+            ("http" | "https", _) => Ok(Arc::new(ReadOnly(Web::new(self)?))),
+            _ => Ok(self.open()?),
+        }
+    }
+
+    /// Opens a backend that can be written, without contacting it.
+    ///
+    /// # Errors
+    /// [`TransferError::UnsupportedScheme`], [`TransferError::ReadOnly`] and [`TransferError::BadLocation`].
+    pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+        self.check()?;
         match self.split()? {
             ("file", rest) => Ok(Arc::new(LocalBackend::open(self, rest)?)),
             ("s3" | "cos" | "obs", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
@@ -63,9 +81,9 @@ impl Location {
             ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
             ("azblob" | "abfs" | "abfss", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),
             ("sftp", rest) => Ok(Arc::new(Sftp::open(self, rest)?)),
-            ("hf", rest) => Ok(Arc::new(ReadOnly(HuggingFace::new(self, rest)?))),
-            ("webhdfs", rest) => Ok(Arc::new(ReadOnly(WebHdfs::new(self, rest)?))),
-            ("http" | "https", _) => Ok(Arc::new(ReadOnly(Web::new(self)?))),
+            ("hf" | "webhdfs" | "http" | "https", _) => {
+                Err(TransferError::ReadOnly { op: "write", backend: self.redacted(), path: String::new() })
+            }
             (scheme, _) => Err(TransferError::UnsupportedScheme {
                 scheme: scheme.to_owned(),
                 supported: backends::schemes(|backend| !matches!(backend.authority, Authority::Claim)),

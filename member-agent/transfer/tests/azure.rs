@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::TargetState;
+use fluvial_transfer::backend::{Attributes, TargetState};
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use tokio_util::sync::CancellationToken;
 
@@ -157,7 +157,7 @@ async fn names_that_the_store_would_alter_are_rejected() {
     let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
     for name in ["d/ends in space ", "back\\slash", "dot./a", "d/dot."] {
         let path = RelativePath::parse(name).unwrap();
-        let refused = backend.put(&path, &file, Bytes::from_static(b"1")).await;
+        let refused = backend.put(&path, &file, &Attributes::default(), Bytes::from_static(b"1")).await;
         assert!(matches!(refused, Err(TransferError::BadEntry { .. })), "{name:?} {refused:?}");
     }
 }

@@ -85,7 +85,7 @@ async fn a_changed_object_is_assembled_from_the_one_in_the_mirror() {
     for expected in [18 << 20..19 << 20, 1..512 << 10] {
         data.insert(3 << 20, 7);
         let file = File { size: data.len() as u64, mtime_ns: 1, mode: 0o644, digest: None };
-        source.0.backend.put_checked(&path, &file, &attributes, data.clone().into()).await.unwrap();
+        source.0.backend.put(&path, &file, &attributes, data.clone().into()).await.unwrap();
         let job = mirror(&from, &to, previous.as_ref());
         let target = job.open_target().unwrap();
         let sources = vec![OpenMount { path: RelativePath::root(), backend: source.clone() }];

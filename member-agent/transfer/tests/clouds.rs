@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::TargetState;
+use fluvial_transfer::backend::{Attributes, TargetState};
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use tokio_util::sync::CancellationToken;
 
@@ -253,12 +253,12 @@ async fn unsupported_names_are_rejected() {
         let long = [&*"d".repeat(204); 4].join("/") + "/" + &"e".repeat(203);
         for name in ["d/ends in space ", "line\nbreak", "d/bell\u{7}", "\\first", &long] {
             let path = RelativePath::parse(name).unwrap();
-            let refused = backend.put(&path, &file, Bytes::from_static(b"1")).await;
+            let refused = backend.put(&path, &file, &Attributes::default(), Bytes::from_static(b"1")).await;
             assert!(matches!(refused, Err(TransferError::BadEntry { .. })), "{name:?} {refused:?}");
         }
         // The longest valid name, as a file and as an empty directory.
         let path = RelativePath::parse(&long[1..]).unwrap();
-        backend.put(&path, &file, Bytes::from_static(b"1")).await.unwrap();
+        backend.put(&path, &file, &Attributes::default(), Bytes::from_static(b"1")).await.unwrap();
         backend.remove(&path).await.unwrap();
         backend.make_directory(&path, true).await.unwrap();
     }

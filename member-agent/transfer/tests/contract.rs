@@ -9,10 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::backend::limited::{Limit, Limited};
-use fluvial_transfer::backend::{Attributes, Detail, Found, StorageBackend, TargetState};
+use fluvial_transfer::backend::{Attributes, Detail, Found, Reader, StorageBackend, TargetState};
 use fluvial_transfer::{Access, Location, TransferError};
 use tokio::sync::mpsc;
 
+use crate::support::hooked::Hooked;
 use crate::support::*;
 
 pub fn path(text: &str) -> RelativePath {
@@ -23,7 +24,7 @@ pub fn file(size: u64) -> File {
     File { size, mtime_ns: 1_600_000_000_987_654_321, mode: 0o750, digest: None }
 }
 
-pub async fn listed(backend: &dyn StorageBackend, detail: Detail) -> BTreeMap<RelativePath, Found> {
+pub async fn listed(backend: &dyn Reader, detail: Detail) -> BTreeMap<RelativePath, Found> {
     let (sender, mut receiver) = mpsc::channel(10_000);
     backend.list(detail, sender).await.unwrap();
     let mut all = BTreeMap::new();
@@ -61,7 +62,7 @@ async fn holds_behind(
     let mut tags = BTreeMap::new();
     for name in ["a", odd, "d/e/\u{fc}", "zero"] {
         let data = Bytes::from(if name == "zero" { String::new() } else { name.to_owned() });
-        let tag = backend.put(&path(name), &file(data.len() as u64), data).await.unwrap();
+        let tag = backend.put(&path(name), &file(data.len() as u64), &Attributes::default(), data).await.unwrap().tag;
         tags.insert(path(name), tag);
     }
     // A multipart file, with parts out of order and one repeated.
@@ -76,10 +77,10 @@ async fn holds_behind(
         let slice = data.slice(offset..data.len().min(offset + part));
         receipts[number] = backend.put_part(&large, &upload, number as u32, offset as u64, slice).await.unwrap();
     }
-    let tag = backend.complete(&large, &upload, &file(data.len() as u64), &receipts).await.unwrap();
+    let tag = backend.complete(&large, &upload, &file(data.len() as u64), &receipts).await.unwrap().tag;
     tags.insert(large.clone(), tag);
     // A link and an empty directory.
-    tags.insert(path("d/link"), backend.make_symlink(&path("d/link"), "../a").await.unwrap());
+    tags.insert(path("d/link"), backend.make_symlink(&path("d/link"), "../a").await.unwrap().tag);
     backend.make_directory(&path("empty"), true).await.unwrap();
     backend.sync(&[path("a"), path("zero")]).await.unwrap();
     assert_eq!(backend.target_state().await.unwrap(), TargetState::Partial);
@@ -132,7 +133,7 @@ async fn holds_behind(
 
     // A new version gets a new token, and reads with the old one fail.
     let old = &tags[&path("a")];
-    let new = backend.put(&path("a"), &file(1), Bytes::from_static(b"b")).await.unwrap();
+    let new = backend.put(&path("a"), &file(1), &Attributes::default(), Bytes::from_static(b"b")).await.unwrap().tag;
     assert_ne!(&new, old);
     let changed = backend.read(&path("a"), Some(old), 0, 1).await;
     assert!(matches!(changed, Err(TransferError::Changed { .. })), "{changed:?}");
@@ -180,5 +181,11 @@ async fn in_place_directory_meets_the_contract() {
 async fn rate_limited_backend_meets_the_contract() {
     let bench = Bench::new();
     let limit = Arc::new(Limit::new(Arc::new(|| Some(64 << 20))));
-    holds_behind(local(&bench.path("place")), ODD, |backend| Arc::new(Limited::new(backend, limit.clone()))).await;
+    holds_behind(local(&bench.path("place")), ODD, |backend| {
+        Arc::new(Hooked {
+            reader: Arc::new(Limited::new(backend.clone(), limit.clone())),
+            ..Hooked::new(backend, |_| true)
+        })
+    })
+    .await;
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::{CopyJob, TransferError, copy, discard, remove_tree};
 
 use crate::support::*;
@@ -166,7 +167,12 @@ async fn the_next_copy_of_a_series_reads_only_what_changed() {
 
         // Files that are corrupt or missing in the previous copy come from the source.
         let file = fluvial_base::manifest::File { size: 4, mtime_ns: 1, mode: 0o644, digest: None };
-        target("2").open().unwrap().put(&RelativePath::parse("added").unwrap(), &file, "oops".into()).await.unwrap();
+        target("2")
+            .open()
+            .unwrap()
+            .put(&RelativePath::parse("added").unwrap(), &file, &Attributes::default(), "oops".into())
+            .await
+            .unwrap();
         assert_eq!(run("3").await, (4, LARGE + 2));
         remove_tree(&permit(&target("3")).await).await.unwrap();
         assert_eq!(run("4").await, (LARGE + 6, 0));

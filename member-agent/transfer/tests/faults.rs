@@ -7,117 +7,35 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use fluvial_base::backends::Capabilities;
-use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::{Attributes, Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
+use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::backend::StorageBackend;
 use fluvial_transfer::copy::{copy_between, discard_from_shared};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, discard, probe};
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::support::hooked::{Call, Hooked};
 use crate::support::*;
 
 type Hook = Box<dyn Fn(&RelativePath, u64) + Send + Sync>;
 
-/// A backend wrapper with read and write hooks.
-struct Wrapped {
-    inner: Arc<dyn StorageBackend>,
-    before_read: Hook,
-    after_write: Hook,
-    /// How many completions are preceded by a late part from an abandoned run.
-    late_parts: AtomicUsize,
-}
-
-impl Wrapped {
-    fn new(inner: Arc<dyn StorageBackend>, before_read: Hook, after_write: Hook) -> Self {
-        Self { inner, before_read, after_write, late_parts: AtomicUsize::new(0) }
-    }
+fn hooked(inner: Arc<dyn StorageBackend>, before_read: Hook, after_write: Hook) -> Hooked {
+    Hooked::new(inner, move |call| {
+        match call {
+            Call::Read(path, at) => before_read(path, at),
+            Call::Wrote(path, at) => after_write(path, at),
+            _ => {}
+        }
+        true
+    })
 }
 
 fn wrap(location: &Location, before_read: Hook, after_write: Hook) -> Arc<dyn StorageBackend> {
-    Arc::new(Wrapped::new(location.open_target().unwrap(), before_read, after_write))
+    Arc::new(hooked(location.open_target().unwrap(), before_read, after_write))
 }
 
 fn nothing() -> Hook {
     Box::new(|_, _| {})
-}
-
-type Result<T> = std::result::Result<T, TransferError>;
-
-#[async_trait]
-impl StorageBackend for Wrapped {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-    async fn probe(&self, access: Access) -> Result<()> {
-        self.inner.probe(access).await
-    }
-    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<()> {
-        self.inner.list(detail, found).await
-    }
-    async fn stat(&self, path: &RelativePath) -> Result<Found> {
-        self.inner.stat(path).await
-    }
-    async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes> {
-        (self.before_read)(path, offset);
-        self.inner.read(path, tag, offset, length).await
-    }
-    fn capabilities(&self) -> Capabilities {
-        self.inner.capabilities()
-    }
-
-    fn part_limits(&self) -> PartLimits {
-        self.inner.part_limits()
-    }
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag> {
-        let tag = self.inner.put(path, file, data).await?;
-        (self.after_write)(path, 0);
-        Ok(tag)
-    }
-    async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String> {
-        self.inner.begin(path, file, attributes).await
-    }
-    async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool> {
-        self.inner.can_continue(path, upload).await
-    }
-    async fn put_part(&self, path: &RelativePath, upload: &str, number: u32, at: u64, data: Bytes) -> Result<String> {
-        let receipt = self.inner.put_part(path, upload, number, at, data).await?;
-        (self.after_write)(path, at);
-        Ok(receipt)
-    }
-    async fn complete(&self, path: &RelativePath, upload: &str, file: &File, receipts: &[String]) -> Result<Tag> {
-        if self.late_parts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
-            self.inner.put_part(path, upload, 0, 0, Bytes::from(vec![7; 5 << 20])).await?;
-        }
-        self.inner.complete(path, upload, file, receipts).await
-    }
-    async fn abort(&self, path: &RelativePath, upload: &str) -> Result<()> {
-        self.inner.abort(path, upload).await
-    }
-    async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<()> {
-        self.inner.make_directory(path, empty).await
-    }
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag> {
-        self.inner.make_symlink(path, target).await
-    }
-    async fn sync(&self, paths: &[RelativePath]) -> Result<()> {
-        self.inner.sync(paths).await
-    }
-    async fn remove(&self, path: &RelativePath) -> Result<()> {
-        self.inner.remove(path).await
-    }
-    async fn remove_all(&self) -> Result<()> {
-        self.inner.remove_all().await
-    }
-    async fn target_state(&self) -> Result<TargetState> {
-        self.inner.target_state().await
-    }
-    async fn commit(&self) -> Result<()> {
-        self.inner.commit().await
-    }
 }
 
 fn open(location: &Location) -> Vec<OpenMount> {
@@ -158,7 +76,7 @@ async fn late_part_from_abandoned_run_retries_the_file() {
     make_tree(&bench.path("source"));
     let (source, target) = (local(&bench.path("source")), minio.location("x"));
     for (late_parts, fails) in [(100, true), (1, false)] {
-        let backend = Wrapped::new(target.open_target().unwrap(), nothing(), nothing());
+        let backend = hooked(target.open_target().unwrap(), nothing(), nothing());
         backend.late_parts.store(late_parts, Ordering::Relaxed);
         let backend = Arc::new(backend);
         let ctx = bench.context();
@@ -208,7 +126,7 @@ async fn a_changed_file_is_copied_whole_and_a_new_one_is_left_to_the_next_pass()
             fs::rename(root.join("next"), root.join("large/odd")).unwrap();
         }
     });
-    let backend = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));
+    let backend = Arc::new(hooked(source.open().unwrap(), change, nothing()));
     let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
     let job = job("1", source, target.clone());
     copy_between(job, bench.context(), mounts, target.open_target().unwrap()).await.unwrap();
@@ -229,7 +147,7 @@ async fn constantly_changing_source_fails_naming_the_path() {
             write(&root, "plain.txt", b"hello", 0o644, time as u64);
         }
     });
-    let backend = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));
+    let backend = Arc::new(hooked(source.open().unwrap(), change, nothing()));
     let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
     let refused =
         copy_between(job("1", source, target.clone()), bench.context(), mounts, target.open_target().unwrap()).await;
@@ -254,7 +172,7 @@ async fn a_file_that_never_stops_growing_is_copied_if_it_is_only_appended_to() {
                 log.write_all_at(&length.to_le_bytes(), 0).unwrap();
             }
         });
-        let backend = Arc::new(Wrapped::new(source.open().unwrap(), grow, nothing()));
+        let backend = Arc::new(hooked(source.open().unwrap(), grow, nothing()));
         let (job, mounts) = (mirror(&source, &target, None), vec![OpenMount { path: RelativePath::root(), backend }]);
         let report = copy_between(job.clone(), bench.context(), mounts, job.open_target().unwrap()).await.unwrap();
         let is_prefix =
@@ -278,7 +196,7 @@ async fn files_may_vanish_during_a_copy_but_not_most_of_them() {
                 fs::remove_file(root.join(path.as_str())).unwrap();
             }
         });
-        let backend = Arc::new(Wrapped::new(source.open().unwrap(), vanish, nothing()));
+        let backend = Arc::new(hooked(source.open().unwrap(), vanish, nothing()));
         let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
         match copy_between(job("1", source, target.clone()), bench.context(), mounts, target.open_target().unwrap())
             .await

@@ -28,7 +28,7 @@ async fn revisions_directories_and_single_files_are_named_as_in_huggingface_hub(
         ("org/set@refs/pr/7/onnx", "3"),
         ("org/set@ann%2Ftry/onnx", "4"),
     ] {
-        let backend = hub.location(&format!("datasets/{rest}")).open().unwrap();
+        let backend = hub.location(&format!("datasets/{rest}")).open_reader().unwrap();
         let (found, data) = backend.fetch(&path("config"), 1).await.unwrap();
         assert_eq!(data, expected, "{rest}");
         assert_eq!(listed(&*backend, Detail::Full).await.into_values().collect::<Vec<_>>(), [found], "{rest}");
@@ -39,7 +39,7 @@ async fn revisions_directories_and_single_files_are_named_as_in_huggingface_hub(
 async fn a_listing_is_read_from_its_commit_and_other_readers_notice_a_new_one() {
     let (hub, weights) = (Hub::start("org/model"), path("weights"));
     commit(&hub, "main", 1);
-    let [lister, other] = [(); 2].map(|()| hub.location("org/model").open().unwrap());
+    let [lister, other] = [(); 2].map(|()| hub.location("org/model").open_reader().unwrap());
     let old = listed(&*lister, Detail::Full).await;
     commit(&hub, "main", 2);
 
@@ -78,7 +78,7 @@ async fn rate_limits_and_expired_links_are_outlasted_and_the_token_stays_at_the_
     commit(&hub, "main", 1);
     hub.state().throttled = 1;
     hub.state().pages_elsewhere = true;
-    let backend = hub.location("org/model").open().unwrap();
+    let backend = hub.location("org/model").open_reader().unwrap();
     let tag = listed(&*backend, Detail::Full).await[&weights].tag.clone();
     hub.state().requests.clear();
     for (offset, (signature, requests)) in [(0, 1), (0, 1), (1, 2), (1, 2)].into_iter().enumerate() {

@@ -25,7 +25,7 @@ async fn upload_replaces_a_file_only_when_complete_and_survives_a_restart() {
     let bench = Bench::new();
     let (root, a, none) = (bench.path("new/mirror"), path("a"), Attributes::default());
     let killed = local(&root).open_in_place().unwrap();
-    let old = killed.put(&a, &file(3), "old".into()).await.unwrap();
+    let old = killed.put(&a, &file(3), &Attributes::default(), "old".into()).await.unwrap().tag;
     let reader = fs::File::open(root.join("a")).unwrap();
     let aborted = killed.begin(&a, &file(4), &none).await.unwrap();
     for upload in [aborted.as_str(), "a"] {
@@ -48,7 +48,7 @@ async fn upload_replaces_a_file_only_when_complete_and_survives_a_restart() {
     next.remove(&path("gone")).await.unwrap();
     next.remove_leftovers().await.unwrap();
     next.put_part(&a, &upload, 1, 2, "w!".into()).await.unwrap();
-    let new = next.complete(&a, &upload, &file(4), &[]).await.unwrap();
+    let new = next.complete(&a, &upload, &file(4), &[]).await.unwrap().tag;
     assert_eq!(next.read(&a, Some(&new), 0, 9).await.unwrap(), "new!");
     assert_eq!((count(&root), std::io::read_to_string(reader).unwrap().as_str()), (1, "old"));
 }
@@ -63,10 +63,10 @@ async fn entries_of_others_are_neither_followed_nor_removed() {
     symlink("real", bench.path("root")).unwrap();
     let backend = local(&bench.path("root")).open_in_place().unwrap();
     backend.set_directory_mode(&RelativePath::root(), 0o750).await.unwrap();
-    let tag = backend.put(&path("ours"), &file(1), "1".into()).await.unwrap();
+    let tag = backend.put(&path("ours"), &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
     let before = describe(&bench.path(""));
     for name in ["link/d/a", "file/a", "full"].map(path) {
-        let refused = backend.put(&name, &file(1), "1".into()).await;
+        let refused = backend.put(&name, &file(1), &Attributes::default(), "1".into()).await;
         assert!(matches!(refused, Err(TransferError::Refused { .. })), "{refused:?}");
         backend.make_symlink(&name, "x").await.unwrap_err();
         assert_eq!(backend.rename(&path("ours"), &tag, &name, &file(1), &Attributes::default()).await.unwrap(), None);
@@ -96,7 +96,8 @@ fn owner_writes_in_read_only_directories() {
         }
         backend.probe(Access::Write).await.unwrap();
         let (names, read_only) = (["d/a", "d/b", "d/c", "d/e/f", "d/e/g"].map(path), File { mode: 0o444, ..file(1) });
-        let puts = names.iter().map(|name| backend.put(name, &read_only, "1".into()));
+        let puts =
+            names.iter().map(async |name| backend.put(name, &read_only, &Attributes::default(), "1".into()).await);
         let tags = futures::future::try_join_all(puts).await.unwrap();
         backend.rename(&names[0], &tags[0], &path("a"), &file(1), &Attributes::default()).await.unwrap().unwrap();
         backend.make_symlink(&names[1], "c").await.unwrap();
@@ -141,13 +142,13 @@ async fn no_write_sets_setuid_or_setgid() {
     for (root, backend) in [("home", home.unwrap()), ("mirror", mirror.unwrap())] {
         let names @ [put, parts, copied, adopted, renamed] =
             &["put", "parts", "copied", "adopted", "renamed"].map(path);
-        let tag = backend.put(put, &special, "1".into()).await.unwrap();
+        let tag = backend.put(put, &special, &Attributes::default(), "1".into()).await.unwrap().tag;
         backend.copy_server_side(copied, &special, &*backend, put, &tag).await.unwrap().unwrap();
         let upload = backend.begin(parts, &special, &none).await.unwrap();
         backend.complete(parts, &upload, &special, &[]).await.unwrap();
-        let tag = backend.put(adopted, &file(1), "1".into()).await.unwrap();
+        let tag = backend.put(adopted, &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
         backend.rename(adopted, &tag, renamed, &special, &none).await.unwrap().unwrap();
-        let tag = backend.put(adopted, &file(1), "1".into()).await.unwrap();
+        let tag = backend.put(adopted, &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
         backend.adopt(adopted, &tag, &special).await.unwrap();
         backend.commit().await.unwrap();
         for name in names {

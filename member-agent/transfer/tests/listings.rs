@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 
 use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::backend::Detail;
+use fluvial_transfer::backend::{Attributes, Detail};
 use fluvial_transfer::{Location, Scan, ScanHistory, copy};
 use futures::future::try_join_all;
 use tokio::sync::mpsc;
@@ -43,7 +43,11 @@ async fn put(location: &Location, names: &[impl AsRef<str>], data: &'static str)
         (location.open().unwrap(), File { size: data.len() as u64, mtime_ns: 5, mode: 0o600, digest: None });
     let paths: Vec<_> = names.iter().map(|name| path(name.as_ref())).collect();
     for paths in paths.chunks(16) {
-        try_join_all(paths.iter().map(|path| backend.put(path, &file, data.into()))).await.unwrap();
+        try_join_all(
+            paths.iter().map(async |path| backend.put(path, &file, &Attributes::default(), data.into()).await),
+        )
+        .await
+        .unwrap();
     }
 }
 

@@ -30,12 +30,7 @@ fn path(text: &str) -> RelativePath {
 
 async fn put(location: &Location, name: &str, data: &[u8], attributes: &Attributes) {
     let file = File { size: data.len() as u64, mtime_ns: 5, mode: 0o644, digest: None };
-    location
-        .open_in_place()
-        .unwrap()
-        .put_checked(&path(name), &file, attributes, Bytes::copy_from_slice(data))
-        .await
-        .unwrap();
+    location.open_in_place().unwrap().put(&path(name), &file, attributes, Bytes::copy_from_slice(data)).await.unwrap();
 }
 
 async fn get(location: &Location, name: &str) -> Option<Bytes> {

@@ -39,7 +39,7 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let backend = at(proxy.port, "x").open_in_place().unwrap();
     let (given, kept, small) = (labelled(true), labelled(has_tags), path("small +%"));
     assert!(backend.keeps_attributes());
-    let tag = backend.put_checked(&small, &file(3), &given, "abc".into()).await.unwrap().tag;
+    let tag = backend.put(&small, &file(3), &given, "abc".into()).await.unwrap().tag;
     assert_eq!(backend.dropped_attributes(&given).is_none(), has_tags);
     let read = (Entry::File(file(3)), kept.clone(), Bytes::from("abc"));
     assert_eq!(backend.read_listed(&small, &tag, 3).await.unwrap(), read);
@@ -51,12 +51,12 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     backend.complete(&large, &upload, &file(part + 1), &[first, last]).await.unwrap();
     assert_eq!(backend.attributes(&large).await.unwrap(), kept);
 
-    let plain = backend.put(&path("plain"), &file(3), "xyz".into()).await.unwrap();
+    let plain = backend.put(&path("plain"), &file(3), &Attributes::default(), "xyz".into()).await.unwrap().tag;
     listed(&*backend, Detail::Tags).await;
     let before = proxy.count("");
     assert_eq!(backend.read_listed(&path("plain"), &plain, 3).await.unwrap().1, Attributes::default());
     assert_eq!(proxy.count("") - before, 1, "requests for a small file");
-    let twin = backend.put(&path("twin"), &file(3), "xyz".into()).await.unwrap();
+    let twin = backend.put(&path("twin"), &file(3), &Attributes::default(), "xyz".into()).await.unwrap().tag;
     assert_eq!(backend.tag_identifies_contents(&plain), plain == twin);
 
     // Copies inside the bucket keep or replace everything, and take only the version that is named.
@@ -88,7 +88,7 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let long = "v".repeat(9000);
     let metadata = map(&[("1 a-b", "kept"), ("city", "Köln"), ("long", &long), ("mtime", "1")]);
     let awkward = Attributes { metadata, tags: map(&[("a&b", "c")]), ..Attributes::default() };
-    backend.put_checked(&to, &file(1), &awkward, "1".into()).await.unwrap();
+    backend.put(&to, &file(1), &awkward, "1".into()).await.unwrap();
     let dropped = backend.dropped_attributes(&awkward).unwrap();
     assert!(["1 a-b", "city", "\"long\"", "mtime", "tag"].iter().all(|name| dropped.contains(name)), "{dropped}");
     assert_eq!(backend.attributes(&to).await.unwrap().metadata.len(), 2);
@@ -96,7 +96,7 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
 
     // A listing of tags has times and markers, and no probes.
     let probe = path("d.fluvial-probe-0123456789abcdef");
-    backend.put(&probe, &file(1), "1".into()).await.unwrap();
+    backend.put(&probe, &file(1), &Attributes::default(), "1".into()).await.unwrap();
     backend.make_directory(&path("empty"), true).await.unwrap();
     let before = listed(&*backend, Detail::Tags).await;
     assert!(!before.contains_key(&probe));
@@ -117,7 +117,7 @@ async fn denied_tags_are_named(port: u16, at: impl Fn(u16, &str) -> Location) {
     let backend = at(proxy.port, "x").open().unwrap();
     let read = backend.attributes(&path("large")).await.unwrap();
     assert!(backend.dropped_attributes(&read).unwrap().contains("tags could not be read"));
-    backend.put_checked(&path("untagged"), &file(1), &labelled(true), "1".into()).await.unwrap();
+    backend.put(&path("untagged"), &file(1), &labelled(true), "1".into()).await.unwrap();
     assert!(backend.dropped_attributes(&labelled(true)).unwrap().contains("tags are left out"));
     assert_eq!(backend.attributes(&path("untagged")).await.unwrap(), labelled(false));
 }
@@ -164,7 +164,7 @@ async fn azure_meets_the_contract() {
     let (mut location, token) = (azurite.unsigned(azurite.port, "tiers"), account_token(ACCOUNT, KEY));
     location.secrets.insert("sas_token".into(), token.as_str().into());
     let backend = location.open().unwrap();
-    let tag = backend.put(&path("hot"), &file(1), "1".into()).await.unwrap();
+    let tag = backend.put(&path("hot"), &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
     backend.rename(&path("hot"), &tag, &path("cold's"), &file(1), &Attributes::default()).await.unwrap().unwrap();
     let url = format!("http://127.0.0.1:{}/{ACCOUNT}/{CONTAINER}/tiers/cold's?comp=tier&{token}", azurite.port);
     let set_tier = reqwest::Client::new().put(url).header("x-ms-access-tier", "Archive");

@@ -121,7 +121,7 @@ async fn a_copy_in_parts_keeps_contents_and_attributes() {
     let mut attributes = Attributes::default();
     attributes.metadata.insert("note".to_owned(), "two  spaces".to_owned());
     attributes.tags.insert("team".to_owned(), "ml".to_owned());
-    let source = from.put_checked(&path, &file, &attributes, data.clone().into()).await.unwrap();
+    let source = from.put(&path, &file, &attributes, data.clone().into()).await.unwrap();
     let copied = to.copy_server_side(&path, &file, &*from, &path, &source.tag).await.unwrap().unwrap();
     assert!(copied.tag.0.contains("-3-"), "three parts: {:?}", copied.tag);
     assert!(to.read(&path, Some(&copied.tag), 0, file.size).await.unwrap() == data);
@@ -135,8 +135,15 @@ async fn an_object_over_5_gib_is_copied_in_ranges_and_a_refused_copy_is_aborted(
     const SIZE: u64 = (5 << 30) + 1;
     let (minio, path) = (Minio::start(), RelativePath::parse("huge").unwrap());
     let small = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
-    let tag = minio.location("from").open().unwrap().put(&path, &small, "1".into()).await.unwrap();
-    minio.location("to").open().unwrap().put(&path, &small, "1".into()).await.unwrap();
+    let tag = minio
+        .location("from")
+        .open()
+        .unwrap()
+        .put(&path, &small, &Attributes::default(), "1".into())
+        .await
+        .unwrap()
+        .tag;
+    minio.location("to").open().unwrap().put(&path, &small, &Attributes::default(), "1".into()).await.unwrap();
     let ranges = Arc::new(Mutex::new(Vec::<(u64, u64)>::new()));
     let copied = ranges.clone();
     let proxy = Proxy::start(minio.port, move |asked| match asked.value("x-amz-copy-source-range") {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_transfer::backend::StorageBackend;
+use fluvial_transfer::backend::Reader;
 use fluvial_transfer::{Location, TransferError, copy};
 use nix::unistd::{Uid, setfsuid};
 use tokio::sync::mpsc;
@@ -34,7 +34,7 @@ pub fn filtered(location: &Location, include: &str, exclude: &str) -> Location {
     location
 }
 
-fn open(source: &Location) -> Arc<dyn StorageBackend> {
+fn open(source: &Location) -> Arc<dyn Reader> {
     at_root(source.clone())[0].open().unwrap().backend
 }
 

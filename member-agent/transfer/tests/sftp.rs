@@ -126,7 +126,7 @@ async fn a_tree_goes_there_and_back_while_connections_break() {
 async fn an_upload_is_resumed_by_another_process_and_appears_only_whole() {
     let (server, name, none) = (start(), path("a"), Attributes::default());
     let first = server.location("").open_in_place().unwrap();
-    first.put(&name, &file(3), "old".into()).await.unwrap();
+    first.put(&name, &file(3), &Attributes::default(), "old".into()).await.unwrap();
     let upload = first.begin(&name, &file(4), &none).await.unwrap();
     first.put_part(&name, &upload, 1, 2, "34".into()).await.unwrap();
     first.begin(&path("abandoned"), &file(4), &none).await.unwrap();
@@ -138,8 +138,8 @@ async fn an_upload_is_resumed_by_another_process_and_appears_only_whole() {
     second.remove_leftovers().await.unwrap();
     second.put_part(&name, &upload, 0, 0, "12".into()).await.unwrap();
     assert_eq!(fs::read(server.home().join("a")).unwrap(), b"old");
-    let tag = second.complete(&name, &upload, &file(4), &[]).await.unwrap();
-    assert_eq!(second.complete(&name, &upload, &file(4), &[]).await.unwrap(), tag, "as after a lost answer");
+    let tag = second.complete(&name, &upload, &file(4), &[]).await.unwrap().tag;
+    assert_eq!(second.complete(&name, &upload, &file(4), &[]).await.unwrap().tag, tag, "as after a lost answer");
     assert_eq!(fs::read(server.home().join("a")).unwrap(), b"1234");
     assert_eq!(names(&server.home()), ["a"]);
 }
@@ -214,8 +214,10 @@ async fn listings_are_complete_and_name_what_they_cannot_take() {
 async fn a_read_only_server_denies_writes() {
     let server = Sshd::start(&bed("sshd"), "-R");
     let backend = server.location("new").open().unwrap();
-    for written in [backend.probe(Access::Write).await, backend.put(&path("a"), &file(0), Bytes::new()).await.map(drop)]
-    {
+    for written in [
+        backend.probe(Access::Write).await,
+        backend.put(&path("a"), &file(0), &Attributes::default(), Bytes::new()).await.map(drop),
+    ] {
         assert!(matches!(written, Err(TransferError::Denied { .. })), "{written:?}");
     }
 }

@@ -14,7 +14,7 @@ use crate::support::*;
 
 pub async fn hdfs_fails_over_and_detects_changes(hdfs: &Hdfs, files: &BTreeMap<RelativePath, Vec<u8>>) {
     let location = hdfs.location("data/set");
-    let file = hdfs.location("data/set/plain.txt").open().unwrap().probe(Access::Read).await;
+    let file = hdfs.location("data/set/plain.txt").open_reader().unwrap().probe(Access::Read).await;
     assert!(matches!(file, Err(TransferError::NotFound { .. })), "a file is not a directory: {file:?}");
 
     // The first name node is on standby.
@@ -25,7 +25,7 @@ pub async fn hdfs_fails_over_and_detects_changes(hdfs: &Hdfs, files: &BTreeMap<R
     arrives(pair, files).await;
 
     // An overwrite creates a new version, which a reader in mid-file detects.
-    let backend = location.open().unwrap();
+    let backend = location.open_reader().unwrap();
     let old = backend.stat(&path("large")).await.unwrap();
     let url =
         format!("http://127.0.0.1:{}/webhdfs/v1/data/set/large?op=CREATE&overwrite=true&user.name=root", hdfs.port);
@@ -52,12 +52,15 @@ async fn web_index_tree_is_read_and_copied() {
         let one = BTreeMap::from([(path("x"), files[&path("deep/er/still/x")].clone())]);
         let missing = Location::new(format!("{url}none"));
         let single = Location::new(format!("{url}deep/er/still/x"));
-        let backend = single.open().unwrap();
+        let backend = single.open_reader().unwrap();
         assert_eq!(files_of(&listed(&*backend, Detail::Full).await), [(path("x"), 1005)]);
         arrives(single, &one).await;
-        assert!(matches!(missing.open().unwrap().probe(Access::Read).await, Err(TransferError::NotFound { .. })));
+        assert!(matches!(
+            missing.open_reader().unwrap().probe(Access::Read).await,
+            Err(TransferError::NotFound { .. })
+        ));
         // A file URL with a trailing slash is not an index page.
-        let page = Location::new(format!("{url}plain.txt/")).open().unwrap().probe(Access::Read).await;
+        let page = Location::new(format!("{url}plain.txt/")).open_reader().unwrap().probe(Access::Read).await;
         assert!(page.is_err(), "{page:?}");
     }
 }
@@ -68,7 +71,7 @@ async fn changed_web_file_is_detected() {
         let bench = Bench::new();
         let source = bench.path("source");
         write(&source, "file", &bytes(1, 5000), 0o644, 1_700_000_000_000_000_000);
-        let backend = Location::new(serve(&source, ServerCapabilities { etags, ranges })).open().unwrap();
+        let backend = Location::new(serve(&source, ServerCapabilities { etags, ranges })).open_reader().unwrap();
         let old = backend.stat(&path("file")).await.unwrap();
         write(&source, "file", &bytes(2, 5000), 0o644, 1_700_000_001_000_000_001);
         for range in [(0, 5000), (100, 100), (9000, 1)] {

@@ -119,7 +119,7 @@ async fn a_store_is_trusted_only_with_a_checksum_that_it_compares() {
     let put = async |answer: &'static str| {
         let proxy = Proxy::start(oss.port, |_| Act::Answer(answer.to_owned()));
         let backend = oss.location_at(proxy.port, "x").open().unwrap();
-        backend.put_checked(&path("a"), &file(1), &Attributes::default(), "1".into()).await
+        backend.put(&path("a"), &file(1), &Attributes::default(), "1".into()).await
     };
     assert!(!put("200 OK\r\netag: \"e\"").await.unwrap().checked);
     let other = put("200 OK\r\netag: \"e\"\r\nx-oss-hash-crc64ecma: 7").await;

@@ -4,98 +4,27 @@ use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::MirrorRules;
-use fluvial_transfer::backend::{
-    Attributes, Capabilities, Detail, Found, PartLimits, StorageBackend, Tag, TargetState,
-};
+use fluvial_transfer::backend::StorageBackend;
 use fluvial_transfer::copy::{Mode, copy_between};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{Access, CopyContext, CopyJob, CopyReport, TransferError, copy};
-use tokio::sync::mpsc;
+use fluvial_transfer::{CopyContext, CopyJob, CopyReport, TransferError, copy};
 
+use crate::support::hooked::{Call, Hooked};
 use crate::support::*;
 
 type Outcome<T> = Result<T, TransferError>;
 
 /// Asks a hook whether each call may go on: `list`, `read PATH`, `+PATH` for a write or `-PATH` for a removal.
-struct Hooked(Arc<dyn StorageBackend>, Arc<dyn Fn(&str) -> bool + Send + Sync>);
-
-impl Hooked {
-    fn ask(&self, call: &str) -> Outcome<()> {
-        let refused = || TransferError::BadEntry { backend: "test".into(), name: call.into(), why: "refused".into() };
-        self.1(call).then_some(()).ok_or_else(refused)
-    }
-}
-
-#[async_trait]
-impl StorageBackend for Hooked {
-    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Outcome<()> {
-        self.ask("list")?;
-        self.0.list(detail, found).await
-    }
-    async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Outcome<Bytes> {
-        self.ask(&format!("read {path}"))?;
-        self.0.read(path, tag, offset, length).await
-    }
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Outcome<Tag> {
-        self.ask(&format!("+{path}"))?;
-        self.0.put(path, file, data).await
-    }
-    async fn remove(&self, path: &RelativePath) -> Outcome<()> {
-        self.ask(&format!("-{path}"))?;
-        self.0.remove(path).await
-    }
-    fn name(&self) -> &str {
-        self.0.name()
-    }
-    fn capabilities(&self) -> Capabilities {
-        self.0.capabilities()
-    }
-    fn part_limits(&self) -> PartLimits {
-        self.0.part_limits()
-    }
-    async fn probe(&self, access: Access) -> Outcome<()> {
-        self.0.probe(access).await
-    }
-    async fn stat(&self, path: &RelativePath) -> Outcome<Found> {
-        self.0.stat(path).await
-    }
-    async fn begin(&self, path: &RelativePath, file: &File, with: &Attributes) -> Outcome<String> {
-        self.0.begin(path, file, with).await
-    }
-    async fn can_continue(&self, path: &RelativePath, id: &str) -> Outcome<bool> {
-        self.0.can_continue(path, id).await
-    }
-    async fn put_part(&self, path: &RelativePath, id: &str, number: u32, at: u64, data: Bytes) -> Outcome<String> {
-        self.0.put_part(path, id, number, at, data).await
-    }
-    async fn complete(&self, path: &RelativePath, id: &str, file: &File, receipts: &[String]) -> Outcome<Tag> {
-        self.0.complete(path, id, file, receipts).await
-    }
-    async fn abort(&self, path: &RelativePath, id: &str) -> Outcome<()> {
-        self.0.abort(path, id).await
-    }
-    async fn make_directory(&self, path: &RelativePath, empty: bool) -> Outcome<()> {
-        self.0.make_directory(path, empty).await
-    }
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Outcome<Tag> {
-        self.0.make_symlink(path, target).await
-    }
-    async fn sync(&self, paths: &[RelativePath]) -> Outcome<()> {
-        self.0.sync(paths).await
-    }
-    async fn remove_all(&self) -> Outcome<()> {
-        self.0.remove_all().await
-    }
-    async fn target_state(&self) -> Outcome<TargetState> {
-        self.0.target_state().await
-    }
-    async fn commit(&self) -> Outcome<()> {
-        self.0.commit().await
-    }
+fn hooked(inner: Arc<dyn StorageBackend>, hook: Arc<dyn Fn(&str) -> bool + Send + Sync>) -> Hooked {
+    Hooked::new(inner, move |call| match call {
+        Call::List => hook("list"),
+        Call::Read(path, _) => hook(&format!("read {path}")),
+        Call::Put(path) => hook(&format!("+{path}")),
+        Call::Remove(path) => hook(&format!("-{path}")),
+        Call::Wrote(..) => true,
+    })
 }
 
 /// A source directory and its mirror.
@@ -156,8 +85,8 @@ impl Lake {
             lake.steps.lock().unwrap().extend(is_step.then(|| call.to_owned()));
             !is_step || hook(&lake, call)
         };
-        let backend = Arc::new(Hooked(job.sources[0].open().unwrap().backend, Arc::new(at_source)));
-        let target = Arc::new(Hooked(job.open_target().unwrap(), Arc::new(at_target)));
+        let backend = Arc::new(hooked(job.sources[0].open().unwrap().backend, Arc::new(at_source)));
+        let target = Arc::new(hooked(job.open_target().unwrap(), Arc::new(at_target)));
         copy_between(job, context, vec![OpenMount { path: RelativePath::root(), backend }], target).await
     }
 

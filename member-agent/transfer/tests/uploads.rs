@@ -176,7 +176,7 @@ async fn a_rescan_asks_only_about_new_objects(store: &Store, bench: &Bench) {
         counted.fetch_add(1, SeqCst);
         Act::Pass
     });
-    let (mounts, blocks) = ([at_root(source)[0].open().unwrap()], bench.blocks());
+    let (mounts, blocks) = ([at_root(source.clone())[0].open().unwrap()], bench.blocks());
     let scan = async || {
         requests.store(0, SeqCst);
         let history = ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), ..ScanHistory::default() };
@@ -185,7 +185,7 @@ async fn a_rescan_asks_only_about_new_objects(store: &Store, bench: &Bench) {
     };
     scan().await;
     assert_eq!(scan().await, 1);
-    mounts[0].backend.put(&path("new"), &file(1), "1".into()).await.unwrap();
+    source.open().unwrap().put(&path("new"), &file(1), &Attributes::default(), "1".into()).await.unwrap();
     assert_eq!(scan().await, 2);
 }
 
@@ -244,7 +244,12 @@ async fn an_outage_of_the_source_ends_a_run_whose_files_wait_for_streams() {
     let source =
         store.behind("x", |asked| if asked.is_download() { Act::Answer("502 Bad Gateway".into()) } else { Act::Pass });
     for name in ["a", "b"] {
-        source.open().unwrap().put(&path(name), &file(3 << 20), bytes(1, 3 << 20).into()).await.unwrap();
+        source
+            .open()
+            .unwrap()
+            .put(&path(name), &file(3 << 20), &Attributes::default(), bytes(1, 3 << 20).into())
+            .await
+            .unwrap();
     }
     let job = CopyJob { streams: 1, ..job("1", source, local(&bench.path("target"))) };
     assert!(copy(job, bench.context()).await.unwrap_err().is_transient());

@@ -75,7 +75,7 @@ impl Bench {
             id: format!("{:x}", rand::random::<u64>()),
             repository: self.target(),
             dataset: dataset("bert"),
-            sources: vec![OpenMount { path: RelativePath::root(), backend: location.open().unwrap() }],
+            sources: vec![OpenMount { path: RelativePath::root(), backend: location.open_reader().unwrap() }],
             incarnation: None,
             source_root: None,
             catalog: serde_json::json!({"kind": "Dataset", "spec": {"mounts": []}}),

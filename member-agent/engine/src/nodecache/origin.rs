@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
 use fluvial_runtime::failover::{Health, first_success};
-use fluvial_transfer::backend::{Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Found, Reader, Tag};
 use fluvial_transfer::{TransferError, read_digest};
 use tokio::sync::OnceCell;
 
@@ -42,7 +42,7 @@ pub(super) struct Origin {
 
 /// A file at one backend.
 struct Place {
-    backend: Arc<dyn StorageBackend>,
+    backend: Arc<dyn Reader>,
     path: RelativePath,
     /// See [`Sources::may_change`].
     may_change: bool,

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 use fluvial_base::manifest::{Entry, File as FileEntry, RelativePath};
 use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::backend::s3::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
-use fluvial_transfer::backend::{Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Found, Reader, StorageBackend, Tag};
 use fluvial_transfer::{Location, TransferError};
 use nix::libc;
 use quick_cache::sync::Cache;

@@ -15,7 +15,7 @@ use fluvial_base::manifest::{File as FileEntry, RelativePath};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::backend::s3::live::MAX_SERVER_SIDE_COPY_BYTES;
-use fluvial_transfer::backend::{Attributes, Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Attributes, Found, Reader, StorageBackend, Tag};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc;
 use quick_cache::sync::Cache;
@@ -361,7 +361,7 @@ impl Staged {
             self.context.wait(backend.copy(&path, &path, content.size, Some(&entry)))?.tag
         } else if content.size <= PART_BYTES {
             let data = self.part(content, from, 0, content.size)?;
-            self.context.wait(backend.put(&path, &entry, data))?
+            self.context.wait(backend.put(&path, &entry, &Attributes::default(), data))?.tag
         } else {
             self.upload_parts(content, from, &entry)?
         };
@@ -390,7 +390,7 @@ impl Staged {
             };
             let receipts = stream::iter(0..parts).map(put).buffered(CONCURRENT_PARTS).try_collect::<Vec<String>>();
             let receipts = self.context.runtime.block_on(receipts)?;
-            let tag = self.context.wait(backend.complete(path, &upload, entry, &receipts))?;
+            let tag = self.context.wait(backend.complete(path, &upload, entry, &receipts))?.tag;
             drop(record);
             Ok(tag)
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fluvial_model::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use fluvial_model::report::{Problem, Report, ServeReport};
 use fluvial_model::uri::{ENGINE_URI, Uri};
-use fluvial_transfer::backend::StorageBackend;
+use fluvial_transfer::backend::Reader;
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::kept::KeptVersion;
 use fluvial_transfer::listing::OpenMount;
@@ -117,7 +117,7 @@ impl WorkContext {
             let location = Location { options: endpoint.options.clone(), ..Location::new(uri) };
             let backend = RelayBackend::new(connections.clone(), name, number).with_scheme(endpoint.uri.scheme());
             let backend = ReadOnly(backend.with_listed_metadata(location.has_listed_metadata().unwrap_or_default()));
-            let backend: Arc<dyn StorageBackend> = Arc::new(backend);
+            let backend: Arc<dyn Reader> = Arc::new(backend);
             open.push(OpenMount { path: path.clone(), backend });
             mounts.push(SourceMount { path, location });
         }

@@ -52,6 +52,11 @@ pub struct Attributes {
 }
 
 impl Attributes {
+    /// What a backend with directories reports as left out.
+    pub(super) fn dropped_by_folders(&self) -> Option<String> {
+        (*self != Self::default()).then(|| "only object stores keep content headers, user metadata and tags".to_owned())
+    }
+
     fn fields(&mut self) -> [(&'static str, &mut Option<String>); 5] {
         [
             ("content-type", &mut self.content_type),

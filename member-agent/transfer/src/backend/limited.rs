@@ -16,10 +16,12 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
-use super::StorageBackend;
+use super::Reader;
 use super::attributes::Attributes;
+use super::bucket::Bucket;
+use super::relay::Relay;
 pub use super::types::Rate;
-use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
+use super::types::{Detail, Found, Tag};
 use crate::TransferError;
 use crate::location::Access;
 use crate::signals::{self, Signal};
@@ -33,16 +35,16 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Limit {
     rate: Rate,
     /// Held while waiting, so the lock's queue gives FIFO order.
-    bucket: Mutex<Bucket>,
+    bucket: Mutex<Tokens>,
 }
 
 /// A token bucket in bytes. An oversized read makes the balance negative.
-struct Bucket {
+struct Tokens {
     left: f64,
     filled: Instant,
 }
 
-impl Bucket {
+impl Tokens {
     /// Takes `bytes`, or tells how long until some may be taken at `rate` bytes per second.
     #[allow(clippy::cast_precision_loss, reason = "bytes below 2^53")]
     fn take(&mut self, bytes: u64, rate: u64, now: Instant) -> Result<(), Duration> {
@@ -62,7 +64,7 @@ impl Limit {
     /// Creates a limit that queries `rate` before every read.
     #[must_use]
     pub fn new(rate: Rate) -> Self {
-        Self { rate, bucket: Mutex::new(Bucket { left: 0.0, filled: Instant::now() }) }
+        Self { rate, bucket: Mutex::new(Tokens { left: 0.0, filled: Instant::now() }) }
     }
 
     /// Waits until `bytes` may be read.
@@ -72,7 +74,7 @@ impl Limit {
         loop {
             let now = Instant::now();
             let Some(rate) = (self.rate)() else {
-                *bucket = Bucket { left: 0.0, filled: now };
+                *bucket = Tokens { left: 0.0, filled: now };
                 return;
             };
             match bucket.take(bytes, rate, now) {
@@ -85,20 +87,20 @@ impl Limit {
 
 /// A rate-limited backend.
 pub struct Limited {
-    backend: Arc<dyn StorageBackend>,
+    backend: Arc<dyn Reader>,
     limit: Arc<Limit>,
 }
 
 impl Limited {
     /// `backend`, read within `limit`.
     #[must_use]
-    pub fn new(backend: Arc<dyn StorageBackend>, limit: Arc<Limit>) -> Self {
+    pub fn new(backend: Arc<dyn Reader>, limit: Arc<Limit>) -> Self {
         Self { backend, limit }
     }
 }
 
 #[async_trait]
-impl StorageBackend for Limited {
+impl Reader for Limited {
     fn name(&self) -> &str {
         self.backend.name()
     }
@@ -121,10 +123,6 @@ impl StorageBackend for Limited {
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
         self.backend.directory_mode(path).await
-    }
-
-    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        self.backend.set_directory_mode(path, mode).await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
@@ -169,57 +167,8 @@ impl StorageBackend for Limited {
         self.backend.attributes(path).await
     }
 
-    async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
-        self.backend.written_as(path).await
-    }
-
-    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
-        self.backend.dropped_attributes(attributes)
-    }
-
-    fn refuses_name(&self, path: &RelativePath) -> Option<String> {
-        self.backend.refuses_name(path)
-    }
-
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
         self.backend.remote_digest(path, tag, size).await
-    }
-
-    async fn rename(
-        &self,
-        from: &RelativePath,
-        tag: &Tag,
-        to: &RelativePath,
-        file: &File,
-        attributes: &Attributes,
-    ) -> Result<Option<Written>, TransferError> {
-        self.backend.rename(from, tag, to, file, attributes).await
-    }
-
-    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
-        self.backend.adopt(path, tag, file).await
-    }
-
-    async fn remove_leftovers(&self) -> Result<(), TransferError> {
-        self.backend.remove_leftovers().await
-    }
-
-    fn part_limits(&self) -> PartLimits {
-        self.backend.part_limits()
-    }
-
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
-        self.backend.put(path, file, data).await
-    }
-
-    async fn put_checked(
-        &self,
-        path: &RelativePath,
-        file: &File,
-        attributes: &Attributes,
-        data: Bytes,
-    ) -> Result<Written, TransferError> {
-        self.backend.put_checked(path, file, attributes, data).await
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
@@ -227,94 +176,16 @@ impl StorageBackend for Limited {
         self.backend.as_any().filter(|_| !self.capabilities().is_local)
     }
 
-    fn copies_from(&self, from: &dyn StorageBackend) -> bool {
-        self.backend.copies_from(from)
+    async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
+        Ok(None)
     }
 
-    async fn copy_server_side(
-        &self,
-        path: &RelativePath,
-        file: &File,
-        from: &dyn StorageBackend,
-        below: &RelativePath,
-        tag: &Tag,
-    ) -> Result<Option<Written>, TransferError> {
-        self.backend.copy_server_side(path, file, from, below, tag).await
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        self.backend.as_relay()
     }
 
-    async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError> {
-        self.backend.begin(path, file, attributes).await
-    }
-
-    async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError> {
-        self.backend.can_continue(path, upload).await
-    }
-
-    async fn put_part(
-        &self,
-        path: &RelativePath,
-        upload: &str,
-        number: u32,
-        offset: u64,
-        data: Bytes,
-    ) -> Result<String, TransferError> {
-        self.backend.put_part(path, upload, number, offset, data).await
-    }
-
-    async fn complete(
-        &self,
-        path: &RelativePath,
-        upload: &str,
-        file: &File,
-        receipts: &[String],
-    ) -> Result<Tag, TransferError> {
-        self.backend.complete(path, upload, file, receipts).await
-    }
-
-    async fn complete_checked(
-        &self,
-        path: &RelativePath,
-        upload: &str,
-        file: &File,
-        receipts: &[String],
-    ) -> Result<Written, TransferError> {
-        self.backend.complete_checked(path, upload, file, receipts).await
-    }
-
-    async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
-        self.backend.abort(path, upload).await
-    }
-
-    async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError> {
-        self.backend.make_directory(path, empty).await
-    }
-
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
-        self.backend.make_symlink(path, target).await
-    }
-
-    async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
-        self.backend.make_symlink_checked(path, target).await
-    }
-
-    async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
-        self.backend.sync(paths).await
-    }
-
-    async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
-        self.backend.remove(path).await
-    }
-
-    async fn remove_all(&self) -> Result<(), TransferError> {
-        self.backend.remove_all().await
-    }
-
-    async fn target_state(&self) -> Result<TargetState, TransferError> {
-        self.backend.target_state().await
-    }
-
-    async fn commit(&self) -> Result<(), TransferError> {
-        self.backend.commit().await
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        self.backend.as_bucket()
     }
 }
 
@@ -370,7 +241,7 @@ mod tests {
             readings in prop::collection::vec((0_u64..1 << 24, 0_u64..5_000), 1..200),
         ) {
             let start = Instant::now();
-            let mut bucket = Bucket { left: 0.0, filled: start };
+            let mut bucket = Tokens { left: 0.0, filled: start };
             let (mut now, mut taken, mut largest) = (start, 0_u64, 0_u64);
             for (bytes, wait_ms) in readings {
                 now += Duration::from_millis(wait_ms);

@@ -21,18 +21,20 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::{self, Capabilities};
 use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use nix::libc::{ELOOP, ENOTDIR, PATH_MAX};
 use tokio::sync::mpsc;
 
 use self::files::{Inner, View, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
 use super::attributes::Attributes;
+use super::bucket::Bucket;
 use super::calls::{Calls, joined};
+use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
-use super::{LISTING_QUEUE, StorageBackend};
+use super::{LISTING_QUEUE, Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
 use crate::location::{Access, Location};
 use crate::protected::{self, Protected};
@@ -187,7 +189,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 #[async_trait]
-impl StorageBackend for LocalBackend {
+impl Reader for LocalBackend {
     fn name(&self) -> &str {
         &self.inner.name
     }
@@ -217,51 +219,12 @@ impl StorageBackend for LocalBackend {
         .await
     }
 
-    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        self.run("set mode", path, move |inner, full| write::set_directory_mode(&inner.root, full, mode)).await
-    }
-
     fn as_any(&self) -> Option<&dyn Any> {
         Some(self)
     }
 
     async fn open_local(&self, path: &RelativePath) -> Result<Option<(FsFile, File)>, TransferError> {
         self.open_file(path).await.map(Some)
-    }
-
-    async fn hard_link(
-        &self,
-        path: &RelativePath,
-        from: &dyn StorageBackend,
-        file: &Found,
-    ) -> Result<bool, TransferError> {
-        let Some(from) = from.downcast_ref::<Self>() else { return Ok(false) };
-        let (origin, file, new) = (from.inner.root.clone(), file.clone(), path.clone());
-        self.run("link", path, move |inner, _| directory::hard_link(&origin, &file.path, &file.tag, &inner.root, &new))
-            .await
-    }
-
-    async fn copy_server_side(
-        &self,
-        path: &RelativePath,
-        file: &File,
-        from: &dyn StorageBackend,
-        below: &RelativePath,
-        tag: &Tag,
-    ) -> Result<Option<Written>, TransferError> {
-        let Some(from) = from.downcast_ref::<Self>() else { return Ok(None) };
-        let (from, below, file, tag) = (from.inner.clone(), below.clone(), *file, tag.clone());
-        self.run("copy", path, move |inner, full| {
-            let source = from.resolved(&from.full(&below), write::open_inside)?;
-            if tag_of(&source.metadata()?) != tag {
-                return Ok(None);
-            }
-            // No hard link: removing the old copy would change the ctime, and so the tag, under readers of the new one.
-            let out = write::create(&inner.root, full, file.size)?;
-            write::copy_contents(&source, &out)?;
-            Ok(Some(Written { tag: write::finish(&out, &file, inner.visible.is_some())?, checked: false }))
-        })
-        .await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
@@ -305,6 +268,82 @@ impl StorageBackend for LocalBackend {
         backends::FILE.capabilities
     }
 
+    async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.stat(path).await
+    }
+
+    async fn attributes(&self, _: &RelativePath) -> Result<Attributes, TransferError> {
+        Ok(Attributes::default())
+    }
+
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        let found = self.stat(path).await?;
+        let data = self.read(path, Some(&found.tag), 0, size).await?;
+        Ok((found, data))
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        read_if_listed(self, path, tag, size).await
+    }
+
+    async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
+        Ok(None)
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        None
+    }
+
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        None
+    }
+}
+
+#[async_trait]
+impl StorageBackend for LocalBackend {
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        self.run("set mode", path, move |inner, full| write::set_directory_mode(&inner.root, full, mode)).await
+    }
+
+    async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError> {
+        let Some(from) = from.downcast_ref::<Self>() else { return Ok(false) };
+        let (origin, file, new) = (from.inner.root.clone(), file.clone(), path.clone());
+        self.run("link", path, move |inner, _| directory::hard_link(&origin, &file.path, &file.tag, &inner.root, &new))
+            .await
+    }
+
+    async fn copy_server_side(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        from: &dyn Reader,
+        below: &RelativePath,
+        tag: &Tag,
+    ) -> Result<Option<Written>, TransferError> {
+        let Some(from) = from.downcast_ref::<Self>() else { return Ok(None) };
+        let (from, below, file, tag) = (from.inner.clone(), below.clone(), *file, tag.clone());
+        self.run("copy", path, move |inner, full| {
+            let source = from.resolved(&from.full(&below), write::open_inside)?;
+            if tag_of(&source.metadata()?) != tag {
+                return Ok(None);
+            }
+            // No hard link: removing the old copy would change the ctime, and so the tag, under readers of the new one.
+            let out = write::create(&inner.root, full, file.size)?;
+            write::copy_contents(&source, &out)?;
+            Ok(Some(Written { tag: write::finish(&out, &file, inner.visible.is_some())?, checked: false }))
+        })
+        .await
+    }
+
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
         let (length, most) = (self.inner.root.join(path.as_str()).as_os_str().len(), PATH_MAX as usize - 1);
         if length > most {
@@ -340,7 +379,13 @@ impl StorageBackend for LocalBackend {
         PartLimits { smallest: 1024, most: u64::MAX }
     }
 
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
+    async fn put(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        _: &Attributes,
+        data: Bytes,
+    ) -> Result<Written, TransferError> {
         let file = *file;
         self.run("write", path, move |inner, full| {
             let out = write::create(&inner.root, full, file.size)?;
@@ -348,6 +393,7 @@ impl StorageBackend for LocalBackend {
             write::finish(&out, &file, inner.visible.is_some())
         })
         .await
+        .map(Written::unchecked)
     }
 
     async fn begin(&self, path: &RelativePath, file: &File, _: &Attributes) -> Result<String, TransferError> {
@@ -391,13 +437,14 @@ impl StorageBackend for LocalBackend {
         _upload: &str,
         file: &File,
         _receipts: &[String],
-    ) -> Result<Tag, TransferError> {
+    ) -> Result<Written, TransferError> {
         let file = *file;
         self.run("write", path, move |inner, full| {
             let out = write::open_for_writing(&inner.root, full)?;
             write::finish(&out, &file, inner.visible.is_some())
         })
         .await
+        .map(Written::unchecked)
     }
 
     async fn abort(&self, path: &RelativePath, _upload: &str) -> Result<(), TransferError> {
@@ -408,7 +455,7 @@ impl StorageBackend for LocalBackend {
         self.run("make directory", path, |inner, full| write::make_directories(&inner.root, full)).await
     }
 
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         let target = target.to_owned();
         self.run("make link", path, move |inner, full| {
             write::make_parents(&inner.root, full)?;
@@ -417,6 +464,7 @@ impl StorageBackend for LocalBackend {
             Ok(tag_of(&std::fs::symlink_metadata(full)?))
         })
         .await
+        .map(Written::checked)
     }
 
     async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
@@ -473,5 +521,25 @@ impl StorageBackend for LocalBackend {
             None => write::sync(root, &[]),
         })
         .await
+    }
+
+    async fn written_as(&self, _: &RelativePath) -> Result<Option<File>, TransferError> {
+        Ok(None)
+    }
+
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
+        attributes.dropped_by_folders()
+    }
+
+    fn copies_from(&self, _: &dyn Reader) -> bool {
+        false
+    }
+
+    async fn remove_leftovers(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
+        self.target_state().await.map(drop)
     }
 }

@@ -28,14 +28,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, mpsc};
 
 use self::checksum::{Payload, Receipt};
 use self::client::{Client, refusal_of_tags};
 use self::service::{Dialect, Object, Service};
-use super::StorageBackend;
 use super::attributes::Attributes;
+use super::bucket::Bucket;
+use super::relay::Relay;
 use super::s3::parse_seconds;
 use super::selector::Selector;
 use super::skipped::SkipLog;
@@ -43,6 +44,7 @@ use super::types::{
     DEFAULT_MODE, Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible,
     if_present, is_probe, listed_file,
 };
+use super::{Reader, StorageBackend};
 use crate::TransferError;
 use crate::location::Access;
 
@@ -172,7 +174,7 @@ fn file_of(object: &Object) -> File {
 }
 
 #[async_trait]
-impl StorageBackend for Objects {
+impl Reader for Objects {
     fn name(&self) -> &str {
         &self.client.name
     }
@@ -251,6 +253,37 @@ impl StorageBackend for Objects {
         self.attributes_of(&self.service.stat(&self.key(path)).await?).await
     }
 
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
+    }
+
+    async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
+    async fn directory_mode(&self, _: &RelativePath) -> Result<Option<u32>, TransferError> {
+        Ok(None)
+    }
+
+    async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
+        Ok(None)
+    }
+
+    async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
+        Ok(None)
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        None
+    }
+
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        None
+    }
+}
+
+#[async_trait]
+impl StorageBackend for Objects {
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
         let object = self.service.stat(&self.key(path)).await?;
         Ok(object.mode.is_some().then(|| file_of(&object)))
@@ -268,11 +301,7 @@ impl StorageBackend for Objects {
         self.dialect.parts
     }
 
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
-        Ok(self.put_checked(path, file, &Attributes::default(), data).await?.tag)
-    }
-
-    async fn put_checked(
+    async fn put(
         &self,
         path: &RelativePath,
         file: &File,
@@ -282,11 +311,7 @@ impl StorageBackend for Objects {
         self.write(path, self.stored(file, attributes), data).await
     }
 
-    fn as_any(&self) -> Option<&dyn Any> {
-        Some(self)
-    }
-
-    fn copies_from(&self, from: &dyn StorageBackend) -> bool {
+    fn copies_from(&self, from: &dyn Reader) -> bool {
         from.downcast_ref::<Self>().is_some_and(|from| self.reaches(from))
     }
 
@@ -294,7 +319,7 @@ impl StorageBackend for Objects {
         &self,
         path: &RelativePath,
         file: &File,
-        from: &dyn StorageBackend,
+        from: &dyn Reader,
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
@@ -355,16 +380,6 @@ impl StorageBackend for Objects {
         upload: &str,
         file: &File,
         receipts: &[String],
-    ) -> Result<Tag, TransferError> {
-        Ok(self.complete_checked(path, upload, file, receipts).await?.tag)
-    }
-
-    async fn complete_checked(
-        &self,
-        path: &RelativePath,
-        upload: &str,
-        file: &File,
-        receipts: &[String],
     ) -> Result<Written, TransferError> {
         self.join_parts(&self.key(path), upload, file, receipts).await
     }
@@ -381,11 +396,7 @@ impl StorageBackend for Objects {
         if empty && !name.is_empty() { self.service.make_directory(&name).await } else { Ok(()) }
     }
 
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
-        Ok(self.make_symlink_checked(path, target).await?.tag)
-    }
-
-    async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         let metadata = [(self.dialect.kind.to_owned(), SYMLINK.to_owned())].into();
         self.write(path, Attributes { metadata, ..Attributes::default() }, target.to_owned().into()).await
     }
@@ -426,6 +437,22 @@ impl StorageBackend for Objects {
     }
 
     async fn commit(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn set_directory_mode(&self, _: &RelativePath, _: u32) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn hard_link(&self, _: &RelativePath, _: &dyn Reader, _: &Found) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
+    async fn adopt(&self, _: &RelativePath, tag: &Tag, _: &File) -> Result<Tag, TransferError> {
+        Ok(tag.clone())
+    }
+
+    async fn remove_leftovers(&self) -> Result<(), TransferError> {
         Ok(())
     }
 }

@@ -1,4 +1,6 @@
-//! Read-only backends: the trait they implement, and a [`StorageBackend`] adapter that rejects writes.
+//! Makes a [`Reader`] of a tree that can do little more than list, describe and read.
+
+use std::any::Any;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -7,51 +9,56 @@ use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
-use super::StorageBackend;
+use super::Reader;
 use super::attributes::Attributes;
+use super::bucket::Bucket;
 use super::relay::Relay;
-use super::types::{Detail, Found, PartLimits, Tag, TargetState};
+use super::types::{Detail, Found, Tag};
 use crate::TransferError;
 use crate::location::Access;
 
-/// The read-only subset of [`StorageBackend`], with the same semantics.
+/// A tree that is only read. The defaults describe plain files, so a wrapper implements [`Reader`] instead.
 #[async_trait]
 pub trait Source: Send + Sync + 'static {
-    /// [`StorageBackend::name`].
+    /// [`Reader::name`].
     fn name(&self) -> &str;
-    /// [`StorageBackend::probe`] for reading.
+    /// [`Reader::probe`] for reading.
     async fn probe(&self) -> Result<(), TransferError>;
-    /// [`StorageBackend::list`].
+    /// [`Reader::list`].
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
-    /// [`StorageBackend::stat`].
+    /// [`Reader::stat`].
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
-    /// [`StorageBackend::as_relay`].
+    /// [`Reader::as_relay`].
     fn as_relay(&self) -> Option<&dyn Relay> {
         None
     }
-    /// [`StorageBackend::directory_mode`].
+    /// [`Reader::as_bucket`].
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        None
+    }
+    /// [`Reader::directory_mode`].
     async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
         Ok(None)
     }
-    /// [`StorageBackend::fetch`].
+    /// [`Reader::fetch`].
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), 0, size).await?;
         Ok((found, data))
     }
-    /// [`StorageBackend::take_skipped`].
+    /// [`Reader::take_skipped`].
     fn take_skipped(&self) -> Vec<ReportedFile> {
         Vec::new()
     }
-    /// [`StorageBackend::capabilities`].
+    /// [`Reader::capabilities`].
     fn capabilities(&self) -> Capabilities {
         Capabilities::TREE
     }
-    /// [`StorageBackend::attributes`].
+    /// [`Reader::attributes`].
     async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
         Ok(Attributes::default())
     }
-    /// [`StorageBackend::remote_digest`].
+    /// [`Reader::remote_digest`].
     async fn remote_digest(
         &self,
         _path: &RelativePath,
@@ -60,7 +67,7 @@ pub trait Source: Send + Sync + 'static {
     ) -> Result<Option<Digest>, TransferError> {
         Ok(None)
     }
-    /// [`StorageBackend::read_listed`].
+    /// [`Reader::read_listed`].
     async fn read_listed(
         &self,
         path: &RelativePath,
@@ -73,7 +80,7 @@ pub trait Source: Send + Sync + 'static {
         }
         Ok((found.entry, self.attributes(path).await?, self.read(path, Some(tag), 0, size).await?))
     }
-    /// [`StorageBackend::read`].
+    /// [`Reader::read`].
     async fn read(
         &self,
         path: &RelativePath,
@@ -83,18 +90,12 @@ pub trait Source: Send + Sync + 'static {
     ) -> Result<Bytes, TransferError>;
 }
 
-/// Adapts a read-only source to the full backend trait.
+/// A source as a [`Reader`].
 #[derive(Debug)]
 pub struct ReadOnly<S>(pub S);
 
-impl<S: Source> ReadOnly<S> {
-    fn refuse<T>(&self, op: &'static str, path: &RelativePath) -> Result<T, TransferError> {
-        Err(TransferError::ReadOnly { op, backend: self.0.name().to_owned(), path: path.to_string() })
-    }
-}
-
 #[async_trait]
-impl<S: Source> StorageBackend for ReadOnly<S> {
+impl<S: Source> Reader for ReadOnly<S> {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -106,7 +107,9 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
     async fn probe(&self, access: Access) -> Result<(), TransferError> {
         match access {
             Access::Read => self.0.probe().await,
-            Access::Write => self.refuse("probe", &RelativePath::root()),
+            Access::Write => {
+                Err(TransferError::ReadOnly { op: "probe", backend: self.name().to_owned(), path: String::new() })
+            }
         }
     }
 
@@ -161,59 +164,23 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
         self.0.read_listed(path, tag, size).await
     }
 
-    fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1, most: u64::MAX }
-    }
-
-    async fn put(&self, path: &RelativePath, _: &File, _: Bytes) -> Result<Tag, TransferError> {
-        self.refuse("write", path)
-    }
-
-    async fn begin(&self, path: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
-        self.refuse("write", path)
-    }
-
-    async fn can_continue(&self, _: &RelativePath, _: &str) -> Result<bool, TransferError> {
+    async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {
         Ok(false)
     }
 
-    async fn put_part(&self, path: &RelativePath, _: &str, _: u32, _: u64, _: Bytes) -> Result<String, TransferError> {
-        self.refuse("write", path)
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.stat(path).await
     }
 
-    async fn complete(&self, path: &RelativePath, _: &str, _: &File, _: &[String]) -> Result<Tag, TransferError> {
-        self.refuse("write", path)
+    async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
+        Ok(None)
     }
 
-    async fn abort(&self, _: &RelativePath, _: &str) -> Result<(), TransferError> {
-        Ok(())
+    fn as_any(&self) -> Option<&dyn Any> {
+        None
     }
 
-    async fn make_directory(&self, path: &RelativePath, _: bool) -> Result<(), TransferError> {
-        self.refuse("make directory", path)
-    }
-
-    async fn make_symlink(&self, path: &RelativePath, _: &str) -> Result<Tag, TransferError> {
-        self.refuse("make link", path)
-    }
-
-    async fn sync(&self, _: &[RelativePath]) -> Result<(), TransferError> {
-        self.refuse("sync", &RelativePath::root())
-    }
-
-    async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
-        self.refuse("remove", path)
-    }
-
-    async fn remove_all(&self) -> Result<(), TransferError> {
-        self.refuse("remove", &RelativePath::root())
-    }
-
-    async fn target_state(&self) -> Result<TargetState, TransferError> {
-        self.refuse("write", &RelativePath::root())
-    }
-
-    async fn commit(&self) -> Result<(), TransferError> {
-        self.refuse("write", &RelativePath::root())
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        self.0.as_bucket()
     }
 }

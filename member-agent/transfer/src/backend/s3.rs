@@ -31,18 +31,19 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::{self, Capabilities};
 use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
+use fluvial_base::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
 
 use self::checksum::{Header, Receipts, Sum, sum_of_data};
 use self::client::{Client, Reply};
 pub(crate) use self::conditional::Precondition;
-use super::StorageBackend;
 use super::attributes::{AttributeSupport, Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
+use super::bucket::Bucket;
 use super::checksum_probe::remembered;
 use super::http::{DOT_SEGMENT, has_dot_segment};
 use super::key_ranges::KeyRange;
+use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
@@ -50,6 +51,7 @@ use super::types::{
     listed_file,
 };
 use super::uploads::{abort_unrecorded, is_placeholder};
+use super::{Reader, StorageBackend};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
@@ -322,7 +324,7 @@ fn joined<'a>(own: &[(&'a str, String)], described: &'a [(String, String)]) -> V
 }
 
 #[async_trait]
-impl StorageBackend for S3Backend {
+impl Reader for S3Backend {
     fn name(&self) -> &str {
         &self.name
     }
@@ -370,10 +372,6 @@ impl StorageBackend for S3Backend {
             ) => Ok(None),
             Err(error) => Err(error),
         }
-    }
-
-    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        if mode == DIRECTORY_MODE { Ok(()) } else { self.put_directory(path, mode).await }
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
@@ -441,6 +439,33 @@ impl StorageBackend for S3Backend {
         self.attributes_of(path, &head).await
     }
 
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
+    }
+
+    async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
+        Ok(None)
+    }
+
+    async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
+        Ok(None)
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        None
+    }
+
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        None
+    }
+}
+
+#[async_trait]
+impl StorageBackend for S3Backend {
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        if mode == DIRECTORY_MODE { Ok(()) } else { self.put_directory(path, mode).await }
+    }
+
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
         let head = self.client.head(&self.key(path), path.as_str()).await?;
         Ok(mode_of(&head).and(size_of(&head)).map(|size| file_of(&head, size)))
@@ -473,11 +498,7 @@ impl StorageBackend for S3Backend {
         PartLimits { smallest: 5 << 20, most: 10_000 }
     }
 
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
-        Ok(self.put_checked(path, file, &Attributes::default(), data).await?.tag)
-    }
-
-    async fn put_checked(
+    async fn put(
         &self,
         path: &RelativePath,
         file: &File,
@@ -491,11 +512,7 @@ impl StorageBackend for S3Backend {
         .await
     }
 
-    fn as_any(&self) -> Option<&dyn Any> {
-        Some(self)
-    }
-
-    fn copies_from(&self, from: &dyn StorageBackend) -> bool {
+    fn copies_from(&self, from: &dyn Reader) -> bool {
         from.downcast_ref::<Self>().is_some_and(|from| self.client.sender.reaches(&from.client.sender))
     }
 
@@ -503,7 +520,7 @@ impl StorageBackend for S3Backend {
         &self,
         path: &RelativePath,
         file: &File,
-        from: &dyn StorageBackend,
+        from: &dyn Reader,
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
@@ -560,16 +577,6 @@ impl StorageBackend for S3Backend {
         upload: &str,
         file: &File,
         receipts: &[String],
-    ) -> Result<Tag, TransferError> {
-        Ok(self.complete_checked(path, upload, file, receipts).await?.tag)
-    }
-
-    async fn complete_checked(
-        &self,
-        path: &RelativePath,
-        upload: &str,
-        file: &File,
-        receipts: &[String],
     ) -> Result<Written, TransferError> {
         let Receipts { parts, whole, confirmed } = checksum::from_receipts(receipts, file.size);
         let (etag, response) = match self.client.complete(&self.key(path), path.as_str(), upload, &parts, whole).await {
@@ -598,11 +605,7 @@ impl StorageBackend for S3Backend {
         if empty { self.put_directory(path, DIRECTORY_MODE).await } else { Ok(()) }
     }
 
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
-        Ok(self.make_symlink_checked(path, target).await?.tag)
-    }
-
-    async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         let kind = vec![(KIND, "symlink".to_owned())];
         self.put_object(path, kind, &[], Bytes::copy_from_slice(target.as_bytes())).await
     }
@@ -639,6 +642,18 @@ impl StorageBackend for S3Backend {
     }
 
     async fn commit(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn hard_link(&self, _: &RelativePath, _: &dyn Reader, _: &Found) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
+    async fn adopt(&self, _: &RelativePath, tag: &Tag, _: &File) -> Result<Tag, TransferError> {
+        Ok(tag.clone())
+    }
+
+    async fn remove_leftovers(&self) -> Result<(), TransferError> {
         Ok(())
     }
 }

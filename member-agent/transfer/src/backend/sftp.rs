@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::{Capabilities, SFTP};
 use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc::PATH_MAX;
 use tokio::sync::mpsc;
@@ -35,13 +35,15 @@ use self::pool::Pool;
 use self::session::Open;
 use self::tree::{CONCURRENT_DIRECTORIES, Tree};
 use self::walk::View;
-use super::StorageBackend;
 use super::attributes::Attributes;
+use super::bucket::Bucket;
 use super::calls::Calls;
 use super::local::{is_temporary, temporary_name};
+use super::relay::Relay;
 use super::selector::Selector;
 use super::temporaries::Temporaries;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
+use super::{Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
@@ -142,7 +144,7 @@ impl Sftp {
         Ok(if is_root { &ROOT } else { path })
     }
 
-    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+    async fn look_up(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let found = self.tree.run("stat", self.locate("stat", path).await?, |at| async move { at.describe().await });
         Ok(Found { path: path.clone(), ..found.await? })
     }
@@ -161,17 +163,13 @@ impl Sftp {
 }
 
 #[async_trait]
-impl StorageBackend for Sftp {
+impl Reader for Sftp {
     fn name(&self) -> &str {
         &self.tree.name
     }
 
     fn capabilities(&self) -> Capabilities {
         SFTP.capabilities
-    }
-
-    fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1024, most: u64::MAX }
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
@@ -206,12 +204,8 @@ impl StorageBackend for Sftp {
         Ok(there.filter(|there| there.is_directory()).map(|there| there.permissions()))
     }
 
-    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        self.tree.run("set mode", path, move |at| async move { at.session.set_stat(&at.full, mode, None).await }).await
-    }
-
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        let (found, mut settling) = (self.describe(path).await?, Settling::default());
+        let (found, mut settling) = (self.look_up(path).await?, Settling::default());
         // The tag is to hold the reads of several parts together.
         if self.view.settles && is_fresh(&found.entry) && found.entry.totals().bytes > SMALL_FILE {
             settling.saw(&found.entry);
@@ -221,7 +215,7 @@ impl StorageBackend for Sftp {
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
-        let found = self.describe(path).await?;
+        let found = self.look_up(path).await?;
         if !matches!(found.entry, Entry::File(_)) {
             return Ok((found, Bytes::new()));
         }
@@ -244,6 +238,54 @@ impl StorageBackend for Sftp {
         self.tree.run("read", path, move |at| async move { at.read(tag.as_ref(), offset, length).await }).await
     }
 
+    async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.stat(path).await
+    }
+
+    async fn attributes(&self, _: &RelativePath) -> Result<Attributes, TransferError> {
+        Ok(Attributes::default())
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        read_if_listed(self, path, tag, size).await
+    }
+
+    async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
+        Ok(None)
+    }
+
+    async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
+        Ok(None)
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        None
+    }
+
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        None
+    }
+}
+
+#[async_trait]
+impl StorageBackend for Sftp {
+    fn part_limits(&self) -> PartLimits {
+        PartLimits { smallest: 1024, most: u64::MAX }
+    }
+
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        self.tree.run("set mode", path, move |at| async move { at.session.set_stat(&at.full, mode, None).await }).await
+    }
+
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
         let (length, most) = (self.tree.full(path).len(), PATH_MAX as usize - 1 - temporary_name().len());
         if length > most {
@@ -252,17 +294,21 @@ impl StorageBackend for Sftp {
         path.name().is_some_and(is_temporary).then(|| RESERVED_NAME.to_owned())
     }
 
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
-        let (temporary, file) = (temporary_name(), *file);
-        self.tree.run("write", path, move |at| async move { at.put(&temporary, &file, &data).await }).await
-    }
-
-    async fn hard_link(
+    async fn put(
         &self,
         path: &RelativePath,
-        from: &dyn StorageBackend,
-        file: &Found,
-    ) -> Result<bool, TransferError> {
+        file: &File,
+        _: &Attributes,
+        data: Bytes,
+    ) -> Result<Written, TransferError> {
+        let (temporary, file) = (temporary_name(), *file);
+        self.tree
+            .run("write", path, move |at| async move { at.put(&temporary, &file, &data).await })
+            .await
+            .map(Written::unchecked)
+    }
+
+    async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError> {
         let from = from.downcast_ref::<Self>().filter(|from| Arc::ptr_eq(&from.tree.pool, &self.tree.pool));
         let Some(from) = from.map(|from| from.tree.full(&file.path)) else { return Ok(false) };
         let (tag, temporary) = (file.tag.clone(), temporary_name());
@@ -330,10 +376,13 @@ impl StorageBackend for Sftp {
         upload: &str,
         file: &File,
         _: &[String],
-    ) -> Result<Tag, TransferError> {
+    ) -> Result<Written, TransferError> {
         self.temporaries.ended(upload);
         let (upload, file) = (upload.to_owned(), *file);
-        self.tree.run("write", path, move |at| async move { at.complete(&upload, &file).await }).await
+        self.tree
+            .run("write", path, move |at| async move { at.complete(&upload, &file).await })
+            .await
+            .map(Written::unchecked)
     }
 
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
@@ -351,9 +400,12 @@ impl StorageBackend for Sftp {
         self.tree.run("make directory", path, |at| async move { at.make_directory().await }).await
     }
 
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         let (temporary, target) = (temporary_name(), target.to_owned());
-        self.tree.run("make link", path, |at| async move { at.make_symlink(&temporary, &target).await }).await
+        self.tree
+            .run("make link", path, |at| async move { at.make_symlink(&temporary, &target).await })
+            .await
+            .map(Written::checked)
     }
 
     /// Contents were made durable when they were written, which leaves the names.
@@ -409,5 +461,32 @@ impl StorageBackend for Sftp {
             at.session.sync_directory(at.directory()).await
         });
         commit.await
+    }
+
+    async fn written_as(&self, _: &RelativePath) -> Result<Option<File>, TransferError> {
+        Ok(None)
+    }
+
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
+        attributes.dropped_by_folders()
+    }
+
+    fn copies_from(&self, _: &dyn Reader) -> bool {
+        false
+    }
+
+    async fn copy_server_side(
+        &self,
+        _: &RelativePath,
+        _: &File,
+        _: &dyn Reader,
+        _: &RelativePath,
+        _: &Tag,
+    ) -> Result<Option<Written>, TransferError> {
+        Ok(None)
+    }
+
+    async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
+        self.target_state().await.map(drop)
     }
 }

@@ -32,6 +32,16 @@ pub struct Written {
     pub checked: bool,
 }
 
+impl Written {
+    pub(super) const fn checked(tag: Tag) -> Self {
+        Self { tag, checked: true }
+    }
+
+    pub(super) const fn unchecked(tag: Tag) -> Self {
+        Self { tag, checked: false }
+    }
+}
+
 /// One entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {

@@ -306,7 +306,7 @@ impl Shared {
         }
         self.set_aside(&row.path, file.digest, Method::Link).await?;
         self.meter.copied(file.size);
-        let put = || self.target.put_checked(&row.path, &file, attributes, data.clone());
+        let put = || self.target.put(&row.path, &file, attributes, data.clone());
         let Written { tag, checked } =
             slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.meter, put))).await?;
         drop(data);
@@ -323,7 +323,7 @@ impl Shared {
     async fn link(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
         let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
         self.set_aside(&row.path, None, Method::Link).await?;
-        let Written { tag, checked } = self.target.make_symlink_checked(&row.path, target).await?;
+        let Written { tag, checked } = self.target.make_symlink(&row.path, target).await?;
         // Symlinks stored as objects are verified like files. Native symlinks need no check.
         if !self.trusts(checked) && self.target.verify_detail() == Detail::Tags {
             let back = self.target.read(&row.path, Some(&tag), 0, target.len() as u64 + 1).await?;

@@ -86,7 +86,7 @@ impl Shared {
             None => {
                 self.set_aside(&row.path, Some(digest), Method::Link).await?;
                 let receipts: Vec<_> = parts.iter().map(|part| part.receipt.clone()).collect();
-                let completed = self.target.complete_checked(&row.path, &upload, file, &receipts).await;
+                let completed = self.target.complete(&row.path, &upload, file, &receipts).await;
                 if completed.as_ref().is_err_and(TransferError::lost_part) {
                     self.give_up(&row.path, &upload).await?;
                     self.meter.subtract_done(file.size);

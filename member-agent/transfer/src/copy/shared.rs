@@ -21,7 +21,7 @@ use super::steps::Steps;
 use super::tables::Tables;
 use super::top_modes::TopModes;
 use crate::backend::local::blocking;
-use crate::backend::{Detail, StorageBackend, Tag};
+use crate::backend::{Detail, Reader, StorageBackend, Tag};
 use crate::digest::{merge, part_value};
 use crate::flow::{Flow, Load, Step, Turn};
 use crate::journal::{Done, DoneFile, Journal};
@@ -127,7 +127,7 @@ impl Shared {
     }
 
     /// The backend that has a row, and the row's path there.
-    pub(super) fn source(&self, row: &Listed) -> (&Arc<dyn StorageBackend>, RelativePath) {
+    pub(super) fn source(&self, row: &Listed) -> (&Arc<dyn Reader>, RelativePath) {
         let mount = &self.sources[row.mount];
         (&mount.backend, mount.below(&row.path))
     }
@@ -157,7 +157,7 @@ impl Shared {
     pub(super) fn has_same_checksum(&self, row: &Listed, there: &Listed) -> bool {
         row.tag == there.tag
             && self.sources.get(row.mount).is_some_and(|mount| mount.backend.tag_identifies_contents(&row.tag))
-            && self.target.tag_identifies_contents(&there.tag)
+            && <dyn Reader>::tag_identifies_contents(&*self.target, &there.tag)
     }
 
     /// Classifies an error of the source.
@@ -229,12 +229,12 @@ impl Shared {
     /// The digest of a file at the source or the target; `None` if it is shorter than it should be.
     pub(super) async fn digest_at(
         self: &Arc<Self>,
-        backend: &Arc<dyn StorageBackend>,
+        backend: &Arc<impl Reader + ?Sized>,
         path: &RelativePath,
         tag: &Tag,
         size: u64,
     ) -> Result<Option<Digest>, TransferError> {
-        let end = if Arc::ptr_eq(backend, &self.target) { Step::Target } else { Step::Source };
+        let end = if std::ptr::addr_eq(&**backend, &*self.target) { Step::Target } else { Step::Source };
         if size <= self.job.part_size {
             let slot = self.flow.admit(Load::File, size).await?;
             let back = slot.run(end, backend.read(path, version(tag), 0, size)).await?;

@@ -227,7 +227,7 @@ impl Worker {
         };
         let (slot, file, attributes, data) = self.before_writing(read).await?;
         let write = async {
-            let Written { tag, checked } = target.put_checked(path, &file, &attributes, data).await?;
+            let Written { tag, checked } = target.put(path, &file, &attributes, data).await?;
             if !checked || self.job.settings.reads_back {
                 // One extra byte shows trailing data.
                 let back = target.read(path, Some(&tag), 0, file.size + 1).await?;

@@ -12,7 +12,7 @@ use fluvial_base::place::is_within;
 
 use super::types::Intent;
 use crate::backend::s3::{Precondition, S3Backend, etag_of};
-use crate::backend::{StorageBackend, Tag};
+use crate::backend::{Attributes, StorageBackend, Tag};
 use crate::description::{self, Fetch, Update};
 use crate::journal::Journal;
 use crate::listing::for_each_file;
@@ -275,7 +275,7 @@ impl Records {
             if let Some(s3) = backend.as_any().and_then(|it| it.downcast_ref::<S3Backend>()) {
                 return s3.put_if(&name, precondition.clone(), data.clone()).await;
             }
-            backend.put(&name, &file, data.clone()).await?;
+            backend.put(&name, &file, &Attributes::default(), data.clone()).await?;
             backend.sync(std::slice::from_ref(&name)).await
         };
         let written = match put().await {

@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout};
 
 use super::types::{Intent, Reach};
 use crate::TransferError;
-use crate::backend::PROBE;
 use crate::backend::sftp::Sftp;
+use crate::backend::{Attributes, PROBE};
 use crate::location::{Access, Location};
 use crate::open::probe;
 
@@ -84,7 +84,15 @@ impl Prober<'_> {
             let Ok(name) = RelativePath::parse(&name) else { continue };
             let Ok(theirs) = at(keys, directory).open() else { return Ok(None) };
             let ours = at(self.location, directory).open_in_place()?;
-            match ours.put(&name, &File { size: 0, mtime_ns: 0, mode: 0o644, digest: None }, Bytes::new()).await {
+            match ours
+                .put(
+                    &name,
+                    &File { size: 0, mtime_ns: 0, mode: 0o644, digest: None },
+                    &Attributes::default(),
+                    Bytes::new(),
+                )
+                .await
+            {
                 Err(error) if error.is_transient() => return Err(error),
                 Err(_) => continue,
                 Ok(_) => {}

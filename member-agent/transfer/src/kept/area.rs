@@ -135,7 +135,7 @@ impl Area {
             if data.len() as u64 == length { Ok(data) } else { Err(changed()) }
         };
         if file.size <= part_size {
-            return to.put_checked(&name, &file, &attributes, read(0).await?).await;
+            return to.put(&name, &file, &attributes, read(0).await?).await;
         }
         let upload = to.begin(&name, &file, &attributes).await?;
         let write = async {
@@ -144,7 +144,7 @@ impl Area {
                 let offset = part * part_size;
                 receipts.push(to.put_part(&name, &upload, number, offset, read(offset).await?).await?);
             }
-            to.complete_checked(&name, &upload, &file, &receipts).await
+            to.complete(&name, &upload, &file, &receipts).await
         };
         let written = write.await;
         if written.is_err() {

@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, mpsc};
 use super::area::{file_at, is_gone, name_of};
 use crate::backend::local::blocking;
 use crate::backend::readonly::Source;
-use crate::backend::{Attributes, Detail, Found, StorageBackend, Tag};
+use crate::backend::{Attributes, Detail, Found, Reader, Tag};
 use crate::{BlockStore, TransferError};
 
 /// Files whose entries and places are remembered.
@@ -35,13 +35,13 @@ pub trait BlockFetcher: Send + Sync + 'static {
 }
 
 /// Where the contents of a file are.
-type Place = (Arc<dyn StorageBackend>, Found);
+type Place = (Arc<dyn Reader>, Found);
 
 /// One version, as a copy and its area have it.
 pub struct KeptVersion {
     pub(super) root: Root,
-    pub(super) copy: Arc<dyn StorageBackend>,
-    pub(super) area: Arc<dyn StorageBackend>,
+    pub(super) copy: Arc<dyn Reader>,
+    pub(super) area: Arc<dyn Reader>,
     name: String,
     blocks: BlockStore,
     fetcher: Box<dyn BlockFetcher>,
@@ -73,8 +73,8 @@ impl KeptVersion {
     /// Opens a version whose manifest has digests. Makes no request.
     pub fn new(
         root: Root,
-        copy: Arc<dyn StorageBackend>,
-        area: Arc<dyn StorageBackend>,
+        copy: Arc<dyn Reader>,
+        area: Arc<dyn Reader>,
         blocks: BlockStore,
         fetcher: impl BlockFetcher,
     ) -> Self {

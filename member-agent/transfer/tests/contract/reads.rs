@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use fluvial_base::backends;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_transfer::backend::{Detail, Found};
 use fluvial_transfer::{Access, Location, TransferError, copy};
 use tokio::sync::mpsc;
@@ -42,9 +42,9 @@ pub fn files_of(all: &BTreeMap<RelativePath, Found>) -> Vec<(RelativePath, u64)>
 
 /// Runs the read contract. `ranges` is whether the server supports range requests.
 pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<RelativePath, Vec<u8>>, ranges: bool) {
-    let part = crate::selection::filtered(location, "*.txt", "names/").open().unwrap();
+    let part = crate::selection::filtered(location, "*.txt", "names/").open_reader().unwrap();
     assert_eq!(listed(&*part, Detail::Full).await.into_keys().collect::<Vec<_>>(), [path("plain.txt")]);
-    let backend = location.open().unwrap();
+    let backend = location.open_reader().unwrap();
     backend.probe(Access::Read).await.unwrap();
     let all = listed(&*backend, Detail::Full).await;
     let expected: Vec<_> = files.iter().map(|(path, data)| (path.clone(), data.len() as u64)).collect();
@@ -78,10 +78,10 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     let gone = backend.read(&path("not/there"), None, 0, 1).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
-    let gone = missing.open().unwrap().probe(Access::Read).await;
+    let gone = missing.open_reader().unwrap().probe(Access::Read).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     let (sender, _receiver) = mpsc::channel(1);
-    let gone = missing.open().unwrap().list(Detail::Full, sender).await;
+    let gone = missing.open_reader().unwrap().list(Detail::Full, sender).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     // Also if the other version ends before the range begins.
     for (name, offset) in [("plain.txt", 0), ("plain.txt", 5000), ("zero", 0)] {
@@ -92,8 +92,7 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
         return;
     }
     // Writes are rejected.
-    let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
-    let refused = backend.put(&path("new"), &file, Bytes::from_static(b"1")).await;
+    let refused = location.open().map(drop);
     assert!(matches!(refused, Err(TransferError::ReadOnly { .. })), "{refused:?}");
     let refused = backend.probe(Access::Write).await;
     assert!(matches!(refused, Err(TransferError::ReadOnly { .. })), "{refused:?}");

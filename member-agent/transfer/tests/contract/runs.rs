@@ -57,7 +57,7 @@ fn every_backend_has_a_run() {
 async fn meets_contract(row: &Backend, at: impl Fn(&str) -> Location, odd: &str) {
     let (bench, set) = (Bench::new(), at("set"));
     assert!(set.uri.starts_with(&format!("{}://", row.scheme)), "{}", set.uri);
-    assert_eq!(set.open().unwrap().capabilities(), row.capabilities);
+    assert_eq!(set.open_reader().unwrap().capabilities(), row.capabilities);
     let files = make(&bench.path("set"));
     if row.is_writable() {
         holds(at("some/ place"), odd).await;

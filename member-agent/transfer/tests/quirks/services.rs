@@ -13,7 +13,7 @@ use crate::support::*;
 async fn put_in_parts(backend: &dyn StorageBackend, name: &str) -> Tag {
     let upload = backend.begin(&path(name), &file(1), &Attributes::default()).await.unwrap();
     let receipt = backend.put_part(&path(name), &upload, 0, 0, "1".into()).await.unwrap();
-    backend.complete(&path(name), &upload, &file(1), &[receipt]).await.unwrap()
+    backend.complete(&path(name), &upload, &file(1), &[receipt]).await.unwrap().tag
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,7 +37,7 @@ async fn an_object_that_the_store_unpacks_is_read_as_stored() {
     let minio = Minio::start();
     let gzip = Attributes { content_encoding: Some("gzip".into()), ..Attributes::default() };
     let direct = minio.location("x").open().unwrap();
-    let tag = direct.put_checked(&path("packed"), &file(3), &gzip, "abc".into()).await.unwrap().tag;
+    let tag = direct.put(&path("packed"), &file(3), &gzip, "abc".into()).await.unwrap().tag;
     for sign in ["etag: W/\"e\"", "x-goog-stored-content-encoding: gzip"] {
         let proxy = Proxy::start(minio.port, move |asked| match asked.method.as_str() {
             _ if asked.has("accept-encoding") && asked.target.ends_with("packed") => Act::Pass,
@@ -72,7 +72,7 @@ async fn a_locked_bucket_without_crc64_gets_an_md5() {
         if is_refused { error(400, "InvalidRequest") } else { Act::Pass }
     });
     let backend = minio.location_at(proxy.port, "x").open().unwrap();
-    let written = backend.put_checked(&path("a"), &file(1), &Attributes::default(), "1".into()).await.unwrap();
+    let written = backend.put(&path("a"), &file(1), &Attributes::default(), "1".into()).await.unwrap();
     put_in_parts(&*backend, "b").await;
     assert_eq!((written.checked, proxy.count("PUT")), (false, 3));
 }
@@ -158,6 +158,6 @@ async fn azure_accepts_the_signature_of_metadata_with_underscores_and_digits() {
     let azurite = azurite::Azurite::start();
     let metadata = ["file", "file1", "file_name", "files"].map(|name| (name.to_owned(), "v".to_owned())).into();
     let (backend, sent) = (azurite.location("x").open().unwrap(), Attributes { metadata, ..Attributes::default() });
-    backend.put_checked(&path("a"), &file(1), &sent, "1".into()).await.unwrap();
+    backend.put(&path("a"), &file(1), &sent, "1".into()).await.unwrap();
     assert_eq!(backend.attributes(&path("a")).await.unwrap(), sent);
 }

@@ -5,6 +5,7 @@ pub mod azurite;
 pub mod gcs;
 pub mod hdfs;
 pub mod hf;
+pub mod hooked;
 pub mod kept;
 pub mod oss;
 pub mod proxy;

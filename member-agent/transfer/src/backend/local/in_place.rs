@@ -15,7 +15,7 @@ use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::folder_access::FolderAccess;
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use nix::fcntl::OFlag;
 use tokio::sync::mpsc;
 
@@ -24,10 +24,12 @@ use super::files::{is_temporary, tag_of, temporary_name};
 use super::{LocalBackend, write};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
+use crate::backend::bucket::Bucket;
 use crate::backend::calls::Calls;
+use crate::backend::relay::Relay;
 use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
-use crate::backend::{StorageBackend, advice};
+use crate::backend::{Reader, StorageBackend, advice};
 use crate::location::Access;
 
 /// A directory as a target that is always visible.
@@ -110,7 +112,7 @@ fn open_upload(directory: &Directory, upload: &str) -> io::Result<FsFile> {
 }
 
 #[async_trait]
-impl StorageBackend for InPlace {
+impl Reader for InPlace {
     fn name(&self) -> &str {
         self.tree.name()
     }
@@ -145,10 +147,6 @@ impl StorageBackend for InPlace {
         self.tree.directory_mode(path).await
     }
 
-    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(mode)).await
-    }
-
     fn as_any(&self) -> Option<&dyn Any> {
         self.tree.as_any()
     }
@@ -180,6 +178,50 @@ impl StorageBackend for InPlace {
         self.tree.capabilities()
     }
 
+    async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
+    async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.stat(path).await
+    }
+
+    async fn attributes(&self, _: &RelativePath) -> Result<Attributes, TransferError> {
+        Ok(Attributes::default())
+    }
+
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        self.tree.fetch(path, size).await
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        self.tree.read_listed(path, tag, size).await
+    }
+
+    async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
+        Ok(None)
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        None
+    }
+
+    fn as_bucket(&self) -> Option<&dyn Bucket> {
+        None
+    }
+}
+
+#[async_trait]
+impl StorageBackend for InPlace {
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(mode)).await
+    }
+
     fn part_limits(&self) -> PartLimits {
         self.tree.part_limits()
     }
@@ -188,7 +230,13 @@ impl StorageBackend for InPlace {
         self.tree.refuses_name(path)
     }
 
-    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
+    async fn put(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        _: &Attributes,
+        data: Bytes,
+    ) -> Result<Written, TransferError> {
         self.tree.inner.check_replaceable(path)?;
         let file = *file;
         self.run("write", path, move |root, path| {
@@ -199,13 +247,14 @@ impl StorageBackend for InPlace {
             })
         })
         .await
+        .map(Written::unchecked)
     }
 
     async fn copy_server_side(
         &self,
         path: &RelativePath,
         file: &File,
-        from: &dyn StorageBackend,
+        from: &dyn Reader,
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
@@ -229,12 +278,7 @@ impl StorageBackend for InPlace {
         .await
     }
 
-    async fn hard_link(
-        &self,
-        path: &RelativePath,
-        from: &dyn StorageBackend,
-        file: &Found,
-    ) -> Result<bool, TransferError> {
+    async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError> {
         self.tree.inner.check_replaceable(path)?;
         self.tree.hard_link(path, from, file).await
     }
@@ -307,7 +351,7 @@ impl StorageBackend for InPlace {
         upload: &str,
         file: &File,
         _receipts: &[String],
-    ) -> Result<Tag, TransferError> {
+    ) -> Result<Written, TransferError> {
         self.temporaries.ended(upload);
         let (upload, file) = (upload.to_owned(), *file);
         self.run("write", path, move |root, path| {
@@ -315,6 +359,7 @@ impl StorageBackend for InPlace {
             publish(&directory, &upload, name, &open_upload(&directory, &upload)?, &file)
         })
         .await
+        .map(Written::unchecked)
     }
 
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
@@ -331,7 +376,7 @@ impl StorageBackend for InPlace {
         self.run("make directory", path, |root, path| Directory::open(root, path, true).map(drop)).await
     }
 
-    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         self.tree.inner.check_replaceable(path)?;
         let target = target.to_owned();
         self.run("make link", path, move |root, path| {
@@ -343,6 +388,7 @@ impl StorageBackend for InPlace {
             })
         })
         .await
+        .map(Written::checked)
     }
 
     async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
@@ -387,5 +433,21 @@ impl StorageBackend for InPlace {
     async fn commit(&self) -> Result<(), TransferError> {
         self.make_directory(&RelativePath::root(), true).await?;
         self.tree.commit().await
+    }
+
+    async fn written_as(&self, _: &RelativePath) -> Result<Option<File>, TransferError> {
+        Ok(None)
+    }
+
+    fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
+        attributes.dropped_by_folders()
+    }
+
+    fn copies_from(&self, _: &dyn Reader) -> bool {
+        false
+    }
+
+    async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
+        self.target_state().await.map(drop)
     }
 }

@@ -10,7 +10,7 @@ use super::Objects;
 use super::names::padded;
 use super::service::{CONCURRENCY, Object, Page, deepest_first};
 use crate::TransferError;
-use crate::backend::StorageBackend as _;
+use crate::backend::Reader as _;
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
 use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
 

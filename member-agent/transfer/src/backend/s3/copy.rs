@@ -196,7 +196,7 @@ impl S3Backend {
             Ok::<_, TransferError>(checksum::receipt(&part.etag, part.sum.map(|sum| (sum, end - start)), false))
         });
         let receipts: Vec<_> = copies.buffered(CONCURRENT_PARTS).try_collect().await?;
-        self.complete_checked(path, upload, file, &receipts).await.map(drop)
+        self.complete(path, upload, file, &receipts).await.map(drop)
     }
 
     /// Compares the checksum of a new copy with that of its `source`.

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::{S3Backend, tag};
 use crate::TransferError;
-use crate::backend::StorageBackend as _;
+use crate::backend::Reader as _;
 use crate::backend::key_ranges::{self, Keyed, Page, QUEUED_PAGES, forward};
 use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
 

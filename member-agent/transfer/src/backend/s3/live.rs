@@ -6,7 +6,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::copy::replaced_metadata;
 use super::{DEFAULT_MODE, LINK_LIMIT, S3Backend, tag};
 use crate::TransferError;
-use crate::backend::StorageBackend;
+use crate::backend::Reader;
 use crate::backend::key_ranges::KeyRange;
 use crate::backend::types::{Found, Tag};
 
@@ -79,7 +79,7 @@ impl S3Backend {
     /// keys, so after a denial the listing decides.
     ///
     /// # Errors
-    /// As [`StorageBackend::stat`].
+    /// As [`Reader::stat`].
     pub async fn find(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let found = self.stat(path).await;
         if matches!(found, Err(TransferError::Denied { .. })) {
@@ -107,7 +107,7 @@ impl S3Backend {
     /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata.
     ///
     /// # Errors
-    /// As [`StorageBackend::stat`], or if the store rejects the copy.
+    /// As [`Reader::stat`], or if the store rejects the copy.
     pub async fn copy(
         &self,
         from: &RelativePath,
