@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::backends::Backend;
 use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
 pub use self::caches::cache_status;
@@ -20,7 +21,7 @@ use crate::display::human_bytes;
 use crate::guard::FolderCheck;
 use crate::kinds::dataset::scanned;
 use crate::kinds::{
-    CacheLocation, CacheLocationStatus, Cluster, ClusterState, DatasetPhase, DatasetSpec, DatasetStatus,
+    CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetPhase, DatasetSpec, DatasetStatus,
 };
 use crate::lending::{self, Access};
 use crate::meta::ConditionStatus;
@@ -240,6 +241,8 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     }
     if all_failed {
         next.status.scans_answered = next.status.scans_requested;
+        let is_denied = reported.iter().any(|line| line.contains(": AccessDenied: "));
+        reported.extend(missing_credentials(dataset).filter(|_| is_denied));
         reported.extend(misspelt_options(&dataset.spec));
     }
     let reason = if all_failed { scanned::SOURCE_UNREADABLE } else { "Waiting" };
@@ -251,6 +254,19 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         reported.join("; ")
     };
     condition(inputs, &mut next.status, scanned::CONDITION, ConditionStatus::False, reason, &message);
+}
+
+/// Advice if a bucket is read anonymously.
+fn missing_credentials(dataset: &Dataset) -> Option<String> {
+    let (_, uri) = dataset.readable_sources().into_iter().find(|(source, uri)| {
+        uri.backend().is_some_and(Backend::takes_agent_credentials)
+            && source.encrypt_options.is_empty()
+            && !source.options.contains_key(fluvial_kinds::lending::OPTION)
+    })?;
+    Some(format!(
+        "no credentials were given for {uri}: use those of the agent's machine with --option credentials=agent, or give \
+         keys with --secret-option KEY=VALUE"
+    ))
 }
 
 /// Likely causes of a failed scan. Users of a member cluster never see the warnings of the hub's API.
