@@ -275,10 +275,13 @@ fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
             inputs.operations.get(&(of.kind, step.operation.clone())).and_then(|reported| reported.get("progress"));
         let one: Progress =
             reported.and_then(|reported| serde_json::from_value(reported.clone()).ok()).unwrap_or_default();
+        // A job's totals are the size of its input, of which it reports nothing as done.
+        if of.kind != StepKind::DataProcess {
+            progress.files_total += one.files_total;
+            progress.bytes_total += one.bytes_total;
+        }
         progress.files_done += one.files_done;
-        progress.files_total += one.files_total;
         progress.bytes_done += one.bytes_done;
-        progress.bytes_total += one.bytes_total;
         progress.bytes_per_second += if step.phase == StepPhase::Running { one.bytes_per_second } else { 0.0 };
     }
     status.operation.progress = progress;
@@ -303,7 +306,7 @@ fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
             "Cancelled",
             format!("stopped before {}", named(StepPhase::Cancelled).join(", ")),
         ),
-        None => (OperationPhase::Complete, "Flown", format!("all {all} steps have succeeded")),
+        None => (OperationPhase::Complete, "Succeeded", format!("all {all} steps have succeeded")),
     };
     status.operation.finish(phase, reason, &message, inputs.now);
 }

@@ -195,3 +195,16 @@ fn retry_waits_for_a_failure_handler_that_is_running() {
     played.ends("flow-mend", done());
     assert_eq!(played.run_until_stable(), [Running, Pending]);
 }
+
+#[test]
+fn the_input_of_a_job_is_not_work_that_is_left() {
+    let steps =
+        [("a", "DataLoad"), ("b", "DataProcess")].map(|(name, kind)| json!({ "name": name, "kind": kind, "spec": {} }));
+    let mut played = Fixture::new(json!({ "steps": steps }));
+    played.run_until_stable();
+    played.ends("flow-a", json!({ "phase": "Complete", "progress": { "bytesDone": 5, "bytesTotal": 5 } }));
+    played.ends("flow-b", json!({ "phase": "Complete", "progress": { "bytesTotal": 7 } }));
+    played.run_until_stable();
+    let progress = played.flow.status.unwrap().operation.progress;
+    assert_eq!((progress.bytes_done, progress.bytes_total), (5, 5));
+}
