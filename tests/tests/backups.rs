@@ -195,6 +195,7 @@ fn retention_check_and_repository_errors_are_reported() {
     let wrong = ["repository", "create", "wrong", "--uri", &uri, "--cluster", "onprem", "--password", "guess"];
     let refused = api.fluvial(&wrong).unwrap_err();
     assert!(refused.contains("the password is wrong"), "{refused}");
+    api.fluvial(&[&wrong[..], &["--no-wait"]].concat()).unwrap();
     let failed = api.fluvial(&["backup", "tree", "--repository", "wrong", "--wait", "--timeout", "60s"]).unwrap_err();
     assert!(failed.contains("WrongPassword") && failed.contains("the password is wrong"), "{failed}");
     let unknown = api.fluvial(&["backup", "tree", "--repository", "nowhere"]).unwrap_err();

@@ -61,7 +61,7 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
 
     let done =
         api.fluvial(&["load", "set", "--path", "/model/", "--wait", "--timeout", "60s", "--name", "one"]).unwrap();
-    assert!(done.contains("one: Complete, 2 files, 20.00 MiB"), "{done}");
+    assert!(done.contains("one: Complete, 2 files, 20.00MiB"), "{done}");
     let held = api.wait_until("cachelocation", "set.a", "/status/cachedFiles", |files| *files == 2);
     assert_eq!(held["status"]["cachedBytes"], (20 << 20) + 1, "{held}");
     fs::remove_file(source.join("model/weights")).unwrap();

@@ -20,6 +20,11 @@ use crate::{objects, output};
 /// Short waits print nothing, and long ones at most one line in this time.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The error of a wait for an object whose settings are probably wrong.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unusable(pub String);
+
 /// The current reason for a wait. Changes are printed to stderr.
 pub(crate) struct WaitReason {
     current: String,
@@ -40,7 +45,8 @@ impl WaitReason {
             (self.current, self.changed_at) = (reason.to_owned(), Instant::now());
         }
         if !reason.is_empty() && self.printed != reason && self.printed_at.elapsed() >= LINE_INTERVAL {
-            eprintln!("waiting: {}", output::plain(reason));
+            let lead = if reason.starts_with("waiting ") { "" } else { "waiting: " };
+            eprintln!("{lead}{}", output::plain(reason));
             (self.printed, self.printed_at) = (reason.to_owned(), Instant::now());
         }
         self.changed_at.elapsed()

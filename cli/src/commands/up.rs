@@ -143,7 +143,7 @@ fn announce(ready: &Value, kubeconfig: Option<PathBuf>, stop: &str) -> Result<()
         text.push_str(&format!("  export FLUVIAL_KUBECONFIG='{}'\n", ours.replace('\'', "'\\''")));
     }
     output::print(&format!(
-        "{text}  fluvial dataset create NAME --mount FOLDER --wait\n  fluvial status\nTo stop it: {stop}"
+        "{text}  fluvial dataset create NAME --source FOLDER --wait\n  fluvial status\nTo stop it: {stop}"
     ))
 }
 

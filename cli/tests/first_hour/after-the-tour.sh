@@ -28,7 +28,11 @@ refuses 'fluvial cluster label' fluvial placement create p --dataset numbers --c
 AWS_SECRET_ACCESS_KEY=wrong refuses 'not created: AccessDenied' fluvial storage create s --cluster b --uri s3://tour/s "${s3[@]}"
 refuses 'not created' fluvial storage create s --cluster b --uri s3://no-such-bucket "${s3[@]}"
 fluvial storage create s --cluster b --uri s3://tour/s "${s3[@]}"
-AWS_SECRET_ACCESS_KEY=wrong refuses 'cannot be used' fluvial repository create r --uri s3://tour/r --password @password "${s3[@]}"
+AWS_SECRET_ACCESS_KEY=wrong refuses 'not created' fluvial repository create r --uri s3://tour/r --password @password "${s3[@]}"
+refuses 'choose one with --cluster, such as a, b' fluvial storage create t --uri "$PWD/t"
+refuses 'not created.*no credentials were given' fluvial dataset create keys --source s3://tour/restic/keys "${s3[@]::4}" --wait
+prints 'keys: 1 file' fluvial dataset create keys --source s3://tour/restic/keys "${s3[@]}" --wait
+refuses 'already exists.*set-source' fluvial dataset create keys --source ./source
 refuses 'nothing was installed' fluvial member join --platform kubernetes --hub https://127.0.0.1:7461 --token none
 
 # A failed job shows its output, and appears with its reason.

@@ -110,6 +110,19 @@ fn path(name: &str) -> Result<String> {
     Ok(objects::path(&Cluster::INFO, "", Some(in_path("cluster", name)?)))
 }
 
+/// The name of the fleet's only cluster, as the default of `--cluster`.
+pub(super) async fn only(client: &Client) -> Result<String> {
+    const NAMED: usize = 10;
+    let names = objects::names(client, &objects::path(&Cluster::INFO, "", None), NAMED).await;
+    match names.context("choosing a cluster, as --cluster is not given")?.as_slice() {
+        [] => anyhow::bail!("the fleet has no cluster: add one with `fluvial token create --cluster NAME`"),
+        [name] => Ok(name.clone()),
+        names => {
+            anyhow::bail!("the fleet has several clusters: choose one with --cluster, such as {}", names.join(", "))
+        }
+    }
+}
+
 async fn approve(client: &Client, name: &str) -> Result<()> {
     let patch = json!({ "spec": { "approval": "Approved" } });
     let cluster = client::write(client, Method::PATCH, &path(name)?, Some((MERGE_PATCH, &patch))).await?;

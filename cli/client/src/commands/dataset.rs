@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use fluvial_kinds::kinds::dataset::annotations;
 use fluvial_kinds::kinds::{Dataset, DatasetSpec, Mount};
@@ -28,9 +28,9 @@ pub(crate) use self::common::{name_and_version, path, scanned, totals};
 use self::common::{options_secret, wait_for_scan};
 pub(crate) use self::mounts::location_uri;
 use super::options::{self, Options, SplitOptions};
-use super::report;
+use super::{delete, report};
 use crate::args::{Namespace, duration, pair};
-use crate::client::{self, MERGE_PATCH};
+use crate::client::{self, Failure, MERGE_PATCH};
 use crate::kinds::in_path;
 use crate::{objects, output};
 
@@ -95,7 +95,7 @@ pub struct Rescan {
 #[derive(Debug, Args)]
 pub struct Create {
     name: String,
-    #[arg(long = "mount", value_name = "URI[=PATH]", required = true, help = mounts::help())]
+    #[arg(long = "source", visible_alias = "mount", value_name = "URI[=PATH]", required = true, help = mounts::help())]
     mounts: Vec<String>,
     #[command(flatten)]
     options: Options,
@@ -120,7 +120,7 @@ pub struct Create {
     rescan_every: Option<String>,
     #[command(flatten)]
     namespace: Namespace,
-    /// Wait until the sources are listed, and print the totals.
+    /// Wait until the sources are listed, and print the totals. If they cannot be read, no dataset is left behind.
     #[arg(long)]
     wait: bool,
     /// How long to wait.
@@ -148,16 +148,25 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             };
             let client = client::connect(kubeconfig).await?;
             let namespace = arguments.namespace.of(&client);
-            let made = create(&client, namespace, request).await?;
+            let named = format!("{} -n {namespace}", request.name);
+            let made = create(&client, namespace, request).await.map_err(|error| match error.downcast_ref() {
+                Some(Failure::Refused(status)) if status.reason == "AlreadyExists" => anyhow!(
+                    "{error:#}: change it with `fluvial dataset set-source {named} --source URI`, or run `fluvial \
+                     dataset delete {named}` first"
+                ),
+                _ => error,
+            })?;
             let name = &made.metadata.name;
             let created = format!("dataset.data.fluid.io/{name} created");
             if !arguments.wait {
                 return arguments.print.print(&created, &made);
             }
+            let scanned = wait_for_scan(&client, namespace, name, arguments.timeout, "").await;
+            let advice = "correct the command and run it again, or create it anyway without --wait";
+            let scanned = Box::pin(delete::undo_if_unusable(&client, &made, scanned, advice)).await?;
             if !arguments.print.is_object() {
                 output::print(&created)?;
             }
-            let scanned = wait_for_scan(&client, namespace, name, arguments.timeout, "").await?;
             let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
             arguments.print.print(&totals(name, &scanned), &made)
         }

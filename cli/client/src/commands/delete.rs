@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
+use fluvial_kinds::resource::Resource;
 use http::Method;
 use kube::Client;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::copies::{CopyOptions, Target};
@@ -17,10 +18,12 @@ use super::{apply, grant_impact};
 use crate::args::{Namespace, duration};
 use crate::client::{self, Failure, JSON};
 use crate::kinds::{Kind, Kinds};
-use crate::output;
+use crate::wait::Unusable;
+use crate::{objects, output};
 
 /// The poll interval while waiting for a deletion.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const UNDO_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -115,6 +118,28 @@ pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>>
     let answer = client::write(client, Method::DELETE, path, None).await?;
     let done = answer.get("kind").and_then(Value::as_str) == Some("Status");
     Ok((!done).then_some(answer))
+}
+
+/// Deletes an object that was just created if `outcome` says that it is [`Unusable`], so that the corrected command can
+/// create it again.
+pub(crate) async fn undo_if_unusable<R: Resource, T>(
+    client: &Client,
+    object: &R,
+    outcome: Result<T>,
+    advice: &str,
+) -> Result<T> {
+    let Some(Unusable(why)) = outcome.as_ref().err().and_then(anyhow::Error::downcast_ref) else { return outcome };
+    let (kind, meta) = (R::INFO.singular, object.meta());
+    let path = objects::path(&R::INFO, &meta.namespace, Some(&meta.name));
+    let options = json!({ "preconditions": { "uid": meta.uid } });
+    let deleted = async {
+        client::write(client, Method::DELETE, &path, Some((JSON, &options))).await?;
+        gone(client, &path, &json!({ "metadata": { "uid": meta.uid } }), UNDO_TIMEOUT).await
+    };
+    match Box::pin(deleted).await {
+        Ok(()) => bail!("{kind} \"{}\" was not created: {why}; {advice}", meta.name),
+        Err(error) => bail!("{kind} \"{}\" cannot be used: {why}; deleting it again: {error:#}", meta.name),
+    }
 }
 
 fn finalizers(object: &Value) -> String {

@@ -23,7 +23,7 @@ use super::options::{self, Options, OptionsSecret};
 use crate::args::duration;
 use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
-use crate::wait::{WaitReason, interruptible};
+use crate::wait::{Unusable, WaitReason, interruptible};
 use crate::{objects, output};
 
 /// How long `snapshots` waits for the listing that follows each backup.
@@ -77,7 +77,7 @@ pub struct Create {
     /// The location: s3://bucket/prefix, file:///dir or a local folder.
     #[arg(long)]
     uri: String,
-    /// The cluster that accesses it; required for file://.
+    /// The cluster that accesses it; a folder needs one, unless the fleet has only one.
     #[arg(long, default_value = "")]
     cluster: String,
     /// The repository's password, kept in a Secret: env:NAME, file:PATH or @PATH.
@@ -157,7 +157,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-async fn create(client: &Client, arguments: Create) -> Result<()> {
+async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     let retention = Retention {
         keep_last: arguments.keep_last,
         keep_hourly: arguments.keep_hourly,
@@ -168,6 +168,10 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
         keep_within: arguments.keep_within,
     };
     let options = arguments.options.sorted()?;
+    let uri = location_uri(&arguments.uri).context("--uri")?;
+    if arguments.cluster.is_empty() && uri.starts_with("file://") {
+        arguments.cluster = super::cluster::only(client).await?;
+    }
     if !arguments.no_wait && !arguments.cluster.is_empty() {
         objects::check_exists::<Cluster>(client, "", &arguments.cluster).await?;
     }
@@ -189,7 +193,7 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
         options_secret.references(true).into_iter().partition(|option| option.name == PASSWORD);
     let password = password.into_iter().next().context("the repository needs a password")?;
     let spec = BackupRepositorySpec {
-        uri: location_uri(&arguments.uri).context("--uri")?,
+        uri,
         cluster: arguments.cluster,
         options: options.plain,
         encrypt_options,
@@ -212,11 +216,7 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
         let Some(ready) = ready else { return Ok(None) };
         match ready.status {
             ConditionStatus::True => Ok(Some(status)),
-            ConditionStatus::False if ready.reason != "Locked" => bail!(
-                "repository \"{name}\" was created but cannot be used: {}; check --uri, --option endpoint=URL, \
-                 the keys and the password. To start over: fluvial repository delete {name}",
-                ready.message
-            ),
+            ConditionStatus::False if ready.reason != "Locked" => Err(Unusable(ready.message.clone()).into()),
             _ => {
                 waiting.update(&ready.message);
                 Ok(None)
@@ -224,7 +224,9 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
         }
     };
     let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", evaluate));
-    let status = interruptible(&format!("repository {name}"), opened).await?;
+    let status = interruptible(&format!("repository {name}"), opened).await;
+    let advice = "check --uri, --option endpoint=URL, the keys and the password, or create it anyway with --no-wait";
+    let status = Box::pin(super::delete::undo_if_unusable(client, &created, status, advice)).await?;
     let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
     let created = BackupRepository { status: Some(status), ..created };
     arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &created)

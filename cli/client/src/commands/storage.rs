@@ -1,4 +1,4 @@
-//! `fluvial storage`: locations for homes, the replicas of record of datasets.
+//! `fluvial storage`: locations for copies of datasets.
 
 mod adopt;
 mod check;
@@ -18,6 +18,7 @@ use super::dataset::location_uri;
 use super::fleet_keys;
 use super::options::{self, Options, SplitOptions};
 use crate::args::bytes;
+use crate::wait::Unusable;
 use crate::{client, objects, output};
 
 #[derive(Debug, Subcommand)]
@@ -41,9 +42,9 @@ pub struct Create {
     name: String,
     #[arg(long, help = format!("The location: {} or a local folder", backends::forms(Backend::is_writable)))]
     uri: String,
-    /// The cluster that it belongs to; for file://, the only one that can access it.
+    /// The cluster that it belongs to; for file://, the only one that can access it. Optional if the fleet has only one.
     #[arg(long)]
-    cluster: String,
+    cluster: Option<String>,
     #[command(flatten)]
     options: Options,
     /// The capacity for datasets, such as 20Gi.
@@ -85,7 +86,6 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     let spec = StorageSpec {
         uri: location_uri(&arguments.uri).context("--uri")?,
-        cluster: arguments.cluster,
         capacity_bytes: arguments.capacity,
         cloud: arguments.cloud.unwrap_or_default(),
         region: arguments.region.unwrap_or_default(),
@@ -97,19 +97,18 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     let options = arguments.options.sorted()?;
     let client = client::connect(kubeconfig).await?;
-    let created = create(&client, &arguments.name, spec, options).await?;
+    let cluster = match arguments.cluster {
+        Some(cluster) => cluster,
+        None => super::cluster::only(&client).await?,
+    };
+    let created = create(&client, &arguments.name, StorageSpec { cluster, ..spec }, options).await?;
     let name = &arguments.name;
     if !arguments.no_check {
         match check(&client, name).await {
             Ok(None) => {}
             Ok(Some(problem)) => {
-                let removed = super::delete::remove(&client, &objects::path(&Storage::INFO, "", Some(name))).await;
-                removed
-                    .with_context(|| format!("storage \"{name}\" cannot be written ({problem}); deleting it again"))?;
-                bail!(
-                    "storage \"{name}\" was not created: {problem}; check --uri, --option endpoint=URL and the keys, or \
-                     create it anyway with --no-check"
-                );
+                let advice = "check --uri, --option endpoint=URL and the keys, or create it anyway with --no-check";
+                return super::delete::undo_if_unusable(&client, &created, Err(Unusable(problem).into()), advice).await;
             }
             Err(error) => eprintln!("warning: not checked: {error:#}; to try again: fluvial storage check {name}"),
         }

@@ -109,7 +109,11 @@ async fn issue_kubeconfig(
     let own = fluvial_kube::read_kubeconfig(settings).with_context(|| format!("reading {}", settings.display()))?;
     let yaml = client::KnownHubs::of(&own).listed_in(&yaml)?;
     match file {
-        Some(file) => client::write_private(&file, &yaml),
+        Some(file) => {
+            client::write_private(&file, &yaml)?;
+            eprintln!("wrote the kubeconfig of user \"{name}\" to {}", file.display());
+            Ok(())
+        }
         None => output::print(yaml.trim_end()),
     }
 }

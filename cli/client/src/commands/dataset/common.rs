@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::client::{self, JSON};
 use crate::commands::options::OptionsSecret;
 use crate::kinds::in_path;
-use crate::wait::{Pause, WaitReason, interruptible};
+use crate::wait::{Pause, Unusable, WaitReason, interruptible};
 use crate::{objects, output};
 
 /// The poll interval while waiting for a dataset.
@@ -83,8 +83,7 @@ pub(crate) async fn scanned(
                 let since = (reason == scanned::SOURCE_UNREADABLE).then(Instant::now);
                 unreadable_since = since.and(unreadable_since).or(since);
                 if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
-                    let next = if never { "" } else { "; it will be scanned as soon as its sources can be read" };
-                    bail!("dataset \"{name}\": {last}{next}");
+                    return Err(Unusable(last)).with_context(|| format!("dataset \"{name}\""));
                 }
             }
             Err(failure) if failure.is_transient() => last = failure.to_string(),

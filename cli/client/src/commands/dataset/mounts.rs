@@ -36,7 +36,7 @@ impl Filter {
     }
 }
 
-/// The help text of `--mount`.
+/// The help text of `--source`.
 pub(super) fn help() -> String {
     format!(
         "A source: {} or a local folder. =/PATH sets its path in the dataset. By default a single source is the root, \
@@ -83,7 +83,7 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
         let point = mount.mount_point.trim_end_matches('/');
         let last = point.rsplit('/').next().filter(|last| !last.is_empty() && !last.ends_with(':'));
         let last =
-            last.with_context(|| format!("--mount {0}: specify the path in the dataset: {0}=/PATH", redacted(point)))?;
+            last.with_context(|| format!("--source {0}: specify the path in the dataset: {0}=/PATH", redacted(point)))?;
         mount.path = format!("/{last}");
     }
     Ok(mounts)
@@ -91,12 +91,12 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
 
 fn mount(text: &str) -> Result<Mount> {
     let (location, path) = split(text);
-    let mount_point = location_uri(location).with_context(|| format!("--mount {}", redacted(text)))?;
+    let mount_point = location_uri(location).with_context(|| format!("--source {}", redacted(text)))?;
     // The hub would refuse these too, but also quote the path and name that are derived from them.
     if let Err(error @ (UriError::Query(_) | UriError::Credentials(_))) = Uri::parse(&mount_point)
         && !backends::of_uri(&mount_point).is_some_and(Backend::is_shared_with_engines)
     {
-        return Err(error).context("--mount");
+        return Err(error).context("--source");
     }
     let path = path.map(|path| format!("/{}", path.trim_matches('/'))).unwrap_or_default();
     let name = path.trim_matches('/').replace('/', "-");
