@@ -125,7 +125,9 @@ fn get_supports_every_format_and_kind_alias() {
         let table = bed.run(&["get", word]).unwrap();
         let lines: Vec<&str> = table.lines().collect();
         assert!(
-            lines[0].starts_with("NAME   UFS TOTAL SIZE") && lines[1].starts_with("d ") && lines.len() == 3,
+            lines[0].starts_with("NAME   SIZE   FILES   VERSION   COPIES   STATE")
+                && lines[1].starts_with("d ")
+                && lines.len() == 3,
             "{table}"
         );
         assert!(!table.contains("ROOT") && lines.iter().all(|line| line.trim_end() == *line), "{table}");

@@ -44,7 +44,12 @@ prints 'Kind: +DataProcess' fluvial op describe broken
 fluvial placement create nowhere --dataset numbers --cluster-selector tpu=yes
 until fluvial status | grep 'nowhere.*labels do not match'; do sleep 0.1; done
 prints 'broken.*exit code 7' fluvial status
-prints '575\.09KiB' fluvial storage list
+prints '^archive +b .* 1 +575\.09KiB +Ready' fluvial storage list
+until prints '^numbers +575\.09KiB +1 +1 +2/2 +Ready' fluvial dataset list; do sleep 0.1; done
+prints ' sync +numbers +Complete' fluvial op list
+fluvial dataset create typo --source "$PWD/sorce"
+until prints '^typo +- +- +- +0 +Failed .*sorce' fluvial dataset get typo; do sleep 0.1; done
+fluvial dataset delete typo
 prints '^b +b +Ready' fluvial node list
 prints '"cluster": "a"' fluvial node list a -o json
 prints 588895 fluvial storage list -o wide

@@ -1,5 +1,7 @@
 //! `fluvial get`: prints objects of any kind, as the hub's table or in full.
 
+mod columns;
+
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
@@ -9,6 +11,7 @@ use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
 
+use self::columns::Convert;
 use super::shared_datasets;
 use crate::args::Namespace;
 use crate::client::{self, JSON, TABLE};
@@ -81,7 +84,10 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
         Form::Table | Form::Wide => {
             let mut shown = Vec::new();
             for kind in kinds {
-                let table = fetch_visible(client, kind, which, TABLE).await?;
+                let table = match columns::of(&kind.kind) {
+                    Some(convert) => fetch_visible(client, kind, which, JSON, convert).await?,
+                    None => fetch_visible(client, kind, which, TABLE, Ok).await?,
+                };
                 match text(&table, kind, which, form == Form::Wide, kinds.len() > 1) {
                     Some(text) => shown.push(text),
                     None if kinds.len() > 1 => {}
@@ -94,7 +100,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
             let form = if form == Form::Json { output::Form::Json } else { output::Form::Yaml };
             let mut items = Vec::new();
             for kind in kinds {
-                let mut found = fetch_visible(client, kind, which, JSON).await?;
+                let mut found = fetch_visible(client, kind, which, JSON, Ok).await?;
                 if kind.is_secret() {
                     output::hide_secrets(&mut found);
                     each(&mut found, output::hide_secrets);
@@ -112,7 +118,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
         Form::Name => {
             let mut lines = String::new();
             for kind in kinds {
-                let table = fetch_visible(client, kind, which, TABLE).await?;
+                let table = fetch_visible(client, kind, which, TABLE, Ok).await?;
                 for row in rows(&table) {
                     lines.push_str(&kind.object(meta(row, "name")));
                     lines.push('\n');
@@ -145,9 +151,15 @@ fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
 }
 
 /// [`fetch`], except that a user who may not list datasets gets those that they may read.
-async fn fetch_visible(client: &Client, kind: &Kind, which: ObjectFilter<'_>, accept: &'static str) -> Result<Value> {
+async fn fetch_visible(
+    client: &Client,
+    kind: &Kind,
+    which: ObjectFilter<'_>,
+    accept: &'static str,
+    convert: Convert,
+) -> Result<Value> {
     let lists_datasets = kind.kind == Dataset::INFO.kind && which.name.is_none();
-    let refusal = match fetch(client, kind, which, accept).await {
+    let refusal = match fetch_as(client, kind, which, accept, convert).await {
         Err(error) if lists_datasets && client::is_forbidden(&error) => error,
         fetched => return fetched,
     };
@@ -162,7 +174,7 @@ async fn fetch_visible(client: &Client, kind: &Kind, which: ObjectFilter<'_>, ac
     if names.is_empty() {
         anyhow::bail!("{refusal:#}; add -A for the datasets that you may read in other namespaces");
     }
-    shared_datasets::list(client, kind, names, which.labels, accept).await
+    convert(shared_datasets::list(client, kind, names, which.labels, accept).await?)
 }
 
 /// Fetches one object, or all pages of a list merged into one.
@@ -175,19 +187,35 @@ pub(crate) async fn fetch(
     which: ObjectFilter<'_>,
     accept: &'static str,
 ) -> Result<Value> {
+    fetch_as(client, kind, which, accept, Ok).await
+}
+
+/// [`fetch`], with each page converted before the next is read.
+async fn fetch_as(
+    client: &Client,
+    kind: &Kind,
+    which: ObjectFilter<'_>,
+    accept: &'static str,
+    convert: Convert,
+) -> Result<Value> {
     if let Some(name) = which.name {
         let namespace = which.namespace.unwrap_or_else(|| client.default_namespace());
-        return Ok(client::get(client, &kind.one(namespace, name)?, accept).await?);
+        return convert(client::get(client, &kind.one(namespace, name)?, accept).await?);
     }
     let path = kind.collection(which.namespace)?;
     let mut query = vec![("limit", PAGE)];
     query.extend(which.labels.map(|labels| ("labelSelector", labels)));
     query.extend(which.fields.map(|fields| ("fieldSelector", fields)));
-    let mut all = client::get(client, &client::with_query(&path, query.clone()), accept).await?;
-    let field = if accept == TABLE { "rows" } else { "items" };
+    let mut all = convert(client::get(client, &client::with_query(&path, query.clone()), accept).await?)?;
+    let field = if all.get("rows").is_some() { "rows" } else { "items" };
     while let Some(next) = all.pointer("/metadata/continue").and_then(Value::as_str).map(str::to_owned) {
         let pairs = query.iter().copied().chain([("continue", next.as_str())]);
-        let mut page = client::get(client, &client::with_query(&path, pairs), accept).await?;
+        let mut page = convert(client::get(client, &client::with_query(&path, pairs), accept).await?)?;
+        // A selector can leave a page empty, and so without columns.
+        if all[field][0].is_null() {
+            all = page;
+            continue;
+        }
         let more = page.get_mut(field).map(Value::take);
         if let (Some(Value::Array(held)), Some(Value::Array(more))) = (all.get_mut(field), more) {
             held.extend(more);

@@ -200,7 +200,10 @@ async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: b
             let row = [
                 output::cell(&metadata["namespace"]),
                 output::cell(&metadata["name"]),
-                kind.singular.trim_start_matches("data").to_owned(),
+                match item["spec"]["mode"].as_str() {
+                    Some(mode @ ("sync" | "verify" | "cutover")) => mode.to_owned(),
+                    _ => kind.singular.trim_start_matches("data").to_owned(),
+                },
                 operation::dataset_of(item).map_or_else(|| "-".to_owned(), output::plain),
                 output::plain(status["phase"].as_str().unwrap_or("Pending")),
                 // A job does not report progress.

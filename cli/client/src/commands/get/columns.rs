@@ -1,0 +1,111 @@
+//! The columns of datasets and Storages. The hub's tables, which kubectl shows, have Fluid's columns and only stored fields.
+
+use anyhow::Result;
+use fluvial_kinds::display::age;
+use fluvial_kinds::kinds::dataset::scanned;
+use fluvial_kinds::kinds::{Dataset, DatasetPhase, DatasetStatus, Storage};
+use fluvial_kinds::meta::{Condition, ConditionStatus};
+use fluvial_kinds::resource::Resource;
+use fluvial_kinds::uri::redacted;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::objects;
+
+/// Turns one response of the hub into what is kept of it.
+pub(super) type Convert = fn(Value) -> Result<Value>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Style {
+    Text,
+    Count,
+    Bytes,
+    /// Text that only `-o wide` shows.
+    Wide,
+}
+
+/// The cells between the name and the age, each with its heading, and the reason.
+type Row = (Vec<(&'static str, Style, Value)>, Option<String>);
+
+/// What makes a table of an object or a list, if the kind has its columns here.
+pub(super) fn of(kind: &str) -> Option<Convert> {
+    match kind {
+        "Dataset" => Some(|found| table(&found, dataset)),
+        "Storage" => Some(|found| table(&found, storage)),
+        _ => None,
+    }
+}
+
+fn table<R: Resource>(found: &Value, row: fn(&R) -> Row) -> Result<Value> {
+    let (mut columns, mut rows) = (Vec::new(), Vec::new());
+    for item in found["items"].as_array().map_or(std::slice::from_ref(found), Vec::as_slice) {
+        let object: R = objects::decode(item)?;
+        let ((mut cells, reason), meta) = (row(&object), object.meta());
+        let age = meta.creation_timestamp.map(|created| age(created, Timestamp::now().max(created)));
+        cells.insert(0, ("Name", Style::Text, json!(meta.name)));
+        cells.extend([("Age", Style::Text, json!(age)), ("Reason", Style::Text, json!(reason))]);
+        if columns.is_empty() {
+            columns.extend(cells.iter().map(|(name, style, _)| definition(name, *style)));
+        }
+        let cells: Vec<Value> = cells.into_iter().map(|(.., cell)| cell).collect();
+        rows.push(json!({ "cells": cells, "object": { "metadata": { "namespace": meta.namespace } } }));
+    }
+    Ok(json!({ "metadata": found["metadata"], "columnDefinitions": columns, "rows": rows }))
+}
+
+fn definition(name: &str, style: Style) -> Value {
+    let kind = if matches!(style, Style::Count | Style::Bytes) { "integer" } else { "string" };
+    let description = (style == Style::Bytes).then_some("bytes");
+    json!({ "name": name, "type": kind, "description": description, "priority": u8::from(style == Style::Wide) })
+}
+
+/// The message of a condition that is false.
+fn unmet(conditions: &[Condition], kind: &str) -> Option<String> {
+    conditions.iter().find(|it| it.kind == kind && it.status == ConditionStatus::False).map(|it| it.message.clone())
+}
+
+fn dataset(dataset: &Dataset) -> Row {
+    let (unknown, redundancy) = (DatasetStatus::default(), dataset.redundancy());
+    let status = dataset.status.as_ref().unwrap_or(&unknown);
+    let state = match status.phase {
+        DatasetPhase::Failed => "Failed",
+        _ if redundancy.risk.is_some() => "AtRisk",
+        DatasetPhase::Bound | DatasetPhase::Updating => "Ready",
+        DatasetPhase::DataMigrating => "Copying",
+        DatasetPhase::NotBound | DatasetPhase::Pending => "Pending",
+    };
+    let known = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
+    let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
+    let sources: Vec<String> = dataset.sources().iter().map(|source| redacted(&source.mount_point)).collect();
+    let cells = vec![
+        ("Size", Style::Bytes, known(status.total_bytes)),
+        ("Files", Style::Count, known(status.files)),
+        ("Version", Style::Count, known(status.version)),
+        ("Copies", Style::Count, json!(format!("{}{wanted}", redundancy.copies))),
+        ("State", Style::Text, json!(state)),
+        ("Cached", Style::Wide, json!(status.cache_states.get("cachedPercentage"))),
+        ("Source", Style::Wide, json!(sources.join(","))),
+        ("Root", Style::Wide, json!(status.root)),
+    ];
+    let unready = [scanned::CONDITION, "Ready"].into_iter().filter(|_| matches!(state, "Failed" | "Pending"));
+    let mut reasons = unready.filter_map(|kind| unmet(&status.conditions, kind)).chain(redundancy.risk);
+    (cells, reasons.next().or_else(|| status.source_problem().map(str::to_owned)))
+}
+
+fn storage(storage: &Storage) -> Row {
+    let status = storage.status.clone().unwrap_or_default();
+    let (state, reason) = match (status.outage, unmet(&status.conditions, "Ready")) {
+        (Some(outage), _) => ("Unreachable", Some(outage.message)),
+        _ if storage.spec.draining => (if status.homes == 0 { "Drained" } else { "Draining" }, None),
+        (_, Some(reason)) => ("NotReady", Some(reason)),
+        _ => ("Ready", None),
+    };
+    let cells = vec![
+        ("Cluster", Style::Text, json!(storage.spec.cluster)),
+        ("Uri", Style::Text, json!(redacted(&storage.spec.uri))),
+        ("Copies", Style::Count, json!(status.homes)),
+        ("Used", Style::Bytes, json!(status.used_bytes)),
+        ("State", Style::Text, json!(state)),
+    ];
+    (cells, reason)
+}
