@@ -15,9 +15,9 @@ use crate::{client, output};
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Part of a dataset's name, description, labels, annotations, creator, tags or sources; part of a file's name or,
-    /// with a slash, of its path; or a file's digest. `*` stands for any text. Case is ignored in ASCII letters.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    text: String,
+    /// with a slash, of its path; or a file's digest. `*` stands for any text. Words may come in any order and case.
+    #[arg(value_parser = NonEmptyStringValueParser::new(), required = true)]
+    text: Vec<String>,
     /// Search only this namespace. Default: all.
     #[arg(short, long)]
     namespace: Option<String>,
@@ -45,11 +45,37 @@ fn literal(text: &str) -> String {
 /// The condition that `column` contains `text`. Only a pattern without escapes can use the file index, so there are two.
 fn contains(column: &str, text: &str) -> String {
     let pattern = |text: &str| literal(&format!("%{}%", text.replace('*', "%")));
+    // LIKE ignores the case of ASCII letters only.
+    let has_cases = |c: char| !c.is_ascii() && (c.is_lowercase() || c.is_uppercase());
+    if text.contains(has_cases) {
+        let glob = literal(&format!("*{}*", text.chars().map(any_case).collect::<String>()));
+        return format!("({column} LIKE {} AND {column} GLOB {glob})", pattern(&text.replace(has_cases, "_")));
+    }
     let escaped = text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
     format!("({column} LIKE {} AND {column} LIKE {} ESCAPE '\\')", pattern(text), pattern(&escaped))
 }
 
+/// The GLOB pattern for a character in either case.
+fn any_case(c: char) -> String {
+    if !c.is_alphabetic() && !matches!(c, '?' | '[') {
+        return c.into();
+    }
+    let cases = [c.to_lowercase().to_string(), c.to_uppercase().to_string()];
+    format!("[{c}{}]", cases.into_iter().filter(|case| case.chars().count() == 1).collect::<String>())
+}
+
+/// The condition that every word of `text` matches.
+fn all_words(text: &str, condition: impl Fn(&str) -> String) -> String {
+    let conditions: Vec<String> = text.split_whitespace().map(&condition).collect();
+    if conditions.is_empty() { condition(text) } else { conditions.join(" AND ") }
+}
+
 fn dataset_query(text: &str) -> String {
+    let condition = all_words(text, describes_dataset);
+    format!("SELECT namespace, name, files, total_bytes AS size, description FROM datasets WHERE {condition}")
+}
+
+fn describes_dataset(text: &str) -> String {
     let has = |column| contains(column, text);
     let related =
         |table, column| format!("(namespace, name) IN (SELECT namespace, dataset FROM {table} WHERE {})", has(column));
@@ -66,10 +92,7 @@ fn dataset_query(text: &str) -> String {
         related("sources", "uri"),
         related("versions", "nullif(tags, '[]')"),
     ];
-    format!(
-        "SELECT namespace, name, files, total_bytes AS size, description FROM datasets WHERE ({})",
-        conditions.join(" OR ")
-    )
+    format!("({})", conditions.join(" OR "))
 }
 
 fn file_query(text: &str, all_versions: bool) -> String {
@@ -81,7 +104,8 @@ fn file_query(text: &str, all_versions: bool) -> String {
         Ok(digest) => format!("(digest = '{digest}' OR name LIKE '{digest}%')"),
         Err(_) => {
             let column = if text.contains('/') { "path" } else { "name" };
-            contains(column, text.trim_start_matches('/')) + if all_versions { " AND version > 0" } else { "" }
+            all_words(text, |word| contains(column, word.trim_start_matches('/')))
+                + if all_versions { " AND version > 0" } else { "" }
         }
     };
     format!("SELECT namespace, dataset, version, path, size, modified_at, digest FROM files WHERE {condition}")
@@ -117,7 +141,7 @@ fn print_table(rows: &[Value], columns: &[&str], right_aligned: &[usize]) -> Res
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let (text, is_table) = (&arguments.text, arguments.output == output::Form::Table);
+    let (text, is_table) = (&arguments.text.join(" "), arguments.output == output::Form::Table);
     let (mut datasets, mut files) = (Vec::new(), Vec::new());
     if !arguments.files {
         datasets = find(&client, &arguments, "datasets", &dataset_query(text)).await?;
