@@ -17,18 +17,18 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_cli_member::{children, member, multicluster, node};
-use fluvial_client::{nouns, signals};
+use fluvial_client::{help, nouns, signals};
 use fluvial_diagnostics::traces;
 use tracing_subscriber::EnvFilter;
 
 use crate::commands::{demo, hub, schedule, up};
 
-/// A federation hub for datasets.
+/// Copy, protect, cache and query datasets across clusters and clouds.
 #[derive(Debug, Parser)]
 #[command(name = "fluvial", version, about)]
 struct Arguments {
     /// The hub's address and your credentials. Default: ~/.config/fluvial/kubeconfig.
-    #[arg(long, global = true, env = "FLUVIAL_KUBECONFIG")]
+    #[arg(long, global = true, value_name = "FILE", display_order = 900, env = "FLUVIAL_KUBECONFIG")]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
@@ -36,16 +36,16 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a local fleet of hubs and members in one process.
+    /// Run a fleet on this machine.
     Up(up::Arguments),
     /// Stop a fleet that `fluvial up` started.
     Down(up::Down),
-    /// Cache, migrate and verify a real folder on a temporary fleet.
+    /// Try Fluvial on a real folder, with a temporary fleet.
     Demo(demo::Arguments),
     /// Create, run, back up and remove hubs.
     #[command(subcommand)]
     Hub(hub::Command),
-    /// Join a machine or a Kubernetes cluster to the fleet, and run its agent.
+    /// Join a machine or Kubernetes cluster, and run its agent.
     #[command(subcommand)]
     Member(member::Command),
     /// Add, run and remove additional machines of a cluster.
@@ -53,10 +53,10 @@ enum Command {
     Node(node::Command),
     #[command(flatten)]
     Client(fluvial_client::Command),
-    /// Explain where jobs should run.
+    /// Explain in which cluster a job would run.
     #[command(subcommand)]
     Schedule(schedule::Command),
-    /// Dispatch MultiKueue's jobs to their data, and exchange ClusterProfiles with a management cluster.
+    /// Send MultiKueue jobs to their data; exchange ClusterProfiles.
     Multicluster(multicluster::Arguments),
     #[command(hide = true)]
     ServeMount(children::ServeMount),
@@ -79,7 +79,7 @@ impl Command {
 
 /// The whole command line.
 fn command() -> clap::Command {
-    nouns::add_verbs(Arguments::command())
+    help::arrange(nouns::add_verbs(Arguments::command()))
 }
 
 fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
@@ -106,7 +106,10 @@ fn log_filter(asked: Option<&str>, default: &str) -> EnvFilter {
 }
 
 fn main() -> ExitCode {
-    let matches = command().get_matches_from(fluvial_client::args::command_line());
+    let words = fluvial_client::args::command_line();
+    let matches = command()
+        .try_get_matches_from(&words)
+        .unwrap_or_else(|error| help::with_tips(error, &command(), &words).exit());
     let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
     fluvial_mount::limit_malloc_arenas();
     // The client library logs errors that it also returns, and a failure should print one line. Late heartbeats are not
@@ -183,6 +186,55 @@ mod tests {
     #[test]
     fn argument_definitions_are_consistent() {
         command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_has_examples_that_parse() {
+        let (root, mut parser) = (command(), command());
+        let mut open = vec![(Vec::new(), &root)];
+        while let Some((path, next)) = open.pop() {
+            let text = next.get_after_help().map(ToString::to_string).unwrap_or_default().replace("\\\n", "");
+            let examples: Vec<_> = text.lines().filter(|line| line.starts_with("  fluvial ")).collect();
+            assert!(!examples.is_empty(), "{path:?} needs a line in cli/client/src/help/examples.txt");
+            for example in examples {
+                let words = shell_words::split(example).unwrap();
+                assert_eq!(words[1..=path.len()], path[..]);
+                let parsed = parser.try_get_matches_from_mut(words).and_then(|matches| parse(&matches));
+                parsed.unwrap_or_else(|error| panic!("{example}: {error}"));
+            }
+            let below = next.get_subcommands().filter(|it| !it.is_hide_set());
+            open.extend(below.map(|it| ([&path[..], &[it.get_name()]].concat(), it)));
+        }
+    }
+
+    #[test]
+    fn help_lists_each_command_once_within_80_columns() {
+        let text = command().term_width(80).mut_arg("kubeconfig", |it| it.hide_env(true)).render_help().to_string();
+        assert_eq!(text.lines().find(|line| line.len() > 80), None);
+        for it in command().get_subcommands() {
+            let listed = text.matches(&format!("\n  {} ", it.get_name())).count();
+            assert_eq!(listed, usize::from(!it.is_hide_set()), "{}: see `help::GROUPS`", it.get_name());
+        }
+    }
+
+    #[test]
+    fn unknown_commands_get_tips_that_exist() {
+        for (line, tip) in [
+            ("ls", "'fluvial dataset ls'"),
+            ("--kubeconfig k cp a b", "'fluvial dataset cp'"),
+            ("version", "'fluvial --version'"),
+            ("logs", "'fluvial op logs'"),
+            ("storage ls", "'fluvial storage list'"),
+            ("dataset sync", "'fluvial sync'"),
+            ("protcet", "'protect'"),
+            ("complete", "'completion'"),
+        ] {
+            let words: Vec<std::ffi::OsString> =
+                ["fluvial"].into_iter().chain(line.split(' ')).map(Into::into).collect();
+            let error = command().try_get_matches_from(&words).unwrap_err();
+            let text = help::with_tips(error, &command(), &words).to_string();
+            assert!(text.contains(tip) && !text.contains("complete-names") && !text.contains("serve-mount"), "{text}");
+        }
     }
 
     #[test]

@@ -11,8 +11,6 @@ use serde_json::Value;
 
 /// Deeper fields are mostly embedded Kubernetes types.
 const MAX_DEPTH: usize = 3;
-/// The verbs that many nouns share; they are described once, as commands of their own.
-const SHARED_VERBS: [&str; 5] = ["get", "describe", "edit", "label", "delete"];
 
 #[track_caller]
 fn assert_current(page: &str, expected: &str) {
@@ -24,11 +22,11 @@ fn assert_current(page: &str, expected: &str) {
     assert!(is_current, "docs/reference/{page} is out of date: run this test with FLUVIAL_UPDATE_DOCS=1");
 }
 
-/// Adds the help of a command and of all below it. `shared` has the summaries of [`SHARED_VERBS`].
-fn describe_command(words: &[&str], shared: &[String], page: &mut String) {
+/// Adds the help of a command and of all below it. The verbs that many nouns share are described once.
+fn describe_command(words: &[&str], page: &mut String) {
     let help = help(words);
     let (summary, usage) = help.split_once("\n\n").unwrap();
-    if words.len() > 1 && shared.iter().any(|shared| shared == summary) {
+    if usage.contains("Short for `fluvial ") {
         return;
     }
     // Each entry on one line, without the options that every command has.
@@ -42,14 +40,17 @@ fn describe_command(words: &[&str], shared: &[String], page: &mut String) {
     let is_common =
         |entry: &str| ["FLUVIAL_KUBECONFIG", "-h, --help", "  help  "].iter().any(|common| entry.contains(common));
     entries.retain(|entry| words.is_empty() || !is_common(entry));
-    let usage = entries.join("\n");
-    let usage = usage.trim_end().trim_end_matches("Options:").trim_end();
+    let usage = entries.join("\n").replace("Options:\n\n", "");
     let (level, name) = ("#".repeat(words.len().clamp(1, 2) + 1), [&["fluvial"], words].concat().join(" "));
     writeln!(page, "\n{level} {name}\n\n{}.\n```text\n{usage}\n```", summary.replace('\n', " ").trim_end_matches('.'))
         .unwrap();
-    let below = entries.iter().skip_while(|entry| *entry != "Commands:").skip(1).take_while(|entry| !entry.is_empty());
+    let lists_commands = |heading: &String| {
+        heading == "Commands:" || (words.is_empty() && !["Options:", "Examples:"].contains(&heading.as_str()))
+    };
+    let sections = entries.split(String::is_empty).filter_map(<[String]>::split_first);
+    let below = sections.filter(|(heading, _)| lists_commands(heading)).flat_map(|(_, entries)| entries);
     for command in below.filter_map(|entry| entry.split_whitespace().next()).filter(|command| *command != "help") {
-        describe_command(&[words, &[command]].concat(), shared, page);
+        describe_command(&[words, &[command]].concat(), page);
     }
 }
 
@@ -60,10 +61,9 @@ fn help(words: &[&str]) -> String {
 #[test]
 fn the_reference_of_commands_is_current() {
     let mut page = "# Commands\n\n<!-- Generated from `fluvial -h`; do not edit. -->\n\
-                    Every command takes `--kubeconfig`, and `--help` may say more. [The guide](../guides/cli.md) has examples.\n"
+                    Every command takes `--kubeconfig`, and `--help` may say more. See also [the guide](../guides/cli.md).\n"
         .to_owned();
-    let shared = SHARED_VERBS.map(|verb| help(&[verb]).split("\n\n").next().unwrap().to_owned());
-    describe_command(&[], &shared, &mut page);
+    describe_command(&[], &mut page);
     assert!(page.contains("### fluvial hub snapshot save"));
     assert_current("commands.md", &page);
 }

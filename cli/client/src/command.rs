@@ -15,14 +15,11 @@ use crate::nouns;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show hubs, clusters, the largest datasets, what is running, and what failed and why.
-    // Listed after the binary's `up` and `down`.
-    #[command(display_order = 2)]
+    /// Show the fleet, what is running, and what failed and why.
     Status(status::Arguments),
-    /// Check hubs, agents and nodes, and say what to do about each problem.
+    /// Check the fleet, and say what to do about each problem.
     Doctor(doctor::Arguments),
     /// Open the web page in a browser, with your own rights.
-    #[command(display_order = 2)]
     Ui(ui::Arguments),
     /// Manage join tokens.
     #[command(subcommand)]
@@ -42,7 +39,7 @@ pub enum Command {
     /// Manage webhooks for bucket notifications and events.
     #[command(subcommand)]
     Hook(hook::Command),
-    /// Manage the buckets and directories that hold copies of datasets.
+    /// Manage the buckets and folders that hold copies.
     #[command(subcommand)]
     Storage(storage::Command),
     /// Lend the cloud identity of agents for named buckets.
@@ -51,15 +48,15 @@ pub enum Command {
     /// Choose which datasets are cached in which clusters.
     #[command(subcommand)]
     Placement(placement::Command),
-    /// Copy or move a dataset into a Storage, as its sources are now.
+    /// Copy or move one version of a dataset into a Storage.
     Migrate(migrate::Arguments),
-    /// Keep a plain copy of a dataset up to date at a fixed path in a Storage.
+    /// Make a verified copy in a Storage, or bring it up to date.
     Sync(sync::Sync),
-    /// Read a dataset's copies again, name what differs, and repair it.
+    /// Read a dataset's copies again, and find or repair damage.
     Verify(sync::Verify),
-    /// Sync until both ends are equal, then make the copy the dataset's source.
+    /// Sync a last time, then make the copy the dataset's source.
     Cutover(sync::Cutover),
-    /// Keep verified, current copies of datasets, and replace those that are lost.
+    /// Keep several current copies, and replace those that are lost.
     Protect(protect::Arguments),
     /// Prefetch a dataset into its caches.
     Load(load::Arguments),
@@ -79,7 +76,7 @@ pub enum Command {
     /// Run and inspect workflows of dependent operations.
     #[command(subcommand)]
     Flow(flow::Command),
-    /// Inspect and control migrations, loads, backups and other operations.
+    /// Inspect and control syncs, backups and other operations.
     #[command(subcommand)]
     Op(op::Command),
     /// Query the catalog with SQL.
@@ -107,7 +104,7 @@ pub enum Command {
     Watch(watch::Arguments),
     /// Print, copy or repoint the current kubeconfig.
     Kubeconfig(kubeconfig::Arguments),
-    /// Run kubectl against the hub, whatever kubectl's own configuration says.
+    /// Run kubectl against the hub.
     Kubectl(kubeconfig::Kubectl),
     /// Print a shell's completion script.
     Completion(completion::Arguments),

@@ -18,6 +18,7 @@ mod command;
 pub mod commands;
 pub mod demo;
 pub mod documents;
+pub mod help;
 pub mod kinds;
 mod lines;
 pub mod nouns;

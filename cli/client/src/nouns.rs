@@ -5,6 +5,8 @@
 use clap::builder::Resettable;
 use clap::{ArgMatches, Command};
 
+use crate::help;
+
 /// Each noun, and the resource that it stands for.
 const NOUNS: [(&str, &str); 13] = [
     ("cluster", "clusters"),
@@ -40,6 +42,18 @@ pub(crate) fn resource(noun: &str) -> Option<&'static str> {
     NOUNS.iter().find(|(name, _)| *name == noun).map(|(_, resource)| *resource)
 }
 
+/// The summary of a verb, and the arguments of its example.
+fn describe(verb: &str, noun: &str) -> (String, &'static str) {
+    match verb {
+        "list" => (format!("List the {noun}s"), ""),
+        "get" => (format!("Show one {noun}, or all"), " NAME -o yaml"),
+        "describe" => (format!("Show a {noun} in detail, with its events"), " NAME"),
+        "edit" => (format!("Edit a {noun} in $EDITOR"), " NAME"),
+        "label" => (format!("Set or remove labels of a {noun}"), " NAME team=vision"),
+        _ => (format!("Delete a {noun}"), " NAME --wait"),
+    }
+}
+
 /// Gives each noun the verbs that it does not implement itself.
 pub fn add_verbs(mut root: Command) -> Command {
     for (noun, about) in
@@ -47,15 +61,19 @@ pub fn add_verbs(mut root: Command) -> Command {
     {
         root = root.subcommand(Command::new(noun).about(about).subcommand_required(true).arg_required_else_help(true));
     }
-    for (verb, generic) in VERBS {
-        let Some(generic) = root.find_subcommand(generic).cloned() else { continue };
+    for (verb, name) in VERBS {
+        let Some(generic) = root.find_subcommand(name).cloned() else { continue };
         for (noun, resource) in NOUNS {
             // Only the hub writes join tokens.
             let applies = noun != "token" || !matches!(verb, "edit" | "label");
             if applies && root.find_subcommand(noun).is_some_and(|noun| noun.find_subcommand(verb).is_none()) {
+                let (about, arguments) = describe(verb, noun.trim_end_matches('s'));
+                let example = help::examples(&[&format!("fluvial {noun} {verb}{arguments}")]);
                 let command = generic
                     .clone()
                     .name(verb)
+                    .about(about)
+                    .after_help(format!("{example}\n\nShort for `fluvial {name} {resource}`."))
                     .mut_arg(KIND, |kind| kind.long(KIND).hide(true).required(false).default_value(resource));
                 // `dataset delete` takes a name, and no manifest with objects of any kind.
                 let command = match verb {

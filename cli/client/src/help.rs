@@ -1,0 +1,111 @@
+//! What `--help` has beyond each command's own text: groups and examples. Also the tips for unknown commands.
+
+use std::ffi::OsString;
+use std::fmt::Write as _;
+
+use clap::builder::styling::Style;
+use clap::error::{ContextKind, ContextValue};
+use clap::{Command, Error};
+
+/// The headings of `fluvial --help`, with their commands.
+const GROUPS: [(&str, &str); 6] = [
+    ("Everyday work", "dataset storage sync protect status op search query ui"),
+    ("Check, move and back up", "verify cutover migrate backup restore repository catalog hook"),
+    ("Cache and compute", "mount unmount mounts placement load process flow schedule"),
+    ("Run a fleet", "up down demo doctor hub cluster member node token link multicluster"),
+    ("Users and access", "user namespace grant audit kubeconfig"),
+    ("Any object, and tools", "get describe apply edit label delete watch kubectl completion"),
+];
+
+/// One example a line. A command with subcommands shows the first few of theirs.
+const EXAMPLES: &str = include_str!("help/examples.txt");
+const MAX_EXAMPLES: usize = 5;
+const WIDTH: usize = 80;
+
+/// Words from other tools, and what may be meant.
+const SYNONYMS: [(&str, &[&str]); 9] = [
+    ("ls list", &["list", "dataset ls", "dataset list"]),
+    ("cp copy upload download", &["cp", "dataset cp", "sync"]),
+    ("version", &["versions", "--version", "dataset versions"]),
+    ("rm remove", &["delete"]),
+    ("mv move", &["rename", "dataset rename", "cutover"]),
+    ("add create new", &["create", "dataset create", "storage create"]),
+    ("mirror replicate", &["sync", "protect"]),
+    ("sql", &["query"]),
+    ("find", &["search"]),
+];
+
+const HEADING: Style = Style::new().bold().underline();
+const NAME: Style = Style::new().bold();
+
+/// Groups the commands, and gives each its examples.
+pub fn arrange(root: Command) -> Command {
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        let _ = writeln!(template, "\n{HEADING}{heading}:{HEADING:#}");
+        for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
+            let about = command.get_about().unwrap_or_default();
+            let _ = writeln!(template, "  {NAME}{:<12}{NAME:#}  {about}", command.get_name());
+        }
+    }
+    let _ = write!(template, "\n{HEADING}Options:{HEADING:#}\n{{options}}{{after-help}}");
+    with_examples(root.help_template(template), "", &EXAMPLES.lines().collect::<Vec<_>>())
+}
+
+fn with_examples(command: Command, parent: &str, lines: &[&str]) -> Command {
+    let path = format!("{parent}{} ", command.get_name());
+    let own: Vec<&str> =
+        lines.iter().copied().filter(|line| line.starts_with(&path) || *line == path.trim_end()).collect();
+    let command = command.mut_subcommands(|below| with_examples(below, &path, &own));
+    if own.is_empty() || command.get_after_help().is_some() { command } else { command.after_help(examples(&own)) }
+}
+
+/// The section with these examples. Long ones are continued as in a shell, so that they can be pasted.
+pub(crate) fn examples(lines: &[&str]) -> String {
+    let mut text = format!("{HEADING}Examples:{HEADING:#}");
+    for line in lines.iter().take(MAX_EXAMPLES) {
+        let mut rest = format!("  {line}");
+        while let Some(at) = rest.get(..WIDTH).and_then(|start| start.rfind(" --")).filter(|at| *at > 5) {
+            let _ = write!(text, "\n{} \\", &rest[..at]);
+            rest = format!("     {}", &rest[at..]);
+        }
+        text.extend(["\n", &rest]);
+    }
+    text
+}
+
+/// Improves the error for an unknown command, for which the parser only compares spellings, also with hidden commands.
+pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand).cloned() else { return error };
+    let (mut parent, mut path) = (root, String::new());
+    for before in words.iter().skip(1).take_while(|before| **before != *word) {
+        if let Some(command) = parent.find_subcommand(before) {
+            parent = command;
+            path.extend([command.get_name(), " "]);
+        }
+    }
+    let (meant, similar) = (meant(root, &path, &word), error.remove(ContextKind::SuggestedSubcommand));
+    if !meant.is_empty() {
+        let tip = format!("try 'fluvial {}'", meant.join("' or 'fluvial "));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    } else if let Some(ContextValue::Strings(mut names)) = similar {
+        names.retain(|name| !parent.find_subcommand(name).is_some_and(Command::is_hide_set));
+        if !names.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+        }
+    }
+    error
+}
+
+/// The commands that `word` may stand for after `path`: a synonym there, or else a command somewhere else.
+fn meant(root: &Command, path: &str, word: &str) -> Vec<String> {
+    let exists =
+        |line: &String| line == "--version" || line.split(' ').try_fold(root, Command::find_subcommand).is_some();
+    let synonyms = SYNONYMS.iter().filter(|(words, _)| words.split(' ').any(|it| it == word)).flat_map(|(_, it)| *it);
+    let mut found: Vec<String> = synonyms.map(|line| format!("{path}{line}")).filter(exists).collect();
+    if found.is_empty() {
+        let nouns = root.get_subcommands().filter(|_| path.is_empty());
+        found.extend(nouns.map(|noun| format!("{} {word}", noun.get_name())).chain([word.to_owned()]).filter(exists));
+    }
+    found
+}
