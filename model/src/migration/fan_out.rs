@@ -333,6 +333,7 @@ impl Round<'_> {
         let has_it = |name| tree::existing(&self.state, name).is_some_and(|home| Some(&home.root) == root);
         let is_only_proof = spec.mode == MigrateMode::Move && at == 0 && operation.targets().all(has_it);
         let version = version.or(status.version.filter(|_| !spec.version.is_empty()));
+        // No `..`, so that a new field does not compile until it is passed on or left out here.
         let spec = DataMigrateSpec {
             from: spec.from.clone(),
             to: DataEnd { storage: spec.to.storages.get(at).cloned(), ..DataEnd::default() },
@@ -349,7 +350,38 @@ impl Round<'_> {
             parallelism: spec.parallelism,
             priority: spec.priority,
             dry_run,
-            ..DataMigrateSpec::default()
+            max_replace: spec.max_replace,
+            // These steer the whole operation.
+            follow: None,
+            ttl_seconds_after_finished: None,
+            trigger: None,
+            run_after: None,
+            pause: false,
+            cancel: false,
+            policy: String::new(),
+            schedule: String::new(),
+            // These belong to modes with one target.
+            repair: false,
+            undo: false,
+            source_lost: false,
+            allow_left_out: false,
+            old_source: false,
+            read_source: false,
+            deadline_seconds: None,
+            // Fluid's fields, which nothing reads.
+            image: String::new(),
+            image_tag: String::new(),
+            image_pull_policy: String::new(),
+            runtime_type: String::new(),
+            scheduler_name: String::new(),
+            block: None,
+            options: None,
+            parallel_options: None,
+            pod_metadata: None,
+            affinity: None,
+            tolerations: None,
+            node_selector: None,
+            resources: None,
         };
         let unique = short_hash(&format!("{} {} {dry_run}", meta.uid, status.passes.ended), 8);
         let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);

@@ -153,16 +153,11 @@ impl Resource for DataBackup {
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
-            let fixed = [
-                ("dataset", old.spec.dataset != self.spec.dataset),
-                ("repository", old.spec.repository != self.spec.repository),
-                ("check", old.spec.check != self.spec.check),
-                ("version", old.spec.version != self.spec.version),
-                ("dryRun", old.spec.dry_run != self.spec.dry_run),
-                ("runAfter", old.spec.run_after != self.spec.run_after),
-                ("policy", old.repetition().is_none() != self.repetition().is_none()),
-            ];
-            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
+            operation::check_update! {
+                DataBackupSpec, old, self, errors;
+                fixed: dataset, repository, check, version, dry_run, run_after;
+                editable: pause, priority, ttl_seconds_after_finished, schedule, trigger, backup_path, run_as;
+            }
         }
     }
 }

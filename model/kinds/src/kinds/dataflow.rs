@@ -382,13 +382,11 @@ impl Resource for DataFlow {
             );
         }
         if let Some(old) = old {
-            let fixed = [
-                ("steps", old.spec.steps != self.spec.steps),
-                ("parameters", old.spec.parameters != self.spec.parameters),
-                ("dryRun", old.spec.dry_run != self.spec.dry_run),
-                ("policy", old.repetition().is_none() != self.repetition().is_none()),
-            ];
-            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
+            operation::check_update! {
+                DataFlowSpec, old, self, errors;
+                fixed: steps, parameters, dry_run;
+                editable: attempt, pause, priority, ttl_seconds_after_finished, schedule, trigger;
+            }
             if self.spec.attempt < old.spec.attempt {
                 errors.push(&Path::root("spec").key("attempt"), "can only be increased");
             }

@@ -222,18 +222,12 @@ impl Resource for DataLoad {
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
-            let fixed = [
-                ("dataset", old.spec.dataset != self.spec.dataset),
-                ("version", old.spec.version != self.spec.version),
-                ("target", old.spec.target != self.spec.target),
-                ("cluster", old.spec.cluster != self.spec.cluster),
-                ("tier", old.spec.tier != self.spec.tier),
-                ("loadMetadata", old.spec.load_metadata != self.spec.load_metadata),
-                ("dryRun", old.spec.dry_run != self.spec.dry_run),
-                ("runAfter", old.spec.run_after != self.spec.run_after),
-                ("policy", old.repetition().is_none() != self.repetition().is_none()),
-            ];
-            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
+            operation::check_update! {
+                DataLoadSpec, old, self, errors;
+                fixed: dataset, version, target, cluster, tier, load_metadata, dry_run, run_after;
+                editable: pause, priority, ttl_seconds_after_finished, schedule, trigger, options, pod_metadata,
+                    affinity, tolerations, node_selector, scheduler_name, resources;
+            }
         }
     }
 }

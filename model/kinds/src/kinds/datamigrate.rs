@@ -601,26 +601,15 @@ impl Resource for DataMigrate {
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
-            let fixed = [
-                ("from", old.spec.from != self.spec.from),
-                ("to", old.spec.to != self.spec.to),
-                ("mode", old.spec.mode != self.spec.mode),
-                ("verify", old.spec.verify != self.spec.verify),
-                ("repair", old.spec.repair != self.spec.repair),
-                ("allowStale", old.spec.allow_stale != self.spec.allow_stale),
-                ("keepForeign", old.spec.keep_foreign != self.spec.keep_foreign),
-                ("undo", old.spec.undo != self.spec.undo),
-                ("sourceLost", old.spec.source_lost != self.spec.source_lost),
-                ("allowLeftOut", old.spec.allow_left_out != self.spec.allow_left_out),
-                ("oldSource", old.spec.old_source != self.spec.old_source),
-                ("readSource", old.spec.read_source != self.spec.read_source),
-                ("version", old.spec.version != self.spec.version),
-                ("takeOver", old.spec.take_over != self.spec.take_over),
-                ("dryRun", old.spec.dry_run != self.spec.dry_run),
-                ("runAfter", old.spec.run_after != self.spec.run_after),
-                ("policy", old.repetition().is_none() != self.repetition().is_none()),
-            ];
-            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
+            operation::check_update! {
+                DataMigrateSpec, old, self, errors;
+                fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, undo, source_lost, allow_left_out,
+                    old_source, read_source, version, take_over, dry_run, run_after;
+                editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
+                    pause, parallelism, priority, ttl_seconds_after_finished, block, image, image_tag,
+                    image_pull_policy, runtime_type, options, schedule, trigger, parallel_options, pod_metadata,
+                    affinity, tolerations, node_selector, scheduler_name, resources;
+            }
         }
     }
 }

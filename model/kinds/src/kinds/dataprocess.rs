@@ -369,17 +369,11 @@ impl Resource for DataProcess {
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
-            let fixed = [
-                ("dataset", old.spec.dataset != self.spec.dataset),
-                ("processor", old.spec.processor != self.spec.processor),
-                ("cluster", old.spec.cluster != self.spec.cluster),
-                ("retries", old.spec.retries != self.spec.retries),
-                ("timeoutSeconds", old.spec.timeout_seconds != self.spec.timeout_seconds),
-                ("dryRun", old.spec.dry_run != self.spec.dry_run),
-                ("runAfter", old.spec.run_after != self.spec.run_after),
-                ("policy", old.repetition().is_none() != self.repetition().is_none()),
-            ];
-            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
+            operation::check_update! {
+                DataProcessSpec, old, self, errors;
+                fixed: dataset, processor, cluster, retries, timeout_seconds, dry_run, run_after;
+                editable: pause, priority, ttl_seconds_after_finished, schedule, trigger;
+            }
         }
     }
 }

@@ -224,7 +224,14 @@ impl Resource for DataRestore {
                 policy: String::new(),
                 schedule: String::new(),
                 trigger: None,
-                ..spec.clone()
+                dataset: spec.dataset.clone(),
+                repository: spec.repository.clone(),
+                snapshot: spec.snapshot.clone(),
+                from_dataset: spec.from_dataset.clone(),
+                paths: spec.paths.clone(),
+                storage: spec.storage.clone(),
+                directory: spec.directory.clone(),
+                dry_run: spec.dry_run,
             };
             let changes_policy = old.repetition().is_none() != self.repetition().is_none();
             if may_change(&old.spec) != may_change(&self.spec) || changes_policy {

@@ -143,12 +143,31 @@ macro_rules! operation {
 }
 pub(super) use operation;
 
+/// Validates an update. Each field of the spec but `policy` and `cancel` must be in one of the lists, or it does not compile.
+macro_rules! check_update {
+    ($spec:ident, $old:expr, $new:expr, $errors:expr; fixed: $($fixed:ident),+; editable: $($editable:ident),+;) => {{
+        let $spec { $($fixed,)+ $($editable: _,)+ policy: _, cancel } = &$new.spec;
+        let fixed = [
+            $((stringify!($fixed), *$fixed != $old.spec.$fixed),)+
+            ("policy", $old.repetition().is_none() != $new.repetition().is_none()),
+        ];
+        $crate::kinds::operation::check_change(&fixed, $old.spec.cancel, *cancel, $errors);
+    }};
+}
+pub(super) use check_update;
+
+fn camel_case(name: &str) -> String {
+    let word =
+        |(at, word): (usize, &str)| if at == 0 { word.to_owned() } else { word[..1].to_uppercase() + &word[1..] };
+    name.split('_').enumerate().map(word).collect()
+}
+
 /// Rejects changes to immutable fields, and unsetting `cancel`. Takes `(field, changed)` pairs, and the old and new
 /// `cancel`.
 pub(super) fn check_change(fixed: &[(&str, bool)], before: bool, after: bool, errors: &mut FieldErrors) {
     let spec = Path::root("spec");
     for (field, _) in fixed.iter().filter(|(_, changed)| *changed) {
-        errors.immutable(&spec.key(field));
+        errors.immutable(&spec.key(&camel_case(field)));
     }
     if before && !after {
         errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
